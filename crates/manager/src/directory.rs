@@ -17,12 +17,12 @@ use std::{
 use model::{
     Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedReplica,
     ListedRule, ListedService, ListedServices, Node, NodeEncryption, NodeId, Port, Replica, ReplicaId,
-    Service, ServiceKey, Subnet, UnreachableReason,
+    Service, ServiceKey, UnreachableReason,
 };
 
 use crate::{
     Codec, Effect, Manager, SessionId, endpoint_draining::EndpointDraining,
-    virtual_addresses::VirtualAddresses,
+    virtual_addresses::UnstoredAddresses,
 };
 
 /// The low bits of a version count the changes of one term; the high bits are the term.
@@ -35,7 +35,7 @@ pub(crate) struct Directory {
     changed_nodes: ChangeLog<NodeId>,
     services: ListedServices,
     changed_services: ChangeLog<ServiceKey>,
-    virtual_addresses: VirtualAddresses,
+    unstored_addresses: UnstoredAddresses,
     /// The feature level for which the entries were made.
     level: FeatureLevel,
     /// The encryption of a node changes when all nodes have a session.
@@ -189,11 +189,15 @@ impl<C: Codec> Manager<C> {
         if self.directory.dirty.is_empty() && self.directory.dirty_services.is_empty() {
             return;
         }
-        self.update_virtual_range();
+        if !self.state.stores_virtual_addresses()
+            && self.directory.unstored_addresses.update_range(&self.state)
+        {
+            self.directory.mark_services_dirty(self.state.services().map(|service| service.key.clone()));
+        }
         while let Some(key) = self.directory.dirty_services.pop_first() {
             let listed = self.state.service(&key).cloned().map(|service| Arc::new(self.listed(&service)));
             if listed.is_none() {
-                self.directory.virtual_addresses.release(&key);
+                self.directory.unstored_addresses.release(&key);
             }
             self.directory.put_service(key, listed);
         }
@@ -228,29 +232,14 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    /// Assigns new virtual addresses if their range has changed, or if the subnet of a node contains them.
-    fn update_virtual_range(&mut self) {
-        let range = self.state.settings().replica_range.virtual_addresses();
-        let is_in_range = |subnet: &Subnet| range.is_some_and(|range| range.overlaps(*subnet));
-        let used: BTreeSet<Subnet> =
-            self.state.nodes().filter_map(|node| node.subnet).filter(is_in_range).collect();
-        if !self.directory.virtual_addresses.set_range(range, used) {
-            return;
-        }
-        let mut services: Vec<_> =
-            self.state.services().map(|service| (service.created_at, service.key.clone())).collect();
-        services.sort_unstable();
-        for (_, key) in &services {
-            self.directory.virtual_addresses.assign(key);
-        }
-        self.directory.mark_services_dirty(services.into_iter().map(|(_, key)| key));
-    }
-
     fn listed(&mut self, service: &Service) -> ListedService {
         let revision = self.state.revision(&service.key, service.revision);
         let ports = revision.map(|revision| revision.template.ports.clone()).unwrap_or_default();
         let allow_from = self.listed_rules(service);
-        let virtual_address = self.directory.virtual_addresses.assign(&service.key);
+        let virtual_address = match self.state.stores_virtual_addresses() {
+            true => service.virtual_address,
+            false => self.directory.unstored_addresses.assign(&service.key),
+        };
         let session_affinity = service.spec.session_affinity;
         ListedService { virtual_address, ports, allow_from, session_affinity }
     }

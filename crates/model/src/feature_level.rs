@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 13] = [
+    pub const FEATURES: [&str; 14] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -33,6 +33,7 @@ impl FeatureLevel {
         "network policies, volumes, `onDrain`",
         "encryption between nodes, `sessionAffinity`, pauses by users",
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
+        "stored virtual addresses",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -64,6 +65,7 @@ impl FeatureLevel {
     pub const SESSION_AFFINITY: FeatureLevel = FeatureLevel(12);
     pub const NFS: FeatureLevel = FeatureLevel(13);
     pub const IPV6_CALLERS: FeatureLevel = FeatureLevel(13);
+    pub const STORED_ADDRESSES: FeatureLevel = FeatureLevel(14);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

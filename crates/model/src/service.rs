@@ -1,6 +1,6 @@
 //! A service: the spec that a user declared, and the revision and rollout that the cluster runs for it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use crate::{
     AllowRule, CountOrPercent, FeatureLevel, Generation, Millis, Name, NodeLoss, OnDrain, PlacementRules,
@@ -165,6 +165,9 @@ pub struct Service {
     pub rollout: Rollout,
     /// Set when a user deletes the service. It is removed once its replicas have stopped.
     pub deleting_since: Option<Timestamp>,
+    /// The address at which replicas reach the service. `None` if the cluster's address range has no room for it, and
+    /// below [`FeatureLevel::STORED_ADDRESSES`].
+    pub virtual_address: Option<Ipv4Addr>,
 }
 
 impl Service {

@@ -27,6 +27,7 @@ impl From<&Service> for v1::Service {
             revision: service.revision.0,
             rollout: Some((&service.rollout).into()),
             deleting_since_unix_ms: service.deleting_since.map(|at| at.0),
+            virtual_address_ipv4: service.virtual_address.map(Into::into),
         }
     }
 }
@@ -45,6 +46,7 @@ impl TryFrom<v1::Service> for Service {
             revision: RevisionNumber(wire.revision),
             rollout: field::required(wire.rollout, "rollout")?,
             deleting_since: wire.deleting_since_unix_ms.map(Timestamp),
+            virtual_address: wire.virtual_address_ipv4.map(Into::into),
         })
     }
 }

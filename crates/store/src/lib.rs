@@ -23,6 +23,7 @@ mod refusals;
 pub mod state;
 mod time;
 mod value_sets;
+mod virtual_addresses;
 mod volumes;
 
 pub use apply::{Changes, Outcome, Rejected};
@@ -40,4 +41,5 @@ pub use pushed_images::{PushedImageLookup, PushedImages, expired_images};
 pub use refusals::{Refusal, Refusals};
 pub use state::{Objects, State};
 pub use value_sets::ValueSets;
+pub use virtual_addresses::VirtualRange;
 pub use volumes::{VolumeChange, Volumes};

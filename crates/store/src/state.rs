@@ -1,6 +1,6 @@
 //! The replicated state, its indexes, and the functions that read it.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
 
 use imbl::{OrdMap, OrdSet, Vector};
 use model::{
@@ -42,6 +42,7 @@ pub struct State {
     pub(crate) by_service: OrdSet<(ServiceKey, Slot, ReplicaId)>,
     pub(crate) by_node: OrdSet<(NodeId, ReplicaId)>,
     pub(crate) published: OrdMap<(Protocol, u16), ServiceKey>,
+    pub(crate) virtual_addresses: OrdSet<Ipv4Addr>,
 }
 
 /// The content of a state without its indexes, as in a snapshot.
@@ -244,6 +245,7 @@ impl State {
         for (key, revision) in revisions {
             state.add_revision(&key, revision);
         }
+        state.virtual_addresses = services.iter().filter_map(|service| service.virtual_address).collect();
         // After the revisions, because the index of published ports needs them.
         for service in services {
             state.put_service(service);
@@ -289,7 +291,9 @@ impl State {
     pub(crate) fn drop_service(&mut self, key: &ServiceKey) {
         self.unpublish(key);
         self.drop_transfers(key);
-        self.services.remove(key);
+        if let Some(service) = self.services.remove(key) {
+            self.release_virtual_address(&service);
+        }
         let numbers: Vec<RevisionNumber> = self.revisions(key).map(|revision| revision.number).collect();
         for number in numbers {
             self.drop_revision(key, number);

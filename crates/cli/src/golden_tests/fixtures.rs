@@ -63,6 +63,7 @@ pub fn service(manifest: &Manifest) -> Service {
             },
         },
         deleting_since: None,
+        virtual_address: Some([10, 114, 52, 105].into()),
     }
 }
 

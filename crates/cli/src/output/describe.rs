@@ -56,6 +56,9 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
         format_args!("{wanted} wanted, {ready} ready, {available} available, {up_to_date} up to date");
     page.fact("replicas", counts);
     page.fact("name", format_args!("{}.{}.wharf.internal", service.key.name, service.key.namespace));
+    if let Some(address) = service.virtual_address {
+        page.fact("address", address);
+    }
     rollout(&mut page, service, clock);
     if !found.waiting_on.is_empty() {
         page.heading("Waiting on");

@@ -40,6 +40,7 @@ pub fn service(found: &ServiceView) -> Json {
         "upToDate": found.up_to_date,
         "waitingOn": found.waiting_on.iter().map(|waiting| waiting.text.clone()).collect::<Vec<_>>(),
         "createdAt": utc(service.created_at),
+        "address": service.virtual_address,
         "callers": policy::callers(found),
         "replicas": found.replicas.iter().map(replica).collect::<Vec<_>>(),
     });

@@ -360,6 +360,7 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
             phase,
         },
         deleting_since: None,
+        virtual_address: None,
     };
     let ready = if is_over { 2 } else { 0 };
     v1::ServiceStatus {

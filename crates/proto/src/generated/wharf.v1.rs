@@ -782,6 +782,10 @@ pub struct Service {
     pub rollout: ::core::option::Option<Rollout>,
     #[prost(uint64, optional, tag = "10")]
     pub deleting_since_unix_ms: ::core::option::Option<u64>,
+    /// The address at which replicas reach the service. Absent if the cluster's address range has no room for it, and below
+    /// feature level 14.
+    #[prost(fixed32, optional, tag = "11")]
+    pub virtual_address_ipv4: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rollout {

@@ -24,20 +24,32 @@ use super::{
 
 pub(crate) fn service() -> impl Strategy<Value = Service> {
     let counters = (any::<u64>(), any::<u64>(), number());
-    (key(), map(), map(), spec(), counters, time(), rollout(), option::of(time())).prop_map(
-        |(key, labels, annotations, spec, counters, created_at, rollout, deleting_since)| Service {
-            key,
-            labels,
-            annotations,
-            spec,
-            generation: Generation(counters.0),
-            version: Version(counters.1),
-            created_at,
-            revision: counters.2,
-            rollout,
-            deleting_since,
-        },
-    )
+    (key(), map(), map(), spec(), counters, time(), rollout(), option::of(time()), option::of(address()))
+        .prop_map(
+            |(
+                key,
+                labels,
+                annotations,
+                spec,
+                counters,
+                created_at,
+                rollout,
+                deleting_since,
+                virtual_address,
+            )| Service {
+                key,
+                labels,
+                annotations,
+                spec,
+                generation: Generation(counters.0),
+                version: Version(counters.1),
+                created_at,
+                revision: counters.2,
+                rollout,
+                deleting_since,
+                virtual_address,
+            },
+        )
 }
 
 fn rollout() -> impl Strategy<Value = Rollout> {

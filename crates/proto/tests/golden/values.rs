@@ -267,6 +267,7 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
             phase,
         },
         deleting_since: None,
+        virtual_address: None,
     }
 }
 

@@ -34,7 +34,8 @@ impl State {
         };
         self.record_subnet_change(before, &node, at);
         self.nodes.insert(id, Arc::new(node));
-        (Outcome::Done, Changes { nodes: BTreeSet::from([id]), ..Changes::default() })
+        let services = if before == Some(subnet) { BTreeSet::new() } else { self.assign_virtual_addresses() };
+        (Outcome::Done, Changes { services, nodes: BTreeSet::from([id]), ..Changes::default() })
     }
 
     /// Records an event if the subnet of a node has changed and its replicas cannot be reached from other hosts.

@@ -149,7 +149,10 @@ impl State {
             Command::Raise { to } => {
                 // The level never decreases, regardless of the order of commands.
                 self.level = self.level.max(to);
-                Ok((Outcome::Done, Changes::default()))
+                Ok((
+                    Outcome::Done,
+                    Changes { services: self.assign_virtual_addresses(), ..Changes::default() },
+                ))
             }
             Command::NameImages { names } => {
                 names.into_iter().for_each(|(name, digests)| self.image_names.put(name, digests));

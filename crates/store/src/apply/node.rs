@@ -76,6 +76,7 @@ impl State {
         self.nodes.remove(&id);
         self.removed_nodes.insert(id, at);
         self.forget_copies_on(id);
+        changes.services.extend(self.assign_virtual_addresses());
         Ok((Outcome::Done, changes))
     }
 
@@ -99,7 +100,8 @@ impl State {
             self.record(Event { at, service: None, kind: EventKind::SettingsChanged { change } });
             // The virtual addresses of services are in the same range.
             let nodes = self.nodes().map(|node| node.info.id).collect();
-            return (Outcome::Done, Changes { nodes, ..Changes::default() });
+            let services = self.assign_virtual_addresses();
+            return (Outcome::Done, Changes { services, nodes, ..Changes::default() });
         }
         (Outcome::Done, Changes::default())
     }

@@ -112,6 +112,7 @@ impl State {
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
         self.record_service_event(apply.at, &key, EventKind::Applied { change: "created".to_owned() });
         self.record_service_event(apply.at, &key, EventKind::RolloutStarted { from: None, to: revision });
+        let virtual_address = self.take_virtual_address(&self.virtual_range(), &key);
         self.put_service(Service {
             key: key.clone(),
             labels: apply.labels,
@@ -123,6 +124,7 @@ impl State {
             revision,
             rollout: new_rollout(generation, None, revision, apply.at),
             deleting_since: None,
+            virtual_address,
         });
         (Outcome::Created { revision }, Changes::of_service(&key))
     }

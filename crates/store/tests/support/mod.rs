@@ -138,5 +138,5 @@ pub(crate) fn restored(state: &State) -> State {
     let pushed_images = state.pushed_images().iter().map(|it| model::PushedImage::clone(it)).collect();
     let objects =
         Objects { image_names, pushed_images, events, members, trust, join_tokens, decided_at, ..first };
-    State::restore(state.version(), objects)
+    State::restore(state.version(), Objects { level: state.level(), ..objects })
 }
