@@ -1,4 +1,4 @@
-//! IPv6 clients of published ports, whose connections lead to replicas without the agent.
+//! IPv6 connections to published ports and to the names of services.
 
 use std::{
     io::{Read, Write},
@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use tests::{Hosts, cluster::kill_9, http::get_at, wait_for};
+use tests::{Hosts, cluster::kill_9, http::get_at, run_inside, wait_for};
 
 const SOON: Duration = Duration::from_secs(60);
 const PORT: u16 = 8080;
@@ -82,5 +82,47 @@ fn ipv6_clients_reach_replicas_on_all_hosts_also_while_an_agent_restarts() {
             });
         }
     }
+    hosts.end();
+}
+
+#[test]
+fn names_of_dual_stack_services_lead_to_replicas_over_ipv6() {
+    let hosts = Hosts::start(2);
+    let apply = |manifest: &str| {
+        let applied = hosts.cluster.apply("service", manifest);
+        assert_eq!(applied.code, 0, "{applied:#?}");
+    };
+    apply(&service(""));
+    apply(&service("").replace("name: web", "name: caller").replace(&format!(", publish: {PORT}"), ""));
+    let (callers, replicas) = (hosts.cluster.pids("caller"), hosts.cluster.pids("web"));
+    let expect = |name: &str, texts: &[&str]| {
+        let get = format!("curl --ipv6 --silent --show-error --max-time 5 http://{name}:{PORT}/");
+        for caller in &callers {
+            wait_for(&format!("{texts:?} at {name}"), SOON, || {
+                let answers = run_inside((*caller).into(), &format!("{get}; {get}"));
+                if texts.iter().all(|text| answers.contains(text)) { Ok(()) } else { Err(answers) }
+            });
+        }
+    };
+    expect("web", &["Could not resolve host"]);
+
+    apply(&service("  dualStack: true\n"));
+    expect("web", &["hello from web-1", "hello from web-2"]);
+    expect("2.web", &["hello from web-2"]);
+    assert_eq!(hosts.cluster.pids("web"), replicas, "the change replaced no replica");
+    let resolved = run_inside(callers[0].into(), "getent hosts web");
+    let address: Ipv6Addr = resolved.split(' ').next().and_then(|word| word.parse().ok()).expect(&resolved);
+    let described = hosts.cluster.ok(&["describe", "web"]);
+    assert!(described.contains(&address.to_string()), "{address}: {described}");
+
+    apply(&service("  dualStack: true\n  allowFrom: []\n"));
+    expect("web", &["Failed to connect"]);
+    apply(&service("  dualStack: true\n  allowFrom: [{ service: caller }]\n"));
+    expect("web", &["hello from web-1", "hello from web-2"]);
+
+    // Clients that remember the address are refused at once, and can try IPv4.
+    apply(&service(""));
+    expect("web", &["Could not resolve host"]);
+    expect(&format!("[{address}]"), &["Failed to connect"]);
     hosts.end();
 }

@@ -41,7 +41,7 @@ use model::{
     Bytes, ContentId, CopyId, Directory, DirectoryEntry, Name, NodeId, ObservedIpv6, ReplicaId, ServiceKey,
     SessionAffinity, Slot, Subnet, Usage, VolumeOrders,
 };
-use network::{Addresses, Network};
+use network::{Addresses, Network, VirtualService};
 use oci_spec::runtime::Spec;
 use runtime::Runtime;
 use tokio::sync::watch;
@@ -343,23 +343,27 @@ impl Host {
             accepts_ipv6: port.accepts_ipv6,
         });
         let balanced = services.values().filter_map(|endpoints| {
-            let backends = endpoints.slots.values().flatten().copied().collect();
-            Some((endpoints.listed.virtual_address?, (backends, affinity(endpoints.listed.session_affinity))))
+            let address = endpoints.listed.virtual_address?;
+            let ready = || endpoints.slots.values().flatten().copied();
+            let service = VirtualService {
+                address,
+                backends: ready().collect(),
+                ipv6_backends: ready().filter(|backend| endpoints.with_ipv6.contains(backend)).collect(),
+                affinity: affinity(endpoints.listed.session_affinity),
+            };
+            Some((address, service))
         });
-        let mut balanced: BTreeMap<Ipv4Addr, (Vec<Ipv4Addr>, network::Affinity)> = balanced.collect();
+        let mut balanced: BTreeMap<Ipv4Addr, VirtualService> = balanced.collect();
         {
             let known = &mut self.state().virtual_addresses;
             known.extend(balanced.keys());
             for address in known.iter() {
-                balanced.entry(*address).or_default();
+                balanced.entry(*address).or_insert_with(|| VirtualService::new(*address, Vec::new()));
             }
         }
-        let virtual_services: Vec<_> = balanced
-            .into_iter()
-            .map(|(address, (backends, affinity))| network::VirtualService { address, backends, affinity })
-            .collect();
+        let virtual_services: Vec<_> = balanced.into_values().collect();
         // The names come first, because changes of the firewall can take long.
-        self.names.set_services(services);
+        self.names.set_services(services, &self.network);
         self.network.publish(&published.collect::<Vec<_>>(), &virtual_services)
     }
 

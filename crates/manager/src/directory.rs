@@ -17,7 +17,7 @@ use std::{
 use model::{
     Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedReplica,
     ListedRule, ListedService, ListedServices, Node, NodeEncryption, NodeId, Port, Replica, ReplicaId,
-    Service, ServiceKey, UnreachableReason,
+    Service, ServiceKey, ServiceSpec, UnreachableReason,
 };
 
 use crate::{
@@ -240,8 +240,8 @@ impl<C: Codec> Manager<C> {
             true => service.virtual_address,
             false => self.directory.unstored_addresses.assign(&service.key),
         };
-        let session_affinity = service.spec.session_affinity;
-        ListedService { virtual_address, ports, allow_from, session_affinity }
+        let ServiceSpec { session_affinity, dual_stack, .. } = service.spec;
+        ListedService { virtual_address, ports, allow_from, session_affinity, dual_stack }
     }
 
     /// Returns the rules about callers of a service, with the ports of all revisions that run.
@@ -338,7 +338,7 @@ impl<C: Codec> Manager<C> {
         let seen = self.observed.replica(replica.id).filter(|_| replica.desired == Desired::Running)?;
         let address = self.routed_address(node, replica)?;
         let (service, slot, is_ready) = (replica.service.clone(), replica.slot, seen.ready_since.is_some());
-        Some(ListedReplica { service, slot, address, is_ready })
+        Some(ListedReplica { service, slot, address, is_ready, has_ipv6: seen.ipv6.is_some() })
     }
 
     /// Returns the endpoints of a ready replica behind published ports.

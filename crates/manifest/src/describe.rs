@@ -19,7 +19,7 @@ use std::{collections::BTreeMap, sync::LazyLock};
 use model::{ImagePolicy, Name, ServiceSpec, SessionAffinity, node::is_label_name};
 
 use crate::leaf::word::{LABEL_NAME_PATTERN, LABEL_VALUE, NAME};
-use crate::leaf::{Int, Leaf, OneOf, TEXT};
+use crate::leaf::{BOOLEAN, Int, Leaf, OneOf, TEXT};
 use crate::shape::record::{Fields, Record, lens};
 use crate::shape::{List, Table, Via};
 use crate::update::{self, WrittenPolicy};
@@ -180,7 +180,7 @@ pub(crate) fn service() -> Via<Record<Written>, ServiceSpec> {
         .include(template::lifecycle(), lens!(spec.template))
         .field(
             "update",
-            "How replicas are replaced when anything of the spec but `replicas`, `update`, `placement`, `nodeLoss`, `onDrain`, `dependsOn`, `imagePolicy`, `allowFrom` and `sessionAffinity` changes.",
+            "How replicas are replaced when anything of the spec but `replicas`, `update`, `placement`, `nodeLoss`, `onDrain`, `dependsOn`, `imagePolicy`, `allowFrom`, `sessionAffinity` and `dualStack` changes.",
             update::shape(),
             lens!(update),
         )
@@ -224,6 +224,13 @@ pub(crate) fn service() -> Via<Record<Written>, ServiceSpec> {
              connections from one address go to the same replica. A change replaces no replica.",
             OneOf(&[("none", SessionAffinity::None), ("client-address", SessionAffinity::ClientAddress)]),
             lens!(spec.session_affinity),
+        )
+        .field(
+            "dualStack",
+            "Whether the names of the service also lead to IPv6 addresses. Its programs should listen on `[::]`. A change \
+             replaces no replica.",
+            BOOLEAN,
+            lens!(spec.dual_stack),
         )
         .include(template::other_containers(), lens!(spec.template));
     let base = Written { spec: template::base_service(), update: WrittenPolicy::unset() };

@@ -74,6 +74,7 @@ fn change(path: String, old: Option<String>, new: Option<String>) -> Change {
         "spec.imagePolicy",
         "spec.allowFrom",
         "spec.sessionAffinity",
+        "spec.dualStack",
     ];
     let is_outside = outside.iter().any(|field| path == *field || path.starts_with(&format!("{field}.")));
     let restarts = path.starts_with("spec.") && !is_outside;

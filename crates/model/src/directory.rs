@@ -74,6 +74,8 @@ pub struct ListedReplica {
     pub slot: Slot,
     pub address: Ipv4Addr,
     pub is_ready: bool,
+    /// Whether the replica also has the IPv6 form of its address.
+    pub has_ipv6: bool,
 }
 
 /// A replica that others do not reach by name.
@@ -93,6 +95,8 @@ pub struct ListedService {
     /// The rules about callers. `None`: everybody may connect.
     pub allow_from: Option<Vec<ListedRule>>,
     pub session_affinity: SessionAffinity,
+    /// Whether the service also has the IPv6 form of its virtual address, and AAAA records.
+    pub dual_stack: bool,
 }
 
 /// The services of a cluster, as the agents know them.

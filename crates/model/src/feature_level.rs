@@ -33,7 +33,7 @@ impl FeatureLevel {
         "network policies, volumes, `onDrain`",
         "encryption between nodes, `sessionAffinity`, pauses by users",
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
-        "stored virtual addresses",
+        "stored virtual addresses, `dualStack`",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -66,6 +66,8 @@ impl FeatureLevel {
     pub const NFS: FeatureLevel = FeatureLevel(13);
     pub const IPV6_CALLERS: FeatureLevel = FeatureLevel(13);
     pub const STORED_ADDRESSES: FeatureLevel = FeatureLevel(14);
+    /// Only servers need this level. Agents of lower levels resolve names to IPv4 addresses only.
+    pub const DUAL_STACK: FeatureLevel = FeatureLevel(14);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

@@ -21,6 +21,9 @@ pub struct ServiceSpec {
     pub allow_from: Option<Vec<AllowRule>>,
     pub on_drain: OnDrain,
     pub session_affinity: SessionAffinity,
+    /// Whether the names of the service also lead to IPv6 addresses. Users have to choose this: clients prefer IPv6, and
+    /// many programs listen on IPv4 only, or list their callers by IPv4 addresses.
+    pub dual_stack: bool,
     /// A change to the template creates a new revision. Changes to other fields do not.
     pub template: ReplicaTemplate,
 }
@@ -38,6 +41,7 @@ impl ServiceSpec {
             allow_from: None,
             on_drain: OnDrain::default(),
             session_affinity: SessionAffinity::default(),
+            dual_stack: false,
             template,
         }
     }
@@ -55,6 +59,7 @@ impl ServiceSpec {
             allow_from,
             on_drain,
             session_affinity,
+            dual_stack,
             template,
         } = self;
         let order = if depends_on.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::DEPENDS_ON };
@@ -71,7 +76,8 @@ impl ServiceSpec {
             SessionAffinity::None => FeatureLevel::FIRST,
             SessionAffinity::ClientAddress => FeatureLevel::SESSION_AFFINITY,
         };
-        order.max(policy).max(access).max(drain).max(affinity).max(template.needs())
+        let ipv6 = if *dual_stack { FeatureLevel::DUAL_STACK } else { FeatureLevel::FIRST };
+        order.max(policy).max(access).max(drain).max(affinity).max(ipv6).max(template.needs())
     }
 }
 

@@ -77,6 +77,9 @@ enum Destination {
     Any,
     Port(u16),
     Address(Ipv4Addr),
+    /// Any IPv6 address. A filter for a single one would return all other flows on many kernels: `ctnetlink_filter_match_tuple`
+    /// inverts the comparison.
+    Ipv6,
 }
 
 impl Scope {
@@ -85,7 +88,8 @@ impl Scope {
         let destination = match service {
             Service::Port { protocol: own, port } if own == protocol => Destination::Port(port),
             Service::Port { .. } => return None,
-            Service::Address(address) => Destination::Address(address),
+            Service::Address(IpVersion::V4, address) => Destination::Address(address),
+            Service::Address(IpVersion::V6, _) => Destination::Ipv6,
         };
         Some(Scope { protocol, destination })
     }
@@ -216,7 +220,8 @@ fn is_outdated(
     host: &[IpAddr],
 ) -> bool {
     let (address, port) = flow.destination;
-    let of_address = sandbox_address(address).and_then(|address| services.get(&Service::Address(address)));
+    let of_address =
+        sandbox_address(address).and_then(|address| services.get(&Service::Address(flow.version, address)));
     if of_address.is_some() && !flow.translated {
         // The flow began before this host knew the virtual address, and leads nowhere.
         return true;
@@ -244,8 +249,12 @@ fn is_outdated(
 fn flows(socket: &mut Socket, versions: &[IpVersion], scope: Scope) -> Result<Vec<Flow>, Error> {
     let mut all = Vec::new();
     for version in versions {
-        // Virtual addresses are IPv4 addresses.
-        if *version == IpVersion::V4 || !matches!(scope.destination, Destination::Address(_)) {
+        let is_in_scope = match scope.destination {
+            Destination::Any | Destination::Port(_) => true,
+            Destination::Address(_) => *version == IpVersion::V4,
+            Destination::Ipv6 => *version == IpVersion::V6,
+        };
+        if is_in_scope {
             all.extend(flows_of(socket, *version, scope)?);
         }
     }
@@ -255,7 +264,7 @@ fn flows(socket: &mut Socket, versions: &[IpVersion], scope: Scope) -> Result<Ve
 fn flows_of(socket: &mut Socket, version: IpVersion, scope: Scope) -> Result<Vec<Flow>, Error> {
     let step = "list the flows that conntrack knows";
     let by_destination = match scope.destination {
-        Destination::Any => 0,
+        Destination::Any | Destination::Ipv6 => 0,
         Destination::Port(_) => uapi::FILTER_BY_DESTINATION_PORT,
         Destination::Address(_) => uapi::FILTER_BY_DESTINATION,
     };
@@ -336,7 +345,7 @@ mod tests {
         let to =
             |address, port| Balanced { backends: vec![Backend { address, port }], ..Balanced::default() };
         let services = Services::from([
-            (Service::Address(VIRTUAL), to(A, None)),
+            (Service::Address(IpVersion::V4, VIRTUAL), to(A, None)),
             (Service::Port { protocol: Protocol::Udp, port: 53 }, to(B, Some(53))),
         ]);
         let sandboxes = [Subnet::PRIVATE_QUARTER].into();
@@ -374,7 +383,7 @@ mod tests {
 
     #[test]
     fn many_scopes_of_a_protocol_are_merged() {
-        let of = |count: u8| (0..count).map(|last| Service::Address([10, 96, 0, last].into()));
+        let of = |count: u8| (0..count).map(|last| Service::Address(IpVersion::V4, [10, 96, 0, last].into()));
         let scopes = |count, protocol| of(count).filter_map(move |service| Scope::of(service, protocol));
         let few: BTreeSet<_> = scopes(4, Protocol::Tcp).collect();
         assert_eq!(merged(&few), few.iter().copied().collect::<Vec<_>>());

@@ -176,7 +176,7 @@ fn tables(names: &Names) -> Vec<Check> {
     let port = Service::Port { protocol: Protocol::Tcp, port: 80 };
     let to = |port| Balanced { backends: vec![Backend { address, port }], ..Balanced::default() };
     services.insert(port, to(Some(80)));
-    services.insert(Service::Address(unused), to(None));
+    services.insert(Service::Address(IpVersion::V4, unused), to(None));
     let published = firewall.restrict(&policies(address)).and_then(|_| firewall.publish(services));
     let affinity = match firewall.supports_affinity() {
         Ok(true) => Ok("the kernel chooses replicas by the address of the client".to_string()),

@@ -260,10 +260,15 @@ impl Network {
         Ok(sandbox)
     }
 
+    /// Whether the sandboxes of this host have IPv6 addresses.
+    pub fn has_ipv6(&self) -> bool {
+        self.factory.versions().contains(&IpVersion::V6)
+    }
+
     /// Returns the IPv6 address of a sandbox, and the ports at which its programs accept IPv6 connections. `None` for a
     /// missing sandbox, and on a host without IPv6.
     pub fn ipv6(&self, id: &str) -> Result<Option<Ipv6>, Error> {
-        if !self.factory.versions().contains(&IpVersion::V6) {
+        if !self.has_ipv6() {
             return Ok(None);
         }
         let Some(pin) = self.pins().get(id).map(|held| held.pin.clone()) else { return Ok(None) };

@@ -5,6 +5,7 @@ use std::{fmt, net::Ipv4Addr};
 use crate::{
     error::Error,
     firewall::services::{Backend, Balanced, Service, Services},
+    ip::IpVersion,
 };
 
 /// The transport protocol of a published port.
@@ -67,7 +68,16 @@ pub struct VirtualService {
     pub address: Ipv4Addr,
     /// The address of each backend, in any order; duplicates are ignored.
     pub backends: Vec<Ipv4Addr>,
+    /// The backends behind the IPv6 form of the address. Hosts without IPv6 ignore them.
+    pub ipv6_backends: Vec<Ipv4Addr>,
     pub affinity: Affinity,
+}
+
+impl VirtualService {
+    /// Returns a service that distributes IPv4 connections round-robin, and refuses IPv6 connections.
+    pub fn new(address: Ipv4Addr, backends: Vec<Ipv4Addr>) -> VirtualService {
+        VirtualService { address, backends, ipv6_backends: Vec::new(), affinity: Affinity::None }
+    }
 }
 
 /// Converts the lists to a map; fails if a port is 0, or if a port or an address occurs twice.
@@ -89,11 +99,13 @@ pub(crate) fn services(
             return Err(Error::PublishedTwice { port, protocol });
         }
     }
-    for VirtualService { address, backends, affinity } in virtual_services {
-        let backends = backends.iter().map(|address| Backend { address: *address, port: None });
-        let balanced = Balanced { backends: sorted(backends), affinity: *affinity, accepts_ipv6: false };
-        if services.insert(Service::Address(*address), balanced).is_some() {
-            return Err(Error::VirtualAddressTwice { address: *address });
+    for VirtualService { address, backends, ipv6_backends, affinity } in virtual_services {
+        for (version, backends) in [(IpVersion::V4, backends), (IpVersion::V6, ipv6_backends)] {
+            let backends = backends.iter().map(|address| Backend { address: *address, port: None });
+            let balanced = Balanced { backends: sorted(backends), affinity: *affinity, accepts_ipv6: false };
+            if services.insert(Service::Address(version, *address), balanced).is_some() {
+                return Err(Error::VirtualAddressTwice { address: *address });
+            }
         }
     }
     Ok(services)

@@ -64,6 +64,7 @@ fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
         slot: replica.slot.get(),
         address_ipv4: replica.address.into(),
         is_ready: replica.is_ready,
+        has_ipv6: replica.has_ipv6,
     };
     let caller = |caller: &ListedCaller| wire::Caller {
         service: Some((&caller.service).into()),
@@ -105,6 +106,7 @@ fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) -> wire::Li
         ports: listed.ports.iter().map(Into::into).collect(),
         policy: listed.allow_from.as_deref().map(policy_to_wire),
         session_affinity: v1::SessionAffinity::from(listed.session_affinity).into(),
+        dual_stack: listed.dual_stack,
     }
 }
 
@@ -120,6 +122,7 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
                 wire.session_affinity,
                 "session_affinity",
             )?,
+            dual_stack: wire.dual_stack,
         };
         Ok((field::required(wire.key, "key")?, Arc::new(listed)))
     }
@@ -133,6 +136,7 @@ impl TryFrom<wire::ListedReplica> for ListedReplica {
             slot: field::slot(wire.slot)?,
             address: Ipv4Addr::from(wire.address_ipv4),
             is_ready: wire.is_ready,
+            has_ipv6: wire.has_ipv6,
         })
     }
 }

@@ -47,6 +47,7 @@ impl From<&ServiceSpec> for v1::ServiceSpec {
             allow_from: allow_from_to_wire(spec.allow_from.as_deref()),
             on_drain: v1::OnDrain::from(spec.on_drain).into(),
             session_affinity: v1::SessionAffinity::from(spec.session_affinity).into(),
+            dual_stack: spec.dual_stack,
         }
     }
 }
@@ -67,6 +68,7 @@ impl TryFrom<v1::ServiceSpec> for ServiceSpec {
                 wire.session_affinity,
                 "session_affinity",
             )?,
+            dual_stack: wire.dual_stack,
             template: field::required(wire.template, "template")?,
         })
     }

@@ -13,6 +13,7 @@ use std::{
 
 use model::{Name, ServiceKey, Slot};
 use names::{ServicePort, ServiceRecords, Sockets, Zone};
+use network::Network;
 use supervision::KeptSockets;
 use tokio::sync::watch;
 
@@ -27,8 +28,13 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Names(watch::Sender<Arc<Zone>>);
 
 impl Names {
-    pub(crate) fn set_services(&self, services: &BTreeMap<ServiceKey, ServiceEndpoints>) {
-        let services = services.iter().map(|(key, endpoints)| (key.clone(), records(endpoints))).collect();
+    pub(crate) fn set_services(&self, services: &BTreeMap<ServiceKey, ServiceEndpoints>, network: &Network) {
+        let mut services: BTreeMap<_, _> =
+            services.iter().map(|(key, endpoints)| (key.clone(), records(endpoints))).collect();
+        if !network.has_ipv6() {
+            // The replicas of this host could not connect to such addresses.
+            services.values_mut().for_each(|records| records.with_ipv6.clear());
+        }
         let new = Zone::new(services, BTreeMap::new());
         self.0.send_modify(|zone| *zone = Arc::new(new.with_callers_of(zone)));
     }
@@ -61,10 +67,12 @@ fn records(endpoints: &ServiceEndpoints) -> ServiceRecords {
         protocol: port.protocol,
         port: port.port,
     };
+    let virtual_ipv6 = endpoints.listed.virtual_address.filter(|_| endpoints.listed.dual_stack);
     ServiceRecords {
         virtual_address: endpoints.listed.virtual_address,
         slots: by_number(&endpoints.slots),
         starting: by_number(&endpoints.starting),
+        with_ipv6: endpoints.with_ipv6.iter().copied().chain(virtual_ipv6).collect(),
         ports: endpoints.listed.ports.iter().map(port).collect(),
     }
 }

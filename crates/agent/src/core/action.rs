@@ -123,6 +123,8 @@ pub struct ServiceEndpoints {
     pub slots: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
     /// The replicas that are not ready yet.
     pub starting: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
+    /// The replicas that others reach by name over IPv6. Empty unless the service is dual-stack.
+    pub with_ipv6: BTreeSet<Ipv4Addr>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

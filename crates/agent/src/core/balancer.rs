@@ -12,8 +12,8 @@ use std::{
 };
 
 use model::{
-    Assignment, Directory, DirectoryUpdate, ListedService, NodeId, ObservedIpv6, Phase, Protocol, ServiceKey,
-    SessionAffinity, Slot, Timestamp, reserved_ports,
+    Assignment, Directory, DirectoryUpdate, ListedReplica, ListedService, NodeId, ObservedIpv6, Phase,
+    Protocol, ServiceKey, SessionAffinity, Timestamp, reserved_ports,
 };
 
 use network::Policies;
@@ -225,32 +225,38 @@ fn services<'a>(
     for replica in replicas.filter(|replica| replica.record.phase < Phase::Stopping) {
         if let Some(address) = replica.address() {
             let assignment = &replica.record.assignment;
-            // The directory may not have the service yet.
-            let endpoints = services.entry(assignment.service.clone()).or_default();
-            endpoints.add(assignment.slot, address, replica.record.ready_since.is_some());
+            let listed = ListedReplica {
+                service: assignment.service.clone(),
+                slot: assignment.slot,
+                address,
+                is_ready: replica.record.ready_since.is_some(),
+                has_ipv6: replica.ipv6().is_some(),
+            };
+            add_replica(&mut services, &listed);
         }
     }
     let elsewhere = directory.nodes().iter().filter(|(_, listing)| listing.subnet.is_some());
     let (silent, answering): (Vec<_>, Vec<_>) = elsewhere.partition(|(node, _)| unreachable.contains(node));
     for replica in answering.iter().flat_map(|(_, listing)| &listing.replicas) {
-        let endpoints = services.entry(replica.service.clone()).or_default();
-        endpoints.add(replica.slot, replica.address, replica.is_ready);
+        add_replica(&mut services, replica);
     }
     let is_served = |service: &ServiceKey| services.get(service).is_some_and(|of| !of.slots.is_empty());
     let silent = silent.iter().flat_map(|(_, listing)| &listing.replicas);
     let fallback: Vec<_> =
         silent.filter(|replica| replica.is_ready && !is_served(&replica.service)).collect();
     for replica in fallback {
-        let endpoints = services.entry(replica.service.clone()).or_default();
-        endpoints.add(replica.slot, replica.address, replica.is_ready);
+        add_replica(&mut services, replica);
     }
     services
 }
 
-impl ServiceEndpoints {
-    fn add(&mut self, slot: Slot, address: Ipv4Addr, is_ready: bool) {
-        let slots = if is_ready { &mut self.slots } else { &mut self.starting };
-        slots.entry(slot).or_default().insert(address);
+fn add_replica(services: &mut Services, replica: &ListedReplica) {
+    // The directory may not have the service yet.
+    let endpoints = services.entry(replica.service.clone()).or_default();
+    let slots = if replica.is_ready { &mut endpoints.slots } else { &mut endpoints.starting };
+    slots.entry(replica.slot).or_default().insert(replica.address);
+    if replica.has_ipv6 && endpoints.listed.dual_stack {
+        endpoints.with_ipv6.insert(replica.address);
     }
 }
 

@@ -133,6 +133,7 @@ mod tests {
             slot: Slot::new(1).unwrap(),
             address: address(number),
             is_ready: true,
+            has_ipv6: false,
         };
         let caller = ListedCaller { service: key(last), address: address(9) };
         Arc::new(DirectoryEntry {

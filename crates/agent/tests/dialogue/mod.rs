@@ -316,6 +316,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         slot: Slot::new(1).unwrap(),
         address: *backend.ip(),
         is_ready: true,
+        has_ipv6: accepts_ipv6,
     };
     let listing = DirectoryEntry {
         name: format!("n{host}").parse().unwrap(),

@@ -57,7 +57,10 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
     page.fact("replicas", counts);
     page.fact("name", format_args!("{}.{}.wharf.internal", service.key.name, service.key.namespace));
     if let Some(address) = service.virtual_address {
-        page.fact("address", address);
+        match service.spec.dual_stack {
+            true => page.fact("addresses", format_args!("{address}, {}", model::ipv6_address(address))),
+            false => page.fact("address", address),
+        }
     }
     rollout(&mut page, service, clock);
     if !found.waiting_on.is_empty() {

@@ -182,6 +182,8 @@ pub async fn plan(
         check_support(manifest.spec.allow_from.as_ref() == rules, NETWORK_POLICIES)?;
         let affinity = resolved.as_ref().map(|spec| spec.session_affinity).unwrap_or_default();
         check_support(manifest.spec.session_affinity == affinity, "`sessionAffinity`")?;
+        let dual_stack = resolved.as_ref().is_some_and(|spec| spec.dual_stack);
+        check_support(manifest.spec.dual_stack == dual_stack, "`dualStack`")?;
     }
     if !keep_replicas(&mut manifests.services, &changes.results) {
         return Ok(Plan { manifests, changes });

@@ -33,6 +33,7 @@ spec:
   update: { minReady: 7s }
   allowFrom: [{ service: front, ports: [http] }, { namespace: backoffice }]
   sessionAffinity: client-address
+  dualStack: true
   sidecars:
     - { name: meter, image: meter:1, stopSignal: INT }
     - { name: log, image: log:1 }

@@ -69,6 +69,7 @@ spec:
     - { addresses: 192.168.7.9 }
     - { addresses: 10.0.0.0/8 }
   sessionAffinity: client-address
+  dualStack: true
   initContainers:
     - name: migrate
       image: shop/migrate:1

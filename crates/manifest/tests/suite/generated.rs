@@ -133,6 +133,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 allow_from,
                 on_drain,
                 session_affinity,
+                dual_stack: replicas % 3 == 0,
                 template: template.clone(),
             })
         })

@@ -2,14 +2,15 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
+use model::ipv6_address;
 use simple_dns::{
     CLASS, Label, Name, ResourceRecord,
-    rdata::{A, PTR, RData, SOA, SRV},
+    rdata::{A, AAAA, PTR, RData, SOA, SRV},
 };
 
 use super::{
     lookup::Subject,
-    message::{Question, TYPE_A, TYPE_ANY, TYPE_PTR, TYPE_SOA, TYPE_SRV},
+    message::{Question, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_PTR, TYPE_SOA, TYPE_SRV},
     zone::{Owner, Service, ServicePort},
 };
 
@@ -42,6 +43,11 @@ pub fn answer(subject: &Subject<'_>, question: &Question, random: usize) -> Opti
             let (ttl, mut addresses) = addresses(service, *slot);
             rotate(&mut addresses, random);
             answer.answers = addresses.into_iter().map(|address| a_record(&name, ttl, address)).collect();
+        }
+        Subject::Service(service, slot) if asks(TYPE_AAAA) => {
+            let (ttl, addresses) = addresses(service, *slot);
+            answer.answers = aaaa_records(&name, ttl, service, &addresses);
+            rotate(&mut answer.answers, random);
         }
         Subject::Port(service, slot, port) if asks(TYPE_SRV) => {
             add_srv(&mut answer, &name, service, *slot, port, random);
@@ -101,6 +107,7 @@ fn add_srv(
         let data = SRV { priority: 0, weight: 1, port: port.port, target: target.clone() };
         answer.answers.push(ResourceRecord::new(name.clone(), CLASS::IN, REPLICA_TTL_S, RData::SRV(data)));
         answer.additional.extend(addresses.iter().map(|&address| a_record(&target, REPLICA_TTL_S, address)));
+        answer.additional.extend(aaaa_records(&target, REPLICA_TTL_S, service, addresses));
     }
 }
 
@@ -112,6 +119,20 @@ fn rotate<T>(items: &mut [T], random: usize) {
 
 fn a_record(name: &Name<'static>, ttl: u32, address: Ipv4Addr) -> ResourceRecord<'static> {
     ResourceRecord::new(name.clone(), CLASS::IN, ttl, RData::A(A { address: address.to_bits() }))
+}
+
+/// Returns a record for each of the service's addresses that has an IPv6 form.
+fn aaaa_records<'a>(
+    name: &Name<'static>,
+    ttl: u32,
+    service: &Service<'_>,
+    addresses: impl IntoIterator<Item = &'a Ipv4Addr>,
+) -> Vec<ResourceRecord<'static>> {
+    let record = |address: &Ipv4Addr| {
+        let data = AAAA { address: ipv6_address(*address).to_bits() };
+        ResourceRecord::new(name.clone(), CLASS::IN, ttl, RData::AAAA(data))
+    };
+    addresses.into_iter().filter(|address| service.records.with_ipv6.contains(address)).map(record).collect()
 }
 
 /// The SOA record whose `minimum` limits how long a negative answer is cached (RFC 2308).

@@ -29,6 +29,8 @@ pub struct ServiceRecords {
     /// The replicas that are not ready yet. Only the name of their slot leads to them, if it has no ready one. So the
     /// servers of a database can find each other before they are ready.
     pub starting: BTreeMap<u32, BTreeSet<Ipv4Addr>>,
+    /// The addresses above that also have an AAAA record, with their IPv6 form.
+    pub with_ipv6: BTreeSet<Ipv4Addr>,
     pub ports: BTreeSet<ServicePort>,
 }
 

@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn services_are_published_without_affinity_if_the_kernel_lacks_it() {
-        let service = Service::Address(Ipv4Addr::new(10, 96, 0, 5));
+        let service = Service::Address(IpVersion::V4, Ipv4Addr::new(10, 96, 0, 5));
         let backends = [2, 3].map(|last| Backend { address: [10, 64, 0, last].into(), port: None }).to_vec();
         with_firewall(|mut firewall| {
             for (is_supported, expected) in [(false, Affinity::None), (true, Affinity::ClientAddress)] {

@@ -132,10 +132,10 @@ fn before_routing(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig
         tunnel::reserve_port(table, tunnel_config);
     }
     resolver::redirect(table, names, base_config);
-    virtual_addresses::dispatch(table, names);
+    virtual_addresses::dispatch(table, names, IpVersion::V4);
     let incoming = Rule::new().destination(Want::IsNot, Subnet::LOOPBACK).destination_is_local();
     dispatch(table, "incoming", incoming);
-    virtual_addresses::refuse(table, names);
+    virtual_addresses::refuse(table, names, IpVersion::V4);
 }
 
 /// Adds a rule to `sanity` that drops packets of sandboxes from foreign addresses.
@@ -167,7 +167,7 @@ fn host(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
     table.base_chain("redirects", Hook { chain_type: "filter", number: OUTPUT, priority: FILTER });
     table.rule("redirects", Rule::new().out_link(Want::Is, &names.bridge).icmp_redirect().drop());
     resolver::silence_errors(table, names);
-    virtual_addresses::refuse_host(table);
+    virtual_addresses::refuse_host(table, IpVersion::V4);
 }
 
 /// Adds the rule that sends packets for a published port to the chain of its service.

@@ -1,8 +1,8 @@
 //! The static rules for IPv6, in a table `ip6 <name>`.
 //!
-//! Its chains have the names and purposes of those for IPv4 ([`super::base`]). It lacks two subjects. Names of services
-//! lead to IPv4 addresses, so there are neither virtual addresses nor DNS queries. The host's own connections to a
-//! published port at `::1` are not translated, because packets from `::1` cannot leave the host.
+//! Its chains have the names and purposes of those for IPv4 ([`super::base`]). It lacks two subjects. Sandboxes send their
+//! DNS queries over IPv4. The host's own connections to a published port at `::1` are not translated, because packets from
+//! `::1` cannot leave the host.
 
 use std::net::Ipv4Addr;
 
@@ -13,6 +13,7 @@ use super::{
     table::{Family, Hook, INPUT, OUTPUT, PREROUTING, Table},
     tunnel,
     uapi::datatype::VERDICT,
+    virtual_addresses,
 };
 use crate::{config::Names, ip::IpVersion};
 
@@ -20,6 +21,8 @@ const V6: IpVersion = IpVersion::V6;
 const SERVICES_ID: u32 = 1;
 const HAIRPINS_ID: u32 = 2;
 const LOST_CONNECTIONS_ID: u32 = 3;
+const VIRTUAL_SERVICES_ID: u32 = 4;
+const VIRTUAL_ADDRESSES_ID: u32 = 5;
 
 /// Returns the table with new static chains. Services are not changed. `sandboxes` are the addresses of all sandboxes of
 /// this host.
@@ -31,6 +34,7 @@ pub(super) fn static_rules<'a>(
     let mut table = Table::new(&names.table, Family::Ipv6);
     table.create();
     base::service_set(&mut table, SERVICES, Some((VERDICT, 0)), SERVICES_ID);
+    virtual_addresses::sets(&mut table, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
     hairpins::set(&mut table, HAIRPINS_ID);
     hairpins::add(&mut table, sandboxes);
     lost_connections::create_chains(&mut table, V6, LOST_CONNECTIONS_ID);
@@ -40,7 +44,11 @@ pub(super) fn static_rules<'a>(
     // Policies recognise sandboxes by their addresses, and Linux does not check the sources of IPv6 packets by itself.
     table.rule("sanity", Rule::of(V6).source_is_sandbox().source_is_not_routed_back().drop());
     table.base_chain("incoming", Hook { chain_type: "nat", number: PREROUTING, priority: DESTINATION_NAT });
+    virtual_addresses::dispatch(&mut table, names, V6);
     base::dispatch(&mut table, "incoming", Rule::of(V6).destination_is_local());
+    virtual_addresses::refuse(&mut table, names, V6);
+    table.base_chain("redirects", Hook { chain_type: "filter", number: OUTPUT, priority: FILTER });
+    virtual_addresses::refuse_host(&mut table, V6);
     table.base_chain("local", Hook { chain_type: "nat", number: OUTPUT, priority: DESTINATION_NAT });
     base::dispatch(
         &mut table,

@@ -299,11 +299,12 @@ impl Firewall {
         self.check_generation()?;
         let mut services = self.with_supported_affinity(services)?;
         if !self.has_ipv6() {
+            services.retain(|service, _| !matches!(service, Service::Address(IpVersion::V6, _)));
             services.values_mut().for_each(|balanced| balanced.accepts_ipv6 = false);
         }
         let was_open = |service: &Service, balanced: &Balanced| {
             let chain = self.applied.as_ref().and_then(|applied| applied.chains.get(service));
-            chain.is_some_and(|chain| chain.versions.len() >= balanced.versions().len())
+            chain.is_some_and(|chain| chain.versions.len() >= service.versions(balanced).len())
         };
         let has_backends = services.iter().filter(|(_, balanced)| !balanced.backends.is_empty());
         let opened = has_backends.filter(|(service, balanced)| !was_open(service, balanced));

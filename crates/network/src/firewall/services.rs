@@ -28,15 +28,15 @@ use super::{
     uapi::datatype::{INET_SERVICE, INTEGER, address, pair},
     virtual_addresses::{VIRTUAL_ADDRESSES, VIRTUAL_SERVICES},
 };
-use crate::{Affinity, Protocol, ip::IpVersion};
+use crate::{Affinity, Protocol, ip::IpVersion, ipv6_address};
 
 /// The destination of connections that are distributed over backends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Service {
     /// A published port, at each address of the host.
     Port { protocol: Protocol, port: u16 },
-    /// A virtual address, with all its ports.
-    Address(Ipv4Addr),
+    /// A virtual address, with all its ports. Each version of IP has its own backends.
+    Address(IpVersion, Ipv4Addr),
 }
 
 impl Service {
@@ -44,7 +44,16 @@ impl Service {
     fn chain(self, generation: u32) -> String {
         match self {
             Service::Port { protocol, port } => format!("{protocol}-{port}.{generation}"),
-            Service::Address(address) => format!("virtual-{address}.{generation}"),
+            Service::Address(_, address) => format!("virtual-{address}.{generation}"),
+        }
+    }
+
+    /// Returns the versions of IP for which the service has a chain.
+    pub(super) fn versions(self, balanced: &Balanced) -> &'static [IpVersion] {
+        match self {
+            Service::Port { .. } if balanced.accepts_ipv6 => &[IpVersion::V4, IpVersion::V6],
+            Service::Port { .. } | Service::Address(IpVersion::V4, _) => &[IpVersion::V4],
+            Service::Address(IpVersion::V6, _) => &[IpVersion::V6],
         }
     }
 
@@ -52,12 +61,12 @@ impl Service {
     fn entries(self, chain: Option<&Chain>) -> Vec<Entry> {
         let (key, map, set) = match self {
             Service::Port { protocol, port } => {
-                let set = chain.is_none().then_some(REFUSED);
+                let set = chain.is_none().then_some((IpVersion::V4, REFUSED));
                 (service_key(protocol, port).to_vec(), SERVICES, set)
             }
             // Without translation, packets to a virtual address have no destination, whether it has backends or not.
-            Service::Address(address) => {
-                (address.octets().to_vec(), VIRTUAL_SERVICES, Some(VIRTUAL_ADDRESSES))
+            Service::Address(version, address) => {
+                (address.octets().to_vec(), VIRTUAL_SERVICES, Some((version, VIRTUAL_ADDRESSES)))
             }
         };
         let in_map = chain.into_iter().flat_map(|chain| {
@@ -68,7 +77,7 @@ impl Service {
             };
             chain.versions.iter().map(entry)
         });
-        let in_set = set.map(|set| Entry { set: (IpVersion::V4, set), key: key.clone(), chain: None });
+        let in_set = set.map(|set| Entry { set, key: key.clone(), chain: None });
         in_map.chain(in_set).collect()
     }
 }
@@ -77,7 +86,8 @@ impl fmt::Display for Service {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Service::Port { protocol, port } => write!(out, "{port}/{protocol}"),
-            Service::Address(address) => write!(out, "{address}"),
+            Service::Address(IpVersion::V4, address) => write!(out, "{address}"),
+            Service::Address(IpVersion::V6, address) => write!(out, "{}", ipv6_address(*address)),
         }
     }
 }
@@ -102,12 +112,14 @@ struct Entry {
 }
 
 /// All sets and maps that contain entries of services.
-const SETS: [SetName; 5] = [
+const SETS: [SetName; 7] = [
     (IpVersion::V4, SERVICES),
     (IpVersion::V4, REFUSED),
     (IpVersion::V4, VIRTUAL_SERVICES),
     (IpVersion::V4, VIRTUAL_ADDRESSES),
     (IpVersion::V6, SERVICES),
+    (IpVersion::V6, VIRTUAL_SERVICES),
+    (IpVersion::V6, VIRTUAL_ADDRESSES),
 ];
 
 /// A backend of a service.
@@ -137,15 +149,8 @@ pub(crate) struct Balanced {
     /// Sorted and without duplicates.
     pub(crate) backends: Vec<Backend>,
     pub(crate) affinity: Affinity,
-    /// Whether all backends also accept IPv6. Always `false` for virtual addresses.
+    /// Whether all backends of a published port also accept IPv6.
     pub(crate) accepts_ipv6: bool,
-}
-
-impl Balanced {
-    /// Returns the versions of IP for which the service has a chain.
-    pub(super) fn versions(&self) -> &'static [IpVersion] {
-        if self.accepts_ipv6 { &[IpVersion::V4, IpVersion::V6] } else { &[IpVersion::V4] }
-    }
 }
 
 pub(crate) type Services = BTreeMap<Service, Balanced>;
@@ -226,7 +231,7 @@ pub(super) fn write_chains<'a>(
             tables.push(std::mem::replace(&mut table, Table::new(name, Family::Ipv4)));
             elements = 0;
         }
-        let chain = Chain { name: service.chain(generation), versions: balanced.versions() };
+        let chain = Chain { name: service.chain(generation), versions: service.versions(balanced) };
         for (version, set_id) in chain.versions.iter().copied().zip(&mut set_ids) {
             table.of(version).chain(&chain.name);
             elements += write_balancing(&mut table, version, &chain.name, balanced, set_id, turn);
@@ -342,7 +347,7 @@ mod tests {
     use super::*;
 
     const PORT: Service = Service::Port { protocol: Protocol::Tcp, port: 80 };
-    const ADDRESS: Service = Service::Address(Ipv4Addr::new(10, 96, 0, 5));
+    const ADDRESS: Service = Service::Address(IpVersion::V4, Ipv4Addr::new(10, 96, 0, 5));
 
     fn backends(last: &[u8]) -> Balanced {
         let backend = |last: &u8| Backend { address: [10, 64, 0, *last].into(), port: None };

@@ -3,14 +3,14 @@
 //! Packets of sandboxes to a virtual address are translated to a backend before they are routed, so the host needs no
 //! route to it. The map `virtual_services` leads from each address with backends to its chain ([`super::services`]).
 //! The set `virtual_addresses` contains all addresses. Packets to them that were not translated are refused or dropped:
-//! they would otherwise leave the host through its default route.
+//! they would otherwise leave the host through its default route. The tables of both versions of IP have these rules.
 
 use super::{
     rule::{Rule, Want, state},
     table::{Hook, PREROUTING, SetShape, Table},
     uapi::datatype::VERDICT,
 };
-use crate::{Protocol, config::Names};
+use crate::{Protocol, config::Names, ip::IpVersion};
 
 pub(super) const VIRTUAL_SERVICES: &str = "virtual_services";
 pub(super) const VIRTUAL_ADDRESSES: &str = "virtual_addresses";
@@ -28,20 +28,21 @@ pub(super) fn sets(table: &mut Table<'_>, services_id: u32, addresses_id: u32) {
 
 /// Adds rules to `incoming` that send packets of sandboxes to the chain of a service. [`super::base`] explains why the
 /// rule occurs twice.
-pub(super) fn dispatch(table: &mut Table<'_>, names: &Names) {
-    let from_sandbox = Rule::new().in_link(Want::Is, &names.bridge).dispatch_address(VIRTUAL_SERVICES);
+pub(super) fn dispatch(table: &mut Table<'_>, names: &Names, version: IpVersion) {
+    let from_sandbox = Rule::of(version).in_link(Want::Is, &names.bridge).dispatch_address(VIRTUAL_SERVICES);
     table.rule("incoming", from_sandbox.clone());
     table.rule("incoming", from_sandbox);
 }
 
 /// Adds the chain `unserved`: it refuses new connections to addresses without backends, and drops packets that
 /// conntrack cannot assign to a connection. A reset would end the connection that such a packet belongs to.
-pub(super) fn refuse(table: &mut Table<'_>, names: &Names) {
+pub(super) fn refuse(table: &mut Table<'_>, names: &Names, version: IpVersion) {
     table.base_chain(
         "unserved",
         Hook { chain_type: "filter", number: PREROUTING, priority: AFTER_TRANSLATION },
     );
-    let untranslated = || Rule::new().in_link(Want::Is, &names.bridge).destination_in(VIRTUAL_ADDRESSES);
+    let untranslated =
+        || Rule::of(version).in_link(Want::Is, &names.bridge).destination_in(VIRTUAL_ADDRESSES);
     let new = || untranslated().connection_state(state::NEW);
     table.rule("unserved", new().protocol(Protocol::Tcp).reject_with_reset());
     table.rule("unserved", new().reject_as_unreachable());
@@ -49,8 +50,8 @@ pub(super) fn refuse(table: &mut Table<'_>, names: &Names) {
 }
 
 /// Adds rules to `redirects` that refuse connections of the host itself, which are not translated.
-pub(super) fn refuse_host(table: &mut Table<'_>) {
-    let to_virtual = || Rule::new().destination_in(VIRTUAL_ADDRESSES);
+pub(super) fn refuse_host(table: &mut Table<'_>, version: IpVersion) {
+    let to_virtual = || Rule::of(version).destination_in(VIRTUAL_ADDRESSES);
     table.rule("redirects", to_virtual().protocol(Protocol::Tcp).reject_with_reset());
     table.rule("redirects", to_virtual().reject_as_unreachable());
 }

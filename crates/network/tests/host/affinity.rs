@@ -80,7 +80,8 @@ fn sandboxes_reach_the_same_backend_at_the_virtual_address_and_the_published_por
         let network = test_host.open();
         let sandboxes = test_host.sandboxes_with_servers(&network, 3);
         let backends = sandboxes.iter().map(|sandbox| sandbox.address).collect();
-        let service = VirtualService { address: VIRTUAL, backends, affinity: Affinity::ClientAddress };
+        let service =
+            VirtualService { affinity: Affinity::ClientAddress, ..VirtualService::new(VIRTUAL, backends) };
         network.publish(&ports(&sandboxes), &[service]).unwrap();
         let clients = (0..12).map(|index| {
             let address = [10, 77, 0, 100 + index].into();

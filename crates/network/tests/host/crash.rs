@@ -45,7 +45,7 @@ fn victim() {
         });
         let address = Ipv4Addr::new(10, 96, 0, (round % 7) as u8);
         let backends = backends.iter().take(1).map(|(address, _)| *address).collect();
-        network.publish(&all, &[VirtualService { address, backends, affinity: Affinity::None }]).unwrap();
+        network.publish(&all, &[VirtualService::new(address, backends)]).unwrap();
         if round % 3 != 0 {
             network.remove_sandbox(&id).unwrap();
             addresses.release(&id);

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use network::{Abandon, Affinity, Echo, Protocol, Sandbox, VirtualService};
+use network::{Abandon, Echo, Protocol, Sandbox, VirtualService};
 
 use crate::{
     hosts::{Pair, theirs},
@@ -76,7 +76,7 @@ fn clients_that_only_wait_for_a_lost_host_are_disconnected() {
         let virtual_address = Ipv4Addr::new(10, 96, 0, 5);
         let publish = |sandboxes: &[Sandbox]| {
             let backends = sandboxes.iter().map(|sandbox| sandbox.address).collect();
-            let service = VirtualService { address: virtual_address, backends, affinity: Affinity::None };
+            let service = VirtualService::new(virtual_address, backends);
             pair.here.publish(&[published(Protocol::Tcp, sandboxes)], &[service]).unwrap();
         };
         // The agent continues to use the replicas on a lost host if a service has no others.

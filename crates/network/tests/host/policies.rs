@@ -8,7 +8,7 @@ use std::{
 };
 
 use network::{
-    Affinity, Config, Network, NewSandboxes, Policies, Policy, PolicyRule, PolicySource, Protocol, Sandbox,
+    Config, Network, NewSandboxes, Policies, Policy, PolicyRule, PolicySource, Protocol, Sandbox,
     VirtualService, ipv6_address,
 };
 
@@ -51,7 +51,7 @@ fn guard(guarded: &[&Sandbox], rules: Vec<PolicyRule>, friends: &[&Sandbox], kno
 }
 
 fn service(backend: &Sandbox) -> [VirtualService; 1] {
-    [VirtualService { address: VIRTUAL, backends: vec![backend.address], affinity: Affinity::None }]
+    [VirtualService::new(VIRTUAL, vec![backend.address])]
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use network::{Affinity, Config, Network, Overlay, Peer, Protocol, Sandbox, Subnet, VirtualService};
+use network::{Config, Network, Overlay, Peer, Protocol, Sandbox, Subnet, VirtualService};
 
 use crate::test_host::{
     GATEWAY, HOST, INNER, OUTER, TestHost, ask, connect, enter, ip, published, read_line, run, serve,
@@ -58,11 +58,7 @@ fn an_upgrade_keeps_connections_and_replaces_the_previous_rules() {
         // The previous ports stay published until the first publication.
         enter(&client.netns, || ask((HOST, OUTER))).unwrap();
         let virtual_address = [10, 96, 0, 5].into();
-        let service = VirtualService {
-            address: virtual_address,
-            backends: vec![sandboxes[1].address],
-            affinity: Affinity::None,
-        };
+        let service = VirtualService::new(virtual_address, vec![sandboxes[1].address]);
         network.publish(&[published(Protocol::Tcp, &sandboxes[1..2])], &[service]).unwrap();
         for destination in [(HOST, OUTER), (virtual_address, INNER)] {
             let seen = enter(&client.netns, || ask(destination)).unwrap();

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use network::{Affinity, Echo, Sandbox, VirtualService};
+use network::{Echo, Sandbox, VirtualService, ipv6_address};
 
 use crate::{
     hosts::Pair,
@@ -20,7 +20,7 @@ const VIRTUAL: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 5);
 
 fn service(backends: &[&Sandbox]) -> [VirtualService; 1] {
     let backends = backends.iter().map(|sandbox| sandbox.address).collect();
-    [VirtualService { address: VIRTUAL, backends, affinity: Affinity::None }]
+    [VirtualService::new(VIRTUAL, backends)]
 }
 
 /// Asks four times over TCP and four times over UDP; returns the names of the servers and the addresses they saw.
@@ -64,10 +64,10 @@ fn connections_are_distributed_over_backends_on_two_hosts_and_keep_the_clients_a
     });
 }
 
-fn is_refused_at_once() {
+fn is_refused_at_once(address: IpAddr) {
     let started = Instant::now();
-    assert_eq!(ask((VIRTUAL, INNER)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
-    let udp = UdpClient::to((VIRTUAL, INNER)).ask();
+    assert_eq!(ask((address, INNER)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+    let udp = UdpClient::to((address, INNER)).ask();
     assert_eq!(udp.unwrap_err().kind(), ErrorKind::ConnectionRefused);
     assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
 }
@@ -78,14 +78,14 @@ fn an_address_without_backends_refuses_at_once() {
         let network = test_host.open();
         let sandboxes = test_host.sandboxes_with_servers(&network, 2);
         network.publish(&[], &service(&[])).unwrap();
-        enter(&sandboxes[0].netns, is_refused_at_once);
+        enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
         // The host's default route makes no difference.
         ip(&format!("route add default via {OUTSIDE}"));
-        enter(&sandboxes[0].netns, is_refused_at_once);
+        enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
         network.publish(&[], &service(&[&sandboxes[1]])).unwrap();
         assert_eq!(enter(&sandboxes[0].netns, || ask((VIRTUAL, INNER))).unwrap().name, "b");
         network.publish(&[], &service(&[])).unwrap();
-        enter(&sandboxes[0].netns, is_refused_at_once);
+        enter(&sandboxes[0].netns, || is_refused_at_once(VIRTUAL.into()));
     });
 }
 
@@ -227,5 +227,53 @@ fn an_address_that_is_listed_twice_is_refused() {
         let [service] = service(&[]);
         let error = test_host.open().publish(&[], &[service.clone(), service]).unwrap_err().to_string();
         assert_eq!(error, "the virtual address 10.96.0.5 is listed twice: one service can have it");
+    });
+}
+
+fn dual_stack(backends: &[&Sandbox], ipv6_backends: &[&Sandbox]) -> [VirtualService; 1] {
+    let [ipv4] = service(backends);
+    [VirtualService { ipv6_backends: ipv6_backends.iter().map(|sandbox| sandbox.address).collect(), ..ipv4 }]
+}
+
+#[test]
+fn ipv6_connections_are_distributed_over_the_backends_that_have_ipv6() {
+    with_and_without_bridge_netfilter(|test_host| {
+        let pair = Pair::connected(test_host);
+        let (a, z) = pair.sandboxes_with_servers(test_host);
+        let to = (ipv6_address(VIRTUAL), INNER);
+        let answers = || {
+            let answers = enter(&a.netns, || [ask(to).unwrap(), UdpClient::to(to).ask().unwrap()]);
+            let mut seen = answers.map(|answer| (answer.name, answer.seen));
+            seen.sort();
+            seen
+        };
+        let answer = |name: &str, seen| (name.to_owned(), IpAddr::from(ipv6_address(seen)));
+        pair.here.publish(&[], &dual_stack(&[&a, &z], &[&a, &z])).unwrap();
+        assert_eq!(answers(), [answer("a", GATEWAY), answer("z", a.address)]);
+        pair.here.publish(&[], &dual_stack(&[&a, &z], &[&z])).unwrap();
+        assert_eq!(answers(), [answer("z", a.address), answer("z", a.address)]);
+
+        pair.here.publish(&[], &service(&[&a, &z])).unwrap();
+        enter(&a.netns, || is_refused_at_once(to.0.into()));
+        assert_eq!(ask_repeatedly(&a, INNER).1.len(), 2, "IPv4 still has both backends");
+    });
+}
+
+#[test]
+fn ipv6_udp_flows_leave_a_removed_backend_also_after_a_restart() {
+    with_test_host(|test_host| {
+        let network = test_host.open();
+        let sandboxes = test_host.sandboxes_with_servers(&network, 3);
+        let [a, b, client] = &sandboxes[..] else { unreachable!() };
+        let udp = enter(&client.netns, || UdpClient::to((ipv6_address(VIRTUAL), INNER)));
+        for backend in [a, b] {
+            network.publish(&[], &dual_stack(&[a, b], &[backend])).unwrap();
+            assert_eq!(udp.ask().unwrap().name, backend.id);
+        }
+        drop(network);
+        let network = test_host.open();
+        assert_eq!(enter(&client.netns, || ask((ipv6_address(VIRTUAL), INNER))).unwrap().name, "b");
+        network.publish(&[], &dual_stack(&[a, b], &[a])).unwrap();
+        assert_eq!(udp.ask().unwrap().name, "a");
     });
 }

@@ -34,6 +34,9 @@ pub struct ServiceSpec {
     pub allow_from: ::core::option::Option<AllowFrom>,
     #[prost(enumeration = "SessionAffinity", tag = "11")]
     pub session_affinity: i32,
+    /// Whether the names of the service also lead to IPv6 addresses.
+    #[prost(bool, tag = "12")]
+    pub dual_stack: bool,
 }
 /// The callers that may connect to the replicas of a service. All others are refused.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6597,6 +6600,9 @@ pub mod directory {
         pub address_ipv4: u32,
         #[prost(bool, tag = "4")]
         pub is_ready: bool,
+        /// Whether the replica also has the IPv6 form of its address.
+        #[prost(bool, tag = "5")]
+        pub has_ipv6: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct ListedService {
@@ -6612,6 +6618,9 @@ pub mod directory {
         pub policy: ::core::option::Option<Policy>,
         #[prost(enumeration = "super::SessionAffinity", tag = "5")]
         pub session_affinity: i32,
+        /// Whether the names of the service also lead to IPv6 addresses.
+        #[prost(bool, tag = "6")]
+        pub dual_stack: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

@@ -244,8 +244,15 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
             }
         });
     let endpoints = option::of(btree_set(endpoint, 0..4));
-    let replica = (key(), slot(), address(), bool::ANY)
-        .prop_map(|(service, slot, address, is_ready)| ListedReplica { service, slot, address, is_ready });
+    let replica = (key(), slot(), address(), bool::ANY, bool::ANY).prop_map(
+        |(service, slot, address, is_ready, has_ipv6)| ListedReplica {
+            service,
+            slot,
+            address,
+            is_ready,
+            has_ipv6,
+        },
+    );
     let caller = (key(), address()).prop_map(|(service, address)| ListedCaller { service, address });
     let encryption = prop_oneof![
         Just(NodeEncryption::Unchanged),
@@ -260,9 +267,9 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
         },
     );
     let affinity = prop_oneof![Just(SessionAffinity::None), Just(SessionAffinity::ClientAddress)];
-    let listed = (option::of(address()), vec(port(), 0..3), option::of(listed_rules()), affinity)
-        .prop_map(|(virtual_address, ports, allow_from, session_affinity)| {
-            Arc::new(ListedService { virtual_address, ports, allow_from, session_affinity })
+    let listed = (option::of(address()), vec(port(), 0..3), option::of(listed_rules()), affinity, bool::ANY)
+        .prop_map(|(virtual_address, ports, allow_from, session_affinity, dual_stack)| {
+            Arc::new(ListedService { virtual_address, ports, allow_from, session_affinity, dual_stack })
         })
         .boxed();
     let services = btree_map(key(), listed.clone(), 0..3);

@@ -42,6 +42,7 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 image_policy,
                 allow_from,
                 on_drain: if replicas % 2 == 0 { OnDrain::Wait } else { OnDrain::Move },
+                dual_stack: replicas % 3 == 0,
                 ..ServiceSpec::new(template)
             }
         },

@@ -40,6 +40,7 @@ impl State {
             && service.spec.allow_from == apply.spec.allow_from
             && service.spec.on_drain == apply.spec.on_drain
             && service.spec.session_affinity == apply.spec.session_affinity
+            && service.spec.dual_stack == apply.spec.dual_stack
             && service.spec.template == apply.spec.template;
         let is_same = same_spec && service.labels == apply.labels && service.annotations == apply.annotations;
         // Applying the same manifest retries a failed rollout, because the cause may be outside of the manifest. Older
@@ -318,6 +319,9 @@ fn describe_change(old: &ServiceSpec, new: &ServiceSpec, same_template: bool) ->
     }
     if old.session_affinity != new.session_affinity {
         words.push("session affinity changed".to_owned());
+    }
+    if old.dual_stack != new.dual_stack {
+        words.push("`dualStack` changed".to_owned());
     }
     if old.image_policy != new.image_policy {
         words.push("image policy changed".to_owned());

@@ -4,7 +4,10 @@ mod messages;
 mod names;
 mod properties;
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, Ipv6Addr},
+};
 
 use model::{Name, Protocol, ServiceKey};
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, Question, ResourceRecord, TYPE, rdata::RData};
@@ -33,8 +36,8 @@ fn service(
             .iter()
             .map(|(slot, ips)| (*slot, ips.iter().copied().map(Ipv4Addr::from).collect()))
             .collect(),
-        starting: BTreeMap::new(),
         ports: ports.iter().map(port).collect(),
+        ..ServiceRecords::default()
     }
 }
 
@@ -51,6 +54,17 @@ fn zone() -> Zone {
             ServiceRecords {
                 starting: BTreeMap::from([(1, [Ipv4Addr::new(10, 4, 0, 1)].into())]),
                 ..service(None, &[], &[("http", 80)])
+            },
+        ),
+        (
+            key("default", "dual"),
+            ServiceRecords {
+                with_ipv6: [[10, 8, 0, 6], [10, 6, 0, 1]].map(Ipv4Addr::from).into(),
+                ..service(
+                    Some([10, 8, 0, 6]),
+                    &[(1, &[[10, 6, 0, 1]]), (2, &[[10, 6, 0, 2]])],
+                    &[("http", 80)],
+                )
             },
         ),
         (key("default", "many"), service(None, &[(1, &many)], &[])),
@@ -112,6 +126,7 @@ fn describe(decision: &Decision) -> String {
 fn record(record: &ResourceRecord<'_>) -> String {
     let data = match &record.rdata {
         RData::A(a) => Ipv4Addr::from_bits(a.address).to_string(),
+        RData::AAAA(a) => Ipv6Addr::from_bits(a.address).to_string(),
         RData::SRV(srv) => format!("{}:{}", srv.target, srv.port),
         RData::PTR(name) => name.to_string(),
         RData::SOA(soa) => return format!("SOA({}) {}s", record.name, soa.minimum),

@@ -188,3 +188,21 @@ fn addresses_rotate() {
     };
     assert_eq!([0, 1, 2, 3].map(first), ["1", "2", "3", "1"].map(|last| format!("db.shop=10.2.0.{last}")));
 }
+
+#[test]
+fn addresses_with_an_ipv6_form_have_aaaa_records() {
+    check(
+        UNKNOWN,
+        &[
+            ("dual AAAA", "NoError dual=fd77:6861:7266::a08:6 5s"),
+            ("dual A", "NoError dual=10.8.0.6 5s"),
+            ("1.dual AAAA", "NoError 1.dual=fd77:6861:7266::a06:1 1s"),
+            ("2.dual AAAA", "NoError SOA() 1s"),
+            (
+                "_http._tcp.1.dual SRV",
+                "NoError _http._tcp.1.dual=1.dual.default.wharf.internal:80 1s + \
+                 1.dual.default.wharf.internal=10.6.0.1 1s 1.dual.default.wharf.internal=fd77:6861:7266::a06:1 1s",
+            ),
+        ],
+    );
+}
