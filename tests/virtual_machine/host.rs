@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
 use tests::{
-    vm::{Debian, Machine, ScriptOutput},
+    vm::{Builder, Debian, Machine, ScriptOutput},
     wait_for,
 };
 
@@ -30,12 +30,16 @@ impl Host {
 
     /// Boots a host without a cluster.
     pub fn boot(name: &str) -> Host {
-        Host::boot_kernel(name, Debian::default())
+        Host::boot_with(Machine::builder(name))
     }
 
     pub fn boot_kernel(name: &str, kernel: Debian) -> Host {
+        Host::boot_with(Machine::builder(name).kernel(kernel))
+    }
+
+    pub fn boot_with(builder: Builder) -> Host {
         let hello = include_str!("../../manifests/hello.yaml");
-        let builder = Machine::builder(name).kernel(kernel).disk_mib(1024).file("/root/hello.yaml", hello);
+        let builder = builder.disk_mib(1024).file("/root/hello.yaml", hello);
         let machine = builder.file("/root/box.tar", busybox_archive()).start();
         let before = everything(&machine);
         Host { machine, before }

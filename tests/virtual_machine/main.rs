@@ -13,3 +13,4 @@ mod kernels;
 mod machine;
 mod nfs;
 mod packaged;
+mod quotas;

@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
 };
 
-use crate::{ContainerSpec, FeatureLevel, Millis, Name, OnPartition, ValueRef};
+use crate::{Bytes, ContainerSpec, FeatureLevel, Millis, Mount, Name, OnPartition, ValueRef};
 
 /// The specification of a replica. Its containers share one network namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +75,15 @@ impl ReplicaTemplate {
     /// Returns the names of the volumes that the replica uses.
     pub fn volumes(&self) -> BTreeSet<&Name> {
         self.containers().flat_map(ContainerSpec::volumes).collect()
+    }
+
+    /// Returns the size limit of a volume: the smallest one that its mounts state.
+    pub fn volume_size(&self, volume: &Name) -> Option<Bytes> {
+        let size = |mount: &Mount| match mount {
+            Mount::Volume { name, size, .. } => size.filter(|_| name == volume),
+            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+        };
+        self.containers().flat_map(|container| &container.mounts).filter_map(size).min()
     }
 
     /// Whether at most one replica of a slot may run at a time: the node stops it before it is replaced elsewhere, or it

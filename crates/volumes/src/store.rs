@@ -106,6 +106,7 @@ impl VolumeStore {
             self.finish_removal(name)?;
         }
         let path = self.path(name);
+        let mut mark = Mark::default();
         match (self.marks.read(name)?, is_there(&path)?) {
             (Some(_), true) => return Ok(path),
             (Some(_), false) => return Err(Error::Missing { path }),
@@ -113,11 +114,14 @@ impl VolumeStore {
             (None, true) => {}
             (None, false) => {
                 self.check_disk()?;
-                self.make(&path, fill)?;
+                self.make(&path, |new| {
+                    mark.project = self.start_counting(name, new);
+                    fill(new)
+                })?;
             }
         }
         sync(&self.root)?;
-        self.marks.write(name, &Mark::default())?;
+        self.marks.write(name, &mark)?;
         Ok(path)
     }
 

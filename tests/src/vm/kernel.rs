@@ -10,13 +10,15 @@ use super::cpio::Initramfs;
 
 /// The kernel modules that wharf and the virtual hardware need. The kernel loads most of them automatically, as on any
 /// Debian host.
-const MODULES: [&str; 18] = [
+const MODULES: [&str; 20] = [
     "kernel/net/netfilter/",
     "kernel/net/bridge/",
     "kernel/net/ipv4/netfilter/",
     "kernel/net/ipv6/netfilter/",
     "kernel/fs/overlayfs/",
     "kernel/fs/ext4/",
+    "kernel/fs/xfs/",
+    "kernel/fs/quota/",
     "kernel/fs/nfs/",
     "kernel/fs/nfsd/",
     "kernel/crypto/",

@@ -26,7 +26,7 @@ impl Host {
     ) -> Result<Vec<String>, Failure> {
         let mut notes = Vec::new();
         for mount in &container.mounts {
-            let Mount::Volume { name, target, size, .. } = mount else { continue };
+            let Mount::Volume { name, target, .. } = mount else { continue };
             let id =
                 assignment.volumes.get(name).ok_or_else(|| Failure::NoCopy { volume: name.to_string() })?;
             let (namespace, slot) = (assignment.service.namespace.clone(), assignment.slot);
@@ -37,7 +37,7 @@ impl Host {
                 let (uid, gid) = of_image.filter(|_| of_user == (0, 0)).unwrap_or(of_user);
                 Ok(Owner { uid, gid, mode: MODE })
             })?;
-            notes.extend(self.limit_volume(&key, *id, *size)?);
+            notes.extend(self.limit_volume(&key, *id, assignment.template.volume_size(name))?);
             values.mounts.insert(target.clone(), path);
         }
         Ok(notes)

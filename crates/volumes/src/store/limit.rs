@@ -4,14 +4,15 @@
 //! (setquota(8)). Both are system calls without a safe interface, and this crate has no unsafe code, so the programs of
 //! e2fsprogs and quota-tools make them.
 //!
-//! Processes with CAP_SYS_RESOURCE are not limited, and so neither are copies.
+//! The file system counts only entries that were created after the directory got its id. So every directory gets one
+//! while it is empty: before it receives the files of an image, a move or a backup, and whether or not it has a limit yet.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rustix::fs::{AtFlags, CWD, StatxFlags};
+use rustix::fs::{AtFlags, CWD, IFlags, StatxFlags};
 
 use super::marks::Mark;
 use super::name::CopyName;
@@ -34,56 +35,89 @@ struct Mount {
     has_project_quotas: bool,
 }
 
+/// Why a directory gets no project or no limit.
+enum Refusal {
+    /// The reason says what an administrator can do.
+    Unsupported(String),
+    Failed(Error),
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        Refusal::Failed(error)
+    }
+}
+
 impl VolumeStore {
-    /// Limits the size of a volume; `None` removes its limit.
-    ///
-    /// The first limit has to be set before the volume has content, because the file system only counts what was created
-    /// later.
+    /// Limits the size of a volume, including its present content; `None` removes its limit.
     pub fn limit(&self, name: &CopyName, bytes: Option<u64>) -> Result<Limit, Error> {
         let _changes = self.lock();
+        match self.set_limit(name, bytes) {
+            Ok(()) => Ok(Limit::Enforced),
+            Err(Refusal::Unsupported(reason)) => Ok(Limit::Unsupported { reason }),
+            Err(Refusal::Failed(error)) => Err(error),
+        }
+    }
+
+    /// Gives a new, empty directory a project id. `None` if that is impossible: the volume then works without limits.
+    pub(super) fn start_counting(&self, name: &CopyName, directory: &Path) -> Option<u32> {
+        match self.quota_mount(directory).and_then(|_| self.assign_project(name, directory)) {
+            Ok(project) => Some(project),
+            Err(Refusal::Unsupported(_)) => None,
+            Err(Refusal::Failed(error)) => {
+                tracing::warn!(
+                    error = &error as &dyn std::error::Error,
+                    "a new volume cannot have a size limit"
+                );
+                None
+            }
+        }
+    }
+
+    fn set_limit(&self, name: &CopyName, bytes: Option<u64>) -> Result<(), Refusal> {
         let path = self.path(name);
         if !is_there(&path)? {
-            return Err(Error::Missing { path });
+            return Err(Error::Missing { path }.into());
         }
         let mark = self.marks.read(name)?.unwrap_or_default();
-        if bytes.is_none() && mark.project.is_none() {
-            return Ok(Limit::Enforced);
+        if bytes.is_none() && !mark.was_limited {
+            return Ok(());
         }
-        let mount = match mount_of(&path)? {
-            Some(mount) if mount.has_project_quotas => mount,
-            mount => return Ok(Limit::Unsupported { reason: reason(mount, &self.root) }),
-        };
-        let project = match mark.project {
-            Some(project) => project,
-            None if fs::read_dir(&path).at("list", &path)?.next().is_some() => {
-                let reason = "the volume had content before its first limit, which would not be counted";
-                return Ok(Limit::Unsupported { reason: reason.to_owned() });
-            }
-            None => self.new_project(name)?,
-        };
-        // The mark is first, so that no other volume gets the same project.
-        self.marks.write(name, &Mark { project: Some(project), ..mark })?;
-        let project = project.to_string();
+        let mount = self.quota_mount(&path)?;
+        let project = mark.project.map_or_else(|| self.assign_project(name, &path), Ok)?;
+        if !mark.was_limited {
+            self.marks.write(name, &Mark { project: Some(project), was_limited: true, ..mark })?;
+        }
         let kibibytes = bytes.map_or(0, |bytes| bytes.div_ceil(1024).max(1)).to_string();
-        let commands = [
-            ("setquota", "quota", vec!["-P", &project, "0", &kibibytes, "0", "0"], &mount.point),
-            ("chattr", "e2fsprogs", vec!["-p", &project, "+P"], &path),
-        ];
-        for (program, package, arguments, path) in commands {
-            match Command::new(program).args(arguments).arg(path).output() {
-                Ok(output) if output.status.success() => {}
-                Ok(output) => {
-                    let message = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-                    return Err(io::Error::other(message)).at("limit the size of", path);
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    let reason = format!("the program {program} is missing: install the package {package}");
-                    return Ok(Limit::Unsupported { reason });
-                }
-                Err(error) => return Err(error).at("limit the size of", path),
-            }
+        run("setquota", "quota", &["-P", &project.to_string(), "0", &kibibytes, "0", "0"], &mount.point)
+    }
+
+    /// Returns the file system of a directory if it has project quotas.
+    fn quota_mount(&self, directory: &Path) -> Result<Mount, Refusal> {
+        match mount_of(directory)? {
+            Some(mount) if mount.has_project_quotas => Ok(mount),
+            mount => Err(Refusal::Unsupported(reason(mount, &self.root))),
         }
-        Ok(Limit::Enforced)
+    }
+
+    /// Gives an empty directory a new project id, and returns it.
+    fn assign_project(&self, name: &CopyName, directory: &Path) -> Result<u32, Refusal> {
+        // Projects cannot be nested: the directory would leave the administrator's quota, and could not be renamed.
+        let root = fs::File::open(&self.root).at("open", &self.root)?;
+        if rustix::fs::ioctl_getflags(root).at("look at", &self.root)?.contains(IFlags::PROJECT_INHERIT) {
+            let root = self.root.display();
+            return Err(Refusal::Unsupported(format!(
+                "{root} has a project quota itself: remove it with chattr -P"
+            )));
+        }
+        if fs::read_dir(directory).at("list", directory)?.next().is_some() {
+            let reason =
+                "its files were created without project quotas: move the volume, or restore a backup of it";
+            return Err(Refusal::Unsupported(reason.to_owned()));
+        }
+        let project = self.new_project(name)?;
+        run("chattr", "e2fsprogs", &["-p", &project.to_string(), "+P"], directory)?;
+        Ok(project)
     }
 
     /// Returns an unused project id. It depends on the name, so that the id of a removed volume is not used again while its
@@ -96,6 +130,20 @@ impl VolumeStore {
         let ids = (0..).map(|offset| u32::from_le_bytes(start).wrapping_add(offset) | 1 << 30);
         Ok(ids.into_iter().find(|id| *id != u32::MAX && !used.contains(id)).unwrap_or(1 << 30))
     }
+}
+
+/// Runs a program of a package, with a path as its last argument.
+fn run(program: &str, package: &str, arguments: &[&str], path: &Path) -> Result<(), Refusal> {
+    let error = match Command::new(program).args(arguments).arg(path).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let reason = format!("the program {program} is missing: install the package {package}");
+            return Err(Refusal::Unsupported(reason));
+        }
+        Err(error) => error,
+    };
+    Err(error).at("set a quota on", path).map_err(Refusal::Failed)
 }
 
 fn reason(mount: Option<Mount>, root: &Path) -> String {

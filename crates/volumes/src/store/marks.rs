@@ -12,8 +12,10 @@ use crate::error::{At, Error};
 pub(super) struct Mark {
     /// Whether the removal of the directory has begun.
     pub(super) is_removing: bool,
-    /// The project id by which the file system counts its size, once it has a limit.
+    /// The project id by which the file system counts its size.
     pub(super) project: Option<u32>,
+    /// Whether the project has ever had a limit. Other volumes do not need the programs that change limits.
+    pub(super) was_limited: bool,
 }
 
 #[derive(Debug)]
@@ -68,13 +70,32 @@ impl Marks {
 impl Mark {
     fn to_text(self) -> String {
         let state = if self.is_removing { "removing" } else { "created" };
-        let project = self.project.map(|project| format!("project {project}\n"));
+        let unlimited = if self.was_limited { "" } else { "unlimited\n" };
+        let project = self.project.map(|project| format!("project {project}\n{unlimited}"));
         format!("{state}\n{}", project.unwrap_or_default())
     }
 
     /// Parses a mark. Without a known state, the directory counts as created, which protects its data.
     fn parse(text: &str) -> Mark {
         let project = text.lines().find_map(|line| line.strip_prefix("project ")?.parse().ok());
-        Mark { is_removing: text.lines().next() == Some("removing"), project }
+        let was_limited = project.is_some() && !text.lines().any(|line| line == "unlimited");
+        Mark { is_removing: text.lines().next() == Some("removing"), project, was_limited }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_marks_is_stable() {
+        for (text, is_removing, project, was_limited) in [
+            ("created\n", false, None, false),
+            ("removing\nproject 7\n", true, Some(7), true),
+            ("created\nproject 7\nunlimited\n", false, Some(7), false),
+        ] {
+            let mark = Mark { is_removing, project, was_limited };
+            assert_eq!((Mark::parse(text), mark.to_text().as_str()), (mark, text));
+        }
     }
 }

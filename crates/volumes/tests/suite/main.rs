@@ -5,7 +5,6 @@
 mod archive;
 mod changes;
 mod copying;
-mod quota;
 mod snapshot;
 mod sources;
 mod store;
