@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read, Write},
-    net::{Ipv6Addr, SocketAddr, TcpStream},
+    net::{IpAddr, Ipv6Addr, SocketAddr, TcpStream},
     time::Duration,
 };
 
@@ -104,14 +104,25 @@ fn names_of_dual_stack_services_lead_to_replicas_over_ipv6() {
             });
         }
     };
-    expect("web", &["Could not resolve host"]);
+    // getent(1) prefers IPv6.
+    let resolve = || {
+        let found = run_inside(callers[0].into(), "getent hosts web");
+        found.split(' ').next().and_then(|word| word.parse::<IpAddr>().ok()).expect(&found)
+    };
+    let expect_no_record = || {
+        wait_for("an IPv4 address", SOON, || match resolve() {
+            IpAddr::V4(_) => Ok(()),
+            other => Err(other),
+        })
+    };
+    expect_no_record();
 
     apply(&service("  dualStack: true\n"));
     expect("web", &["hello from web-1", "hello from web-2"]);
     expect("2.web", &["hello from web-2"]);
     assert_eq!(hosts.cluster.pids("web"), replicas, "the change replaced no replica");
-    let resolved = run_inside(callers[0].into(), "getent hosts web");
-    let address: Ipv6Addr = resolved.split(' ').next().and_then(|word| word.parse().ok()).expect(&resolved);
+    let address = resolve();
+    assert!(address.is_ipv6(), "{address}");
     let described = hosts.cluster.ok(&["describe", "web"]);
     assert!(described.contains(&address.to_string()), "{address}: {described}");
 
@@ -122,7 +133,7 @@ fn names_of_dual_stack_services_lead_to_replicas_over_ipv6() {
 
     // Clients that remember the address are refused at once, and can try IPv4.
     apply(&service(""));
-    expect("web", &["Could not resolve host"]);
+    expect_no_record();
     expect(&format!("[{address}]"), &["Failed to connect"]);
     hosts.end();
 }

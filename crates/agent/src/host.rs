@@ -279,6 +279,10 @@ impl Host {
         self.state().answered.remove(id);
     }
 
+    pub(crate) fn has_ipv6(&self) -> bool {
+        self.network.has_ipv6()
+    }
+
     /// Returns how others reach a replica over IPv6.
     pub(crate) fn ipv6(&self, replica: ReplicaId) -> Result<Option<ObservedIpv6>, network::Error> {
         let port = |(protocol, port)| match protocol {

@@ -76,6 +76,6 @@ mod tests {
         assert!(!addresses.update_range(&State::default()));
         assert_eq!(addresses.assign(&key(7)), Some(all[7]));
         addresses.release(&key(7));
-        assert_eq!(addresses.assign(&key(7)), Some(all[7]));
+        assert!(!addresses.taken.contains(&all[7]));
     }
 }

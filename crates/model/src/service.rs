@@ -1,6 +1,9 @@
 //! A service: the spec that a user declared, and the revision and rollout that the cluster runs for it.
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, Ipv6Addr},
+};
 
 use crate::{
     AllowRule, CountOrPercent, FeatureLevel, Generation, Millis, Name, NodeLoss, OnDrain, PlacementRules,
@@ -172,11 +175,16 @@ pub struct Service {
     /// Set when a user deletes the service. It is removed once its replicas have stopped.
     pub deleting_since: Option<Timestamp>,
     /// The address at which replicas reach the service. `None` if the cluster's address range has no room for it, and
-    /// below [`FeatureLevel::STORED_ADDRESSES`].
+    /// below [`FeatureLevel::STORED_ADDRESSES`]. No plan depends on it, so a change keeps the version.
     pub virtual_address: Option<Ipv4Addr>,
 }
 
 impl Service {
+    /// Returns the IPv6 form of the virtual address if the service is dual-stack.
+    pub fn virtual_ipv6_address(&self) -> Option<Ipv6Addr> {
+        self.virtual_address.filter(|_| self.spec.dual_stack).map(subnet::ipv6_address)
+    }
+
     /// Returns the desired number of replicas: 0 for a service that is being deleted.
     pub fn wanted(&self) -> u32 {
         if self.deleting_since.is_some() { 0 } else { self.spec.replicas }

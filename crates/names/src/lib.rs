@@ -10,7 +10,7 @@
 //! | `_PORT._tcp.SERVICE.NAMESPACE.wharf.internal`, or `_udp` | SRV: one for each slot with a ready replica |
 //! | an address of a service or replica in `in-addr.arpa` or `ip6.arpa` | PTR |
 //!
-//! The caller's namespace and the domain can be omitted.
+//! The caller's namespace and the domain can be omitted. Dual-stack services have AAAA records beside the A records.
 
 mod core;
 mod exchange;

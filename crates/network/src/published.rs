@@ -100,6 +100,7 @@ pub(crate) fn services(
         }
     }
     for VirtualService { address, backends, ipv6_backends, affinity } in virtual_services {
+        // Both addresses always exist, so that clients that remember an IPv6 address are refused at once.
         for (version, backends) in [(IpVersion::V4, backends), (IpVersion::V6, ipv6_backends)] {
             let backends = backends.iter().map(|address| Backend { address: *address, port: None });
             let balanced = Balanced { backends: sorted(backends), affinity: *affinity, accepts_ipv6: false };

@@ -3,7 +3,9 @@
 
 mod support;
 
-use model::{Desired, ReplicaId, RevisionNumber, ServiceKey, Slot, StopReason, Version};
+use model::{
+    Desired, FeatureLevel, ReplicaId, ReplicaRange, RevisionNumber, ServiceKey, Slot, StopReason, Version,
+};
 use proptest::prelude::*;
 use store::{Command, State, Step};
 use support::{Speak, apply_of, key, node_info, restored, spec};
@@ -16,6 +18,8 @@ enum Word {
     Scale { name: String, replicas: u32 },
     Delete { name: String },
     Register { node: u64 },
+    Raise,
+    SetRange(ReplicaRange),
     Place { replica: u64, node: u64 },
     Progress { name: String, steps: Vec<Step>, is_stale: bool },
 }
@@ -49,6 +53,8 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 fn any_word() -> impl Strategy<Value = Word> {
     let steps = prop::collection::vec(any_step(), 0..5);
+    let ranges = "10\\.(64|128)\\.0\\.0/(10|16|20)"
+        .prop_filter_map("a range", |text| ReplicaRange::new(text.parse().ok()?).ok());
     prop_oneof![
         4 => (any_name(), 1..6u64, 0..4u32, 80..84u16)
             .prop_map(|(name, nonce, replicas, port)| Word::Apply { name, nonce, replicas, port }),
@@ -56,6 +62,8 @@ fn any_word() -> impl Strategy<Value = Word> {
         1 => (any_name(), 0..4u32).prop_map(|(name, replicas)| Word::Scale { name, replicas }),
         1 => any_name().prop_map(|name| Word::Delete { name }),
         1 => (1..4u64).prop_map(|node| Word::Register { node }),
+        1 => Just(Word::Raise),
+        1 => ranges.prop_map(Word::SetRange),
         3 => (0..12u64, 1..4u64).prop_map(|(replica, node)| Word::Place { replica, node }),
         6 => (any_name(), steps, prop::bool::weighted(0.1))
             .prop_map(|(name, steps, is_stale)| Word::Progress { name, steps, is_stale }),
@@ -73,6 +81,8 @@ fn command(state: &State, word: Word) -> Command {
         Word::Scale { name, replicas } => Command::Scale { service: key(&name), replicas, at },
         Word::Delete { name } => Command::Delete { service: key(&name), at },
         Word::Register { node } => Command::Register { info: node_info(node), at },
+        Word::Raise => Command::Raise { to: FeatureLevel::NEWEST },
+        Word::SetRange(range) => Command::SetReplicaRange { range, at },
         Word::Place { replica, node } => {
             let placements =
                 vec![store::ReplicaPlacement { replica: ReplicaId(replica), node: model::NodeId(node) }];
@@ -135,6 +145,8 @@ proptest! {
             prop_assert_eq!(&leader, &follower, "after {:?}", &command);
             let snapshot = restored(&leader);
             prop_assert_eq!(&snapshot, &leader, "after {:?}", &command);
+            let mut addresses = leader.services().filter_map(|service| service.virtual_address);
+            prop_assert!(addresses.all(|address| leader.virtual_range().contains(address)), "after {:?}", &command);
             if answer.is_err() {
                 prop_assert_eq!(parts(&leader), parts(&before), "refused {:?}", command);
             }

@@ -142,6 +142,8 @@ impl WorkerContext {
                 if let Err(error) = self.try_nfs(id.replica, Some(id.container.clone())).await {
                     return self.report(Event::Started { id, result: Err(error) });
                 }
+                let main = &assignment.template.main;
+                let is_ready_at_once = id.container == main.name && main.health.readiness.is_none();
                 let starting = id.clone();
                 let start = move |host: &Host| {
                     let started_at = Instant::now();
@@ -151,6 +153,10 @@ impl WorkerContext {
                 let started = limited(&self.starts, &self.host, start).await;
                 let result = started.unwrap_or_else(|panic| Err(ActionError::of_node(panic)));
                 let runs = result.is_ok();
+                // A replica without probes is ready with the next event, and then needs its IPv6 address.
+                if runs && is_ready_at_once {
+                    ipv6::report_address(&self.host, &id, address, &self.events);
+                }
                 self.report(Event::Started { id: id.clone(), result });
                 if runs {
                     monitor::spawn(self.host.clone(), id, self.events.clone());

@@ -67,7 +67,10 @@ fn records(endpoints: &ServiceEndpoints) -> ServiceRecords {
         protocol: port.protocol,
         port: port.port,
     };
-    let virtual_ipv6 = endpoints.listed.virtual_address.filter(|_| endpoints.listed.dual_stack);
+    // Without ready replicas, the record stays: some clients resolve a name only when they start.
+    let mut ready = endpoints.slots.values().flatten();
+    let is_served = endpoints.slots.is_empty() || ready.any(|address| endpoints.with_ipv6.contains(address));
+    let virtual_ipv6 = endpoints.listed.virtual_address.filter(|_| endpoints.listed.dual_stack && is_served);
     ServiceRecords {
         virtual_address: endpoints.listed.virtual_address,
         slots: by_number(&endpoints.slots),
@@ -121,4 +124,35 @@ fn bind(address: SocketAddrV4) -> io::Result<Sockets> {
     let sockets = Sockets::bind(address)?;
     KeptSockets::keep(&sockets.udp, &sockets.tcp);
     Ok(sockets)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::ListedService;
+
+    use super::*;
+
+    #[test]
+    fn dual_stack_services_have_an_ipv6_address_unless_all_ready_replicas_lack_one() {
+        let [service, a, b] = [1, 2, 3].map(|last| Ipv4Addr::new(10, 0, 0, last));
+        for (dual_stack, ready, with_ipv6, expected) in [
+            (false, vec![], vec![], vec![]),
+            (true, vec![], vec![], vec![service]),
+            (true, vec![a, b], vec![b], vec![service, b]),
+            (true, vec![a], vec![b], vec![b]),
+        ] {
+            let listed =
+                ListedService { virtual_address: Some(service), dual_stack, ..ListedService::default() };
+            let endpoints = ServiceEndpoints {
+                listed: Arc::new(listed),
+                slots: (1..)
+                    .filter_map(Slot::new)
+                    .zip(ready.into_iter().map(|address| [address].into()))
+                    .collect(),
+                with_ipv6: with_ipv6.into_iter().collect(),
+                ..ServiceEndpoints::default()
+            };
+            assert_eq!(Vec::from_iter(records(&endpoints).with_ipv6), expected, "{endpoints:?}");
+        }
+    }
 }

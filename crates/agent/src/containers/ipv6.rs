@@ -3,8 +3,9 @@
 //! Many programs listen on IPv4 addresses only. The load balancer sends IPv6 clients directly to replicas that accept
 //! them; for others, the agent forwards the connections (`connectivity/ipv6_ports.rs`).
 
-use std::{convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, net::Ipv4Addr, time::Duration};
 
+use model::{ObservedIpv6, ipv6_address};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
@@ -24,6 +25,14 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
         sleep(pause).await;
         pause = (pause * 2).min(LAST_PAUSE);
         observe(host, id, events).await;
+    }
+}
+
+/// Reports the address of a replica that has just started, without taking the time to list its ports.
+pub(crate) fn report_address(host: &Host, id: &ContainerId, address: Ipv4Addr, events: &EventSender) {
+    if host.has_ipv6() {
+        let ipv6 = ObservedIpv6 { address: ipv6_address(address), ports: BTreeSet::new() };
+        let _ = events.send(LoopEvent::Core(Event::Ipv6Observed { id: id.clone(), ipv6 }));
     }
 }
 

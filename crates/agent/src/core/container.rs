@@ -158,7 +158,8 @@ impl Replica {
         let ready = started_up && self.probe_spec(index, ProbeKind::Readiness).is_none();
         let startup = (!started_up).then(|| Prober::eager(since));
         self.record.containers[index].stage = Stage::Running { pid, since, started_up, ready };
-        self.live[index] = Live { startup, healthy_since: ready.then_some(since), ..Live::default() };
+        let ipv6 = self.live[index].ipv6.take();
+        self.live[index] = Live { startup, healthy_since: ready.then_some(since), ipv6, ..Live::default() };
         if started_up {
             self.begin_steady_probes(index, since);
         }

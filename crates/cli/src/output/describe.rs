@@ -57,9 +57,9 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
     page.fact("replicas", counts);
     page.fact("name", format_args!("{}.{}.wharf.internal", service.key.name, service.key.namespace));
     if let Some(address) = service.virtual_address {
-        match service.spec.dual_stack {
-            true => page.fact("addresses", format_args!("{address}, {}", model::ipv6_address(address))),
-            false => page.fact("address", address),
+        match service.virtual_ipv6_address() {
+            Some(ipv6) => page.fact("addresses", format_args!("{address}, {ipv6}")),
+            None => page.fact("address", address),
         }
     }
     rollout(&mut page, service, clock);

@@ -41,6 +41,7 @@ pub fn service(found: &ServiceView) -> Json {
         "waitingOn": found.waiting_on.iter().map(|waiting| waiting.text.clone()).collect::<Vec<_>>(),
         "createdAt": utc(service.created_at),
         "address": service.virtual_address,
+        "ipv6Address": service.virtual_ipv6_address(),
         "callers": policy::callers(found),
         "replicas": found.replicas.iter().map(replica).collect::<Vec<_>>(),
     });

@@ -324,8 +324,8 @@ pub(crate) fn shown(view: &View) -> String {
     join(words)
 }
 
-/// Formats what agents know about a service: the rules about its callers, such as ` db<-[web]`, and session affinity.
-/// Nothing if everybody may connect, and connections are distributed in turn.
+/// Formats what agents know about a service: the rules about its callers, such as ` db<-[web]`, `dualStack` and session
+/// affinity. Defaults are omitted.
 fn service(key: &ServiceKey, listed: &ListedService) -> String {
     let source = |rule: &ListedRule| match &rule.from {
         ListedSource::Service(key) => key.to_string(),
@@ -334,7 +334,10 @@ fn service(key: &ServiceKey, listed: &ListedService) -> String {
     };
     let rules =
         listed.allow_from.as_ref().map(|rules| rules.iter().map(source).collect::<Vec<_>>().join(" "));
-    let rules = rules.map(|rules| format!(" {key}<-[{rules}]")).unwrap_or_default();
+    let mut rules = rules.map(|rules| format!(" {key}<-[{rules}]")).unwrap_or_default();
+    if let Some(address) = listed.virtual_address.filter(|_| listed.dual_stack) {
+        rules += &format!(" {key} dual-stack at {address}");
+    }
     match listed.session_affinity {
         SessionAffinity::None => rules,
         SessionAffinity::ClientAddress => format!("{rules} {key} by client"),

@@ -91,6 +91,7 @@ pub(crate) fn set(declaration: &mut Declaration, field: &str) -> Option<()> {
             publish: Some(value.parse().ok()?),
         }),
         "from" => declaration.spec.allow_from = Some(rules(value)),
+        "dual-stack" => declaration.spec.dual_stack = value.parse().ok()?,
         "affinity" => {
             declaration.spec.session_affinity = match value {
                 "none" => SessionAffinity::None,

@@ -1,8 +1,8 @@
 //! The static rules for IPv6, in a table `ip6 <name>`.
 //!
-//! Its chains have the names and purposes of those for IPv4 ([`super::base`]). It lacks two subjects. Sandboxes send their
-//! DNS queries over IPv4. The host's own connections to a published port at `::1` are not translated, because packets from
-//! `::1` cannot leave the host.
+//! Its chains have the names and purposes of those for IPv4 ([`super::base`]). It has no rules for DNS, because sandboxes
+//! send their queries over IPv4. The host's own connections to a published port at `::1` are not translated, because
+//! packets from `::1` cannot leave the host.
 
 use std::net::Ipv4Addr;
 

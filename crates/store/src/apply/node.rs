@@ -98,7 +98,7 @@ impl State {
             let (range, before) = (range.range(), before.range());
             let change = format!("new nodes get their subnet of {range} instead of {before}");
             self.record(Event { at, service: None, kind: EventKind::SettingsChanged { change } });
-            // The virtual addresses of services are in the same range.
+            // Until virtual addresses are stored, the leader assigns them when it lists the nodes again.
             let nodes = self.nodes().map(|node| node.info.id).collect();
             let services = self.assign_virtual_addresses();
             return (Outcome::Done, Changes { services, nodes, ..Changes::default() });
