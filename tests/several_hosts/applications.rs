@@ -1,7 +1,10 @@
 //! A real application on three hosts: PostgreSQL, Redis, nginx, gunicorn, a worker and Java, from Debian's packages.
 //! `tests/virtual_machine/application.rs` reboots its hosts.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -16,6 +19,8 @@ use tests::{
 };
 
 const SOON: Duration = Duration::from_secs(60);
+/// The longest time in which requests may fail because the database moves.
+const MOVE: Duration = Duration::from_secs(10);
 
 fn start() -> (Hosts, Application) {
     let hosts = Hosts::start(3);
@@ -97,17 +102,27 @@ fn no_acknowledged_payment_is_lost() {
         hosts.wait_until_all_answer();
     }));
     let drained = database();
-    payments.during("a drain of the database's host", || {
+    let failed = payments.during("a drain of the database's host", || {
         ok(&["node", "drain", &drained, "--wait"]);
     });
     assert_ne!(database(), drained, "the database has moved");
+    assert_one_short_outage_of_the_database(&failed);
     ok(&["node", "uncordon", &drained]);
 
     // The clients use host 1, and the database cannot move without its host.
     let others = [2, 3].into_iter().find(|host| format!("host-{host}") != database());
     let lost = others.expect("one of two hosts has no database");
-    payments.during("a disconnected host", || {
+    // The drain has left one host without replicas.
+    nothing_failed(payments.during("a rollout to all hosts", || {
+        ok(&["scale", "web", "--replicas", "3", "--wait"]);
+        ok(&["rollout", "restart", "nginx", "--wait"]);
+    }));
+    let replicas = hosts.cluster.replicas("web");
+    assert!(replicas.iter().any(|replica| replica["node"] == format!("host-{lost}")), "{replicas:#?}");
+    let mut cut_at = Instant::now();
+    let mut failed = payments.during("a disconnected host", || {
         hosts.cut(lost, Cut::Both);
+        cut_at = Instant::now();
         let is_down = || {
             let nodes: Value = serde_json::from_str(&ok(&["get", "nodes", "-o", "json"])).expect("JSON");
             let nodes = nodes.as_array().cloned().unwrap_or_default();
@@ -118,6 +133,9 @@ fn no_acknowledged_payment_is_lost() {
         hosts.reconnect(lost);
         hosts.wait_until_all_answer();
     });
+    // A request that the lost host had already accepted cannot be answered.
+    failed.retain(|failure| failure.began > cut_at);
+    nothing_failed(failed);
 
     let acknowledged = payments.end();
     hosts.cluster.stop();
@@ -127,4 +145,13 @@ fn no_acknowledged_payment_is_lost() {
     });
     acknowledged.verify(&written);
     hosts.end();
+}
+
+fn assert_one_short_outage_of_the_database(failed: &[Failure]) {
+    // The web application answers 503 without its database. nginx answers 502 without the web application.
+    assert!(failed.iter().all(|failure| failure.error.contains(" 503 ")), "{failed:#?}");
+    let times = || failed.iter().map(|failure| failure.began);
+    let outage = times().max().zip(times().min()).map(|(last, first)| last - first).unwrap_or_default();
+    println!("the database was unavailable for {outage:.1?}");
+    assert!(outage < MOVE, "requests failed for {outage:?}");
 }

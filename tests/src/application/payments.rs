@@ -31,7 +31,7 @@ pub struct Pace {
 
 impl Pace {
     pub const FAST: Pace =
-        Pace { clients: 4, pause: Duration::from_millis(20), timeout: Duration::from_secs(5), further: 50 };
+        Pace { clients: 4, pause: Duration::from_millis(20), timeout: Duration::from_secs(15), further: 50 };
     /// For emulated hosts.
     pub const SLOW: Pace =
         Pace { clients: 2, pause: Duration::from_secs(1), timeout: Duration::from_secs(60), further: 10 };
