@@ -15,6 +15,7 @@ mod names;
 mod nodes;
 mod readme;
 mod registries;
+mod resolvers;
 mod restarts;
 mod rollouts;
 mod settings;

@@ -8,7 +8,8 @@ use std::{
 
 use tests::{
     Cluster,
-    cluster::{CommandOutput, output_with_stdin},
+    cluster::{CommandOutput, output_of, output_with_stdin},
+    leftovers,
 };
 
 use crate::images::load_busybox;
@@ -111,6 +112,11 @@ fn manifests_have_variables() {
     assert_eq!(applied.code, 0, "{applied:#?}");
     assert_eq!(sh(&cluster, "echo $MODE"), "5");
     assert_eq!(cluster.service("box")["spec"]["replicas"], 2);
+
+    let mut command = cluster.command(&["apply", "--wait", "--image", "box=box:1", "-f"]);
+    let applied = output_of(command.arg(&file).env("MODE", "inherited"));
+    assert_eq!(applied.code, 0, "{applied:#?}");
+    assert_eq!(sh(&cluster, "echo $MODE"), "inherited");
 }
 
 #[test]
@@ -183,8 +189,10 @@ fn secrets_survive_restarts_and_appear_nowhere_in_plain_text() {
         let output = cluster.ok(&shown);
         assert!(!output.contains(PASSWORD), "{shown:?}: {output}");
     }
+    assert!(!leftovers::processes().iter().any(|process| process.command.contains(PASSWORD)));
     assert_eq!(cluster.ok(&["secret", "get", "db"]), PASSWORD);
     let audit = cluster.log("server/audit.log") + &cluster.log("audit.log") + &cluster.log("server.log");
+    assert_eq!(cluster.log("server/audit.log").matches("read secret").count(), 1, "{audit}");
     assert!(!audit.contains(PASSWORD), "{audit}");
     assert_eq!(files_with(&cluster.data(), PASSWORD), Vec::<String>::new());
 

@@ -16,6 +16,7 @@ mod ports;
 mod pushes;
 mod readme;
 mod rolling;
+mod secrets;
 mod starting;
 mod volumes;
 

@@ -21,6 +21,7 @@ spec:
   command: [/bin/sh, -c, 'trap \"echo told >>/witness/said; sleep 3; echo done >>/witness/said; exit 0\" TERM; while :; do sleep 1; done']
   stopGrace: 20s
   health: none
+  env: {PASSWORD: {secret: password}}
   mounts: [{target: /witness, hostPath: {path: /root/witness, readOnly: false}}]
 ";
 
@@ -52,6 +53,7 @@ fn containers_survive_their_agent_and_stop_before_the_network_at_shutdown() {
     let host = hosts.machine(1);
     hosts.form_cluster();
     host.ok("mkdir -p /root/witness && wharf image load /root/box.tar");
+    host.ok("echo battery-staple | wharf secret set password");
     apply(host, "witness", WITNESS);
     let before = containers(host);
     assert_eq!(before.lines().count(), 1, "{before}");
@@ -68,6 +70,8 @@ fn containers_survive_their_agent_and_stop_before_the_network_at_shutdown() {
         host.ok("journalctl -o cat -u wharf-agent -n 30")
     );
 
+    // Secrets, names and load balancers work after a reboot without any server.
+    host.ok("systemctl mask wharf-server");
     host.reboot(SOON);
     assert_eq!(host.ok("cat /root/witness/said"), "told\ndone\n");
     let journal = host.ok("journalctl -b -1 -o cat -u wharf-agent -u lan");
@@ -76,6 +80,13 @@ fn containers_survive_their_agent_and_stop_before_the_network_at_shutdown() {
     wait_for("the service to run again", SOON, || {
         let running = containers(host);
         if running.lines().count() == 1 { Ok(()) } else { Err(running) }
+    });
+    assert_ne!(host.run("systemctl is-active wharf-server").code, 0);
+    let inside = "nsenter --target $(pgrep -of '^/bin/sh -c trap') --net --mount --root --env /bin/sh -c";
+    assert_eq!(host.ok(&format!("{inside} 'echo $PASSWORD'")), "battery-staple\n");
+    wait_for("the service to answer at its name", SOON, || {
+        let ping = host.run(&format!("{inside} 'ping -c 1 -W 5 witness'"));
+        if ping.code == 0 { Ok(()) } else { Err(ping) }
     });
 }
 
