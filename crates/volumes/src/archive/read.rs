@@ -24,6 +24,10 @@ pub enum ArchiveError {
     OtherFormat { what: &'static str },
     #[error("there is no tar header at byte {at}; this is not a tar archive, or it is damaged")]
     NotAHeader { at: u64 },
+    #[error(
+        "the archive ends at byte {at}, but more data follows; it is damaged, or several archives were joined"
+    )]
+    DataAfterEnd { at: u64 },
     #[error("the tar header at byte {at} has a bad {field}")]
     Malformed { at: u64, field: &'static str },
     #[error("the tar member at byte {at} has an unknown type {:?}", char::from(*.kind))]
@@ -91,11 +95,12 @@ impl<R: Read> Members<R> {
             self.skip()?;
             let at = self.at;
             let mut header = Header::new_old();
-            self.read(header.as_mut_bytes())?;
+            match self.read(header.as_mut_bytes()) {
+                Err(ArchiveError::Truncated) if at == 0 => return Err(ArchiveError::NotAHeader { at }),
+                read => read?,
+            }
             if header.as_bytes().iter().all(|byte| *byte == 0) {
-                // Also checks the rest, because compressed streams end with a checksum.
-                io::copy(&mut self.input, &mut io::sink()).map_err(ArchiveError::Read)?;
-                return Ok(None);
+                return self.check_end(at).map(|()| None);
             }
             let sum: u32 = header.as_bytes().iter().map(|byte| u32::from(*byte)).sum();
             let stored: u32 = header.as_old().cksum.iter().map(|byte| u32::from(*byte)).sum();
@@ -120,6 +125,16 @@ impl<R: Read> Members<R> {
                     return self.member(at, &header, records, size).map(Some);
                 }
             }
+        }
+    }
+
+    /// Reads everything after the block of zeros at `at`, because compressed streams end with a checksum. Further data means
+    /// that the block is a damaged header, or that several archives were joined.
+    fn check_end(&mut self, at: u64) -> Result<(), ArchiveError> {
+        match BufReader::new(&mut self.input).bytes().find(|byte| !matches!(byte, Ok(0))) {
+            None => Ok(()),
+            Some(Ok(_)) => Err(ArchiveError::DataAfterEnd { at }),
+            Some(Err(error)) => Err(ArchiveError::Read(error)),
         }
     }
 

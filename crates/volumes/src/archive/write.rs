@@ -49,6 +49,8 @@ pub fn write_archive(
         }
         Compression::Zstd => {
             let encoder = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL);
+            // The checksums of tar cover only its headers.
+            let encoder = encoder.and_then(|mut encoder| encoder.include_checksum(true).map(|()| encoder));
             let encoder = encoder.at("compress the archive of", &directory.tree().shown(b""))?;
             at(write(directory, writers, encoder)?.finish().and_then(|mut output| output.flush()))
         }

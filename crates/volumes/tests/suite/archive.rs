@@ -154,3 +154,30 @@ fn members_cannot_leave_the_directory() {
     assert!(target.join("link/escaped").is_file() && !dir.path().join("escaped").exists());
     assert_eq!(fs::metadata(dir.path().join("outside")).unwrap().nlink(), 1);
 }
+
+fn refusal(bytes: &[u8]) -> String {
+    let (_dir, _, target) = directories();
+    restore_archive(bytes, &target).unwrap_err().to_string()
+}
+
+#[test]
+fn a_changed_byte_in_a_compressed_archive_is_detected() {
+    let (_dir, source, _) = directories();
+    // Such content cannot be compressed, so only a checksum reveals a change.
+    let mut content = vec![0; 400_000];
+    blake3::Hasher::new().finalize_xof().fill(&mut content);
+    fs::write(source.join("file"), content).unwrap();
+    for compression in [Compression::Gzip, Compression::Zstd] {
+        let mut bytes = archive(&source, compression);
+        bytes[200_000] ^= 1;
+        assert!(refusal(&bytes).contains("cannot be read or decompressed"), "{compression:?}");
+    }
+}
+
+#[test]
+fn data_after_the_end_of_an_archive_and_short_texts_are_refused() {
+    let (_dir, source, _) = directories();
+    let bytes = archive(&source, Compression::None);
+    assert!(refusal(&bytes.repeat(2)).contains("more data follows"));
+    assert!(refusal(b"kind: Service\n").contains("this is not a tar archive"));
+}
