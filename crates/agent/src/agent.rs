@@ -347,6 +347,7 @@ impl Agent {
             LoopEvent::CopyImage { digest, is_there, done } => self.workers.copy(digest, is_there, done),
             LoopEvent::VolumesReported(report) => self.send_to_server(ToServer::Volumes(report)),
             LoopEvent::CollectGarbage => self.collect_garbage(),
+            LoopEvent::Ipv6Disabled => return Err(Error::Ipv6Disabled),
             LoopEvent::ImagesChanged => {
                 self.send_to_server(ToServer::Images);
                 self.collect_garbage();

@@ -30,6 +30,10 @@ pub enum Error {
     Random(#[source] std::io::Error),
     #[error("the launcher ended; containers keep running, and the next agent adopts them")]
     LauncherEnded,
+    #[error(
+        "IPv6 was disabled on this host; containers keep running, and the next agent continues with IPv4"
+    )]
+    Ipv6Disabled,
     #[error("cannot watch the launcher")]
     Launcher(#[source] std::io::Error),
     #[error("a task of the agent panicked; its message is in the log")]

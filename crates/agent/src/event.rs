@@ -34,6 +34,8 @@ pub(crate) enum LoopEvent {
     VolumesReported(VolumeReport),
     /// Requests the removal of images that neither this node nor the cluster needs.
     CollectGarbage,
+    /// The host has lost IPv6. The agent ends, because it chooses the versions of IP when it starts.
+    Ipv6Disabled,
 }
 
 /// Sends events to the event loop. Sending fails only while the agent ends.

@@ -47,6 +47,8 @@ pub enum Error {
     VirtualAddressTwice { address: Ipv4Addr },
     #[error("port 0/{protocol} cannot be published: choose a port between 1 and 65535")]
     PortZero { protocol: Protocol },
+    #[error("IPv6 was disabled on this host after the network was opened")]
+    Ipv6Disabled,
     #[error("the network was torn down")]
     TornDown,
     #[error("could not make a network namespace for a sandbox")]

@@ -23,6 +23,11 @@ pub(crate) fn versions_of_host() -> &'static [IpVersion] {
     if has_ipv6 { &[IpVersion::V4, IpVersion::V6] } else { IPV4_ONLY }
 }
 
+/// Whether an administrator has disabled IPv6. An unreadable setting does not count: the process may lack descriptors.
+pub(crate) fn is_ipv6_disabled() -> bool {
+    fs::read_to_string(IPV6_DISABLED).is_ok_and(|disabled| disabled.trim() != "0")
+}
+
 /// Lets the host forward IPv6 packets if it has IPv6. Returns the versions that sandboxes can have.
 pub(crate) fn enable_versions() -> &'static [IpVersion] {
     let versions = versions_of_host();

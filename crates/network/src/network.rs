@@ -329,9 +329,12 @@ impl Network {
 
     /// Restores objects that other programs removed: the bridge, its addresses and ports, kernel settings, the pins of
     /// sandboxes, and routes to other hosts. Costs a few milliseconds if nothing is missing. [`Network::publish`]
-    /// restores the firewall rules.
+    /// restores the firewall rules. After [`Error::Ipv6Disabled`], the network has to be opened again.
     pub fn repair(&self) -> Result<(), Error> {
         let _open = self.require_open()?;
+        if self.has_ipv6() && forwarding::is_ipv6_disabled() {
+            return Err(Error::Ipv6Disabled);
+        }
         let pins = self.pins();
         for held in pins.values() {
             let path = held.pin.path(&self.config.state_dir);

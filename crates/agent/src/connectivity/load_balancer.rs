@@ -56,9 +56,8 @@ pub(crate) fn spawn(host: Host, events: EventSender) -> watch::Sender<LoadBalanc
                     Some(&directory).filter(|directory| connected.as_ref() != Some(directory)).cloned();
                 let repairs = repaired_at.is_none_or(|at| at.elapsed() >= REPAIR_INTERVAL);
                 let publish = move || {
-                    if repairs {
-                        host.repair_network()?;
-                    }
+                    // A failed repair must not keep stopped replicas in the load balancer.
+                    let repaired = if repairs { host.repair_network() } else { Ok(()) };
                     // Without other hosts, the replicas of this one still need their ports.
                     let connected = new_directory.map_or(Ok(()), |directory| host.connect(&directory));
                     // Before the ports, which lead to new replicas.
@@ -66,7 +65,7 @@ pub(crate) fn spawn(host: Host, events: EventSender) -> watch::Sender<LoadBalanc
                         host.restrict(&policies)?;
                     }
                     host.publish(&ports, &services)?;
-                    connected
+                    repaired.and(connected)
                 };
                 match spawn_blocking(publish).await {
                     Ok(Ok(())) => {
@@ -77,6 +76,10 @@ pub(crate) fn spawn(host: Host, events: EventSender) -> watch::Sender<LoadBalanc
                     }
                     // The agent ends and has removed its network.
                     _ if configs.has_changed().is_err() => return,
+                    Ok(Err(network::Error::Ipv6Disabled)) => {
+                        let _ = events.send(LoopEvent::Ipv6Disabled);
+                        return;
+                    }
                     Ok(Err(error)) => tracing::error!(error = chain(&error), "cannot publish ports"),
                     Err(error) => tracing::error!(error = chain(&error), "cannot publish ports"),
                 }
