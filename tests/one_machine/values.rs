@@ -113,8 +113,8 @@ fn manifests_have_variables() {
     assert_eq!(sh(&cluster, "echo $MODE"), "5");
     assert_eq!(cluster.service("box")["spec"]["replicas"], 2);
 
-    let mut command = cluster.command(&["apply", "--wait", "--image", "box=box:1", "-f"]);
-    let applied = output_of(command.arg(&file).env("MODE", "inherited"));
+    let mut command = cluster.command(&["apply", "--wait", "--image", "box=box:1"]);
+    let applied = output_of(command.arg("-f").arg(&file).env("MODE", "inherited"));
     assert_eq!(applied.code, 0, "{applied:#?}");
     assert_eq!(sh(&cluster, "echo $MODE"), "inherited");
 }
@@ -195,6 +195,18 @@ fn secrets_survive_restarts_and_appear_nowhere_in_plain_text() {
     assert_eq!(cluster.log("server/audit.log").matches("read secret").count(), 1, "{audit}");
     assert!(!audit.contains(PASSWORD), "{audit}");
     assert_eq!(files_with(&cluster.data(), PASSWORD), Vec::<String>::new());
+
+    // Mistakes neither show nor change the value.
+    for argument in [PASSWORD.to_owned(), format!("{PASSWORD}==")] {
+        let refused = cluster.wharf(&["secret", "set", "db", &argument]);
+        assert!(refused.code == 1 && !refused.stderr.contains(PASSWORD), "{refused:#?}");
+    }
+    let file = cluster.folder().join("empty.yaml");
+    let manifest =
+        "apiVersion: wharf/v1\nkind: Secret\nvariables: {PW: }\nmetadata: {name: db}\nvalue: ${PW}\n";
+    fs::write(&file, manifest).expect("a file");
+    let empty = output_of(cluster.command(&["apply"]).arg("-f").arg(&file).env("PW", ""));
+    assert!(empty.code == 2 && empty.stderr.contains("`PW` of a secret is empty"), "{empty:#?}");
 
     // Its output can be applied again, and keeps the value.
     let yaml = cluster.ok(&["get", "secrets", "db", "-o", "yaml"]);

@@ -97,7 +97,11 @@ fn secrets(lines: &[&str]) -> Vec<Range<usize>> {
             let mut kinds = document.iter().filter(|line| line.contains("kind"));
             kinds.any(|line| line.to_ascii_lowercase().contains(kind))
         };
-        let has_values = document.iter().any(|line| line.starts_with("value:") || line.starts_with("data:"));
+        // A document in flow style has its fields in one line.
+        let has_field = |line: &str, field| {
+            line.starts_with(field) || (line.starts_with('{') && line.contains(&format!(" {field}")))
+        };
+        let has_values = document.iter().any(|line| has_field(line, "value:") || has_field(line, "data:"));
         is_kind("secret") || (has_values && !is_kind("config"))
     };
     ranges.filter(|(_, document)| is_secret(document)).map(|(range, _)| range).collect()

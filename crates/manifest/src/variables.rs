@@ -56,6 +56,11 @@ pub(crate) fn substitute(document: &mut Node, read: ReadVariable<'_>, is_secret:
             );
             faults.push(fault(format!("the variable `{name}` has no value"), &help));
         }
+        // CI systems pass a secret that they lack as an empty variable, and no diff would show that.
+        if is_secret && default.is_null() && value.as_deref() == Some("") {
+            let help = format!("give it a value, or allow an empty one with the default `{name}: \"\"`");
+            faults.push(fault(format!("the variable `{name}` of a secret is empty"), &help));
+        }
         // An empty value avoids further errors about the same variable.
         variables.insert(name.clone(), value.unwrap_or_default());
     }
@@ -68,7 +73,7 @@ pub(crate) fn substitute(document: &mut Node, read: ReadVariable<'_>, is_secret:
     substitution.faults
 }
 
-fn is_variable_name(name: &str) -> bool {
+pub(crate) fn is_variable_name(name: &str) -> bool {
     is_env_name(name) && !name.contains(['.', '-'])
 }
 

@@ -4,6 +4,7 @@ use crate::characters::{corrected, describe, is_quote, is_stray, look_alike};
 use crate::path::Path;
 use crate::reader::Fault;
 use crate::tree::{Kind, Node, Scalar, Value};
+use crate::variables::is_variable_name;
 use crate::yaml::scalar as quoted;
 
 /// Numbers from this one on are usually meant as thousandths of a core, because hardly any host has so many cores.
@@ -46,6 +47,7 @@ fn visit(node: &Node, path: &mut Path, values: Values, is_exact: bool, found: &m
             let warning = quotes(scalar, path, values)
                 .or_else(|| hidden(scalar, path, is_exact))
                 .or_else(|| dash(scalar, path).filter(|_| is_exact))
+                .or_else(|| undeclared_variable(scalar, path).filter(|_| values == Values::Hidden))
                 .or_else(|| cores(scalar, path));
             found.extend(warning.map(|(message, help)| Fault {
                 message,
@@ -93,6 +95,14 @@ fn dash(scalar: &Scalar, path: &Path) -> Warning {
     is_option.then(|| {
         let message = format!("`{path}` begins with a typographic dash, which no program reads as an option");
         (message, "write one or two ordinary `-` instead".to_owned())
+    })
+}
+
+fn undeclared_variable(scalar: &Scalar, path: &Path) -> Warning {
+    let name = scalar.text.strip_prefix("${")?.strip_suffix('}')?;
+    (is_variable_name(name) && !scalar.is_substituted).then(|| {
+        let message = format!("`{path}` looks like a variable, but is stored as text");
+        (message, "declare the variable in this document: `variables: { NAME: }`".to_owned())
     })
 }
 

@@ -54,8 +54,8 @@ pub struct SetValues {
     #[arg(value_parser = read_service)]
     pub name: Target,
     /// Values of a config. Values of a secret would be visible to other users of this host
-    #[arg(value_name = "KEY=VALUE", value_parser = read_text)]
-    pub texts: Vec<(String, String)>,
+    #[arg(value_name = "KEY=VALUE")]
+    pub texts: Vec<String>,
     /// Read a value from a file. By default, the key is the name of the file
     #[arg(short, long = "file", value_name = "[KEY=]FILE", value_parser = read_file)]
     pub files: Vec<(String, PathBuf)>,
@@ -66,6 +66,13 @@ pub struct SetValues {
     pub waiting: Waiting,
 }
 
+impl SetValues {
+    /// Returns the keys and values of `texts`. Clap does not parse them, because its errors would repeat a secret.
+    pub fn pairs(&self) -> Result<Vec<(String, String)>, String> {
+        self.texts.iter().map(|text| read_text(text)).collect()
+    }
+}
+
 fn read_key(text: &str) -> Result<String, String> {
     match is_key(text) {
         true => Ok(text.to_owned()),
@@ -74,7 +81,8 @@ fn read_key(text: &str) -> Result<String, String> {
 }
 
 fn read_text(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as MODE=fast")?;
+    let (key, value) =
+        text.split_once('=').ok_or_else(|| format!("{text:?} is not KEY=VALUE, such as MODE=fast"))?;
     Ok((read_key(key)?, value.to_owned()))
 }
 

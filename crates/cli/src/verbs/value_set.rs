@@ -96,13 +96,14 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
 fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, Bytes>, Failure> {
     if set.kind == ValueSetKind::Secret && !args.texts.is_empty() {
         let failure = Failure::new("a secret on the command line is visible to other users of this host");
-        let key = &args.texts[0].0;
-        return Err(failure
-            .help(format!("use standard input: `wharf secret set {} --key {key}`", set.qualified_name())));
+        return Err(failure.help(format!(
+            "use standard input: `wharf secret set {} [--key KEY] < FILE`",
+            set.qualified_name()
+        )));
     }
     let mut values = BTreeMap::new();
-    for (key, text) in &args.texts {
-        values.insert(key.clone(), Bytes::from(text.clone()));
+    for (key, text) in args.pairs().map_err(Failure::new)? {
+        values.insert(key, Bytes::from(text));
     }
     for (key, path) in &args.files {
         let unreadable = |error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);

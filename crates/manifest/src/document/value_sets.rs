@@ -140,6 +140,9 @@ impl<'a> HiddenTexts<'a> {
     fn add_source(&mut self, node: &'a Node) {
         match &node.value {
             Value::Map(entries) => {
+                let without_value =
+                    entries.iter().filter(|(key, node)| node.is_null() && key != "file" && key != "base64");
+                self.keys.extend(without_value.map(|(key, _)| key.as_str()));
                 entries.iter().filter(|(key, _)| key != "file").for_each(|(_, node)| self.add(node));
             }
             Value::Scalar(_) | Value::List(_) => self.add(node),

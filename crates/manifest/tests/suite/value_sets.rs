@@ -85,12 +85,14 @@ fn errors_do_not_contain_the_values_of_secrets() {
         "value: { bas64: hunter2 }",
         "value: hunter2\ndata: { a: hunter2 }",
         "data: { hunter2 }",
+        "value: { hunter2 }",
+        "data: { a: { hunter2 } }",
         "variables: { A: }\nvalue: x${hunter2}",
         "data: { a/hunter2: x }",
     ]
     .map(|content| document("Secret", content))
     .iter()
-    .chain([&broken])
+    .chain([&broken, &"{apiVersion: v1, kind: Secert, value: hunter2}".to_owned()])
     {
         let error = parse(content).unwrap_err();
         assert!(!error.contains("hunter2") && !error.contains("4711"), "{content}: {error}");

@@ -26,9 +26,9 @@ fn examples_and_ordinary_texts_cause_no_warning() {
 
 #[test]
 fn warnings_do_not_contain_the_values_of_secrets() {
-    let text = "apiVersion: wharf/v1\nkind: Secret\nmetadata: {name: db}\ndata: {a: “hunter2”, b: hunter2\u{200b}, c: —hunter2}\n";
+    let text = "apiVersion: wharf/v1\nkind: Secret\nmetadata: {name: db}\ndata: {a: “hunter2”, b: hunter2\u{200b}, c: —hunter2, d: '${hunter2}'}\n";
     let manifests = manifest::parse("db.yaml", text).unwrap();
     let shown = manifest::render_warnings(&manifests.warnings, &Style::PLAIN);
-    assert_eq!(manifests.warnings.len(), 3, "{shown}");
+    assert_eq!(manifests.warnings.len(), 4, "{shown}");
     assert!(!shown.contains("hunter2"), "{shown}");
 }
