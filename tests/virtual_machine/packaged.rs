@@ -85,7 +85,7 @@ fn containers_survive_their_agent_and_stop_before_the_network_at_shutdown() {
     let inside = "nsenter --target $(pgrep -of '^/bin/sh -c trap') --net --mount --root --env /bin/sh -c";
     assert_eq!(host.ok(&format!("{inside} 'echo $PASSWORD'")), "battery-staple\n");
     wait_for("the service to answer at its name", SOON, || {
-        let ping = host.run(&format!("{inside} 'ping -c 1 -W 5 witness'"));
+        let ping = host.run(&format!("{inside} 'busybox ping -c 1 -W 5 witness'"));
         if ping.code == 0 { Ok(()) } else { Err(ping) }
     });
 }
