@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use serde_json::Value;
-use tests::{Hosts, busybox::busybox_archive, hosts::Cut, wait_for};
+use tests::{Hosts, busybox::busybox_archive, cluster::signal, hosts::Cut, wait_for};
 
 /// Appends numbered rows, and acknowledges each in the log after it is on the disk. A new process continues with the
 /// next number.
@@ -85,6 +86,31 @@ fn a_volume_moves_while_its_service_writes() {
     let gap = longest_gap(&wait_for_rows(&hosts, written));
     println!("moved within {took:?}; nothing was written for {gap:.2} s");
     assert!(gap < 10.0, "{gap}");
+    hosts.end();
+}
+
+#[test]
+fn waiting_for_a_move_survives_the_restart_of_the_server() {
+    let hosts = start(2);
+    let from = place(&hosts);
+    let to = format!("host-{}", 3 - from);
+    // The paused agent keeps the move from ending before the server is killed.
+    let agent = hosts.agent(3 - from);
+    signal(agent, Signal::STOP);
+    let moved = std::thread::scope(|scope| {
+        let before = volume(&hosts)["state"].clone();
+        let moving = scope.spawn(|| hosts.cluster.wharf(&["volume", "move", "db-data", &to, "--wait"]));
+        wait_for("the move to begin", Duration::from_secs(30), || match volume(&hosts) {
+            now if now["state"] == before => Err(now),
+            _ => Ok(()),
+        });
+        signal(hosts.server(1), Signal::KILL);
+        signal(agent, Signal::CONT);
+        moving.join().expect("the command ends")
+    });
+    assert_eq!(moved.code, 0, "{moved:#?}");
+    let described = hosts.cluster.ok(&["volume", "describe", "db-data"]);
+    assert!(described.contains(&to) && described.contains(&format!("host-{from}")), "{described}");
     hosts.end();
 }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// How long reconnecting may take: enough for the restart of a host.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Shorter interruptions are not reported to the user.
 const REPORT_WAITS_AFTER: Duration = Duration::from_secs(2);

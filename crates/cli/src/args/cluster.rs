@@ -60,7 +60,8 @@ pub struct ClusterSettings {
     /// Time without heartbeats after which the replicas of a node are replaced on other nodes; 5s to 1h
     #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     pub node_lost_after: Option<Duration>,
-    /// Address range of replicas, such as 172.24.0.0/14. New nodes get 512 addresses each; existing nodes keep theirs
+    /// Address range of replicas, such as 172.24.0.0/14. New nodes get 512 addresses each; existing nodes keep theirs.
+    /// All services get new virtual addresses
     #[arg(long, value_name = "SUBNET", value_parser = read_range)]
     pub replica_range: Option<ReplicaRange>,
     #[command(flatten)]

@@ -61,9 +61,7 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
                 None => None,
             };
             client.transfer_leader(v1::TransferLeaderRequest { to }).await?;
-            let seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
-            let leader = members::leader(&seen).unwrap_or_else(|| "none".to_owned());
-            say(format_args!("server {leader} is the leader"));
+            say(format_args!("server {} is the leader", elected_leader(&mut client).await?));
             Ok(Code::Done)
         }
         Cluster::Settings(settings) => self::settings(&mut client, settings).await,
@@ -97,6 +95,22 @@ async fn status(client: &mut Client, global: &Global, output: &Output) -> Result
     }
     print(&output.render(&members::status_json(&seen), || members::status(&seen))?)?;
     Ok(Code::Done)
+}
+
+/// Waits for the end of an election, and returns the name of the leader.
+async fn elected_leader(client: &mut Client) -> Result<String, Failure> {
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
+    let began = Instant::now();
+    while began.elapsed() < TIMEOUT {
+        let seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
+        if let Some(leader) = members::leader(&seen) {
+            return Ok(leader);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(Failure::new("the leader has stepped down, but no other server was elected")
+        .help("`wharf cluster status` shows which servers are reachable"))
 }
 
 fn is_meant(member: &v1::Member, wanted: &str) -> bool {

@@ -4,7 +4,7 @@ mod archive;
 mod preparation;
 mod show;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::{Name, ServiceKey, Slot, TransferPhase, VolumeKey};
 use proto::v1;
@@ -16,6 +16,7 @@ use crate::{
     exit::{Code, Failure},
     output::{display::size, say, transfer},
     target::Target,
+    watch::{RECONNECT_TIMEOUT, is_transient},
 };
 use show::{Shown, show_details, show_list};
 
@@ -71,8 +72,19 @@ async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Vec<Shown
     answer.volumes.into_iter().map(Shown::read).collect()
 }
 
+/// Returns a volume that an earlier request has found. Waits for a server that restarts.
 async fn get(client: &mut Client, key: &VolumeKey) -> Result<Shown, Failure> {
-    let all = list(client, Some(&key.namespace)).await?;
+    let request = v1::ListVolumesRequest { namespace: Some(key.namespace.to_string()) };
+    let began = Instant::now();
+    let answer = loop {
+        match client.list_volumes(request.clone()).await {
+            Err(status) if is_transient(&status) && began.elapsed() < RECONNECT_TIMEOUT => {
+                sleep(POLL_INTERVAL).await
+            }
+            answer => break answer?.into_inner(),
+        }
+    };
+    let all: Vec<Shown> = answer.volumes.into_iter().map(Shown::read).collect::<Result<_, _>>()?;
     let found = all.into_iter().find(|shown| shown.volume.key == *key);
     found.ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))
 }

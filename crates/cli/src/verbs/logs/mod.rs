@@ -19,11 +19,9 @@ use crate::{
     exit::{Code, Failure},
     output::{clock, eprint, print_raw},
     query,
-    watch::is_transient,
+    watch::{RECONNECT_TIMEOUT, is_transient},
 };
 
-/// How long to wait for a server after the connection broke. A host needs about a minute to restart.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
