@@ -12,6 +12,7 @@
 //! | `images` | fetching and unpacking an image from a registry, compared with containerd and umoci |
 //! | `network` | traffic between hosts, compared with Docker's overlay network |
 //! | `readiness` | the time until clients notice that a replica becomes ready or unready |
+//! | `moves` | the interruption of a database of 10 GB that moves to another host; needs 40 GB in `TMPDIR` |
 //!
 //! Start reading at [`cases`], which measures services independently of the orchestrator; `wharf.rs` and `swarm.rs`
 //! implement the orchestrators. The kernel reports when processes run (`execs.rs`). Writes are measured in [`writes`].
@@ -32,6 +33,7 @@ mod execs;
 mod fleet;
 mod image;
 mod memory;
+mod moves;
 mod network;
 mod pulls;
 mod readiness;
@@ -47,7 +49,7 @@ use image::Image;
 use swarm::Swarm;
 use wharf::Wharf;
 
-const USAGE: &str = "usage: bench [services|writes|agents|images|network|readiness] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
+const USAGE: &str = "usage: bench [services|writes|agents|images|network|readiness|moves] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
 
 /// The benchmark to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,6 +60,7 @@ enum Mode {
     Images,
     Network,
     Readiness,
+    Moves,
 }
 
 struct Args {
@@ -93,6 +96,7 @@ fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
         Mode::Images => pulls::run(rounds.unwrap_or(3)),
         Mode::Network => network::run(rounds.unwrap_or(5)),
         Mode::Readiness => readiness::run(rounds.unwrap_or(50)),
+        Mode::Moves => moves::run(rounds),
     }
 }
 
@@ -120,6 +124,7 @@ fn read(args: &[String]) -> Result<Args, String> {
         Some((mode, rest)) if mode == "images" => (Mode::Images, rest),
         Some((mode, rest)) if mode == "network" => (Mode::Network, rest),
         Some((mode, rest)) if mode == "readiness" => (Mode::Readiness, rest),
+        Some((mode, rest)) if mode == "moves" => (Mode::Moves, rest),
         _ => (Mode::Services, args),
     };
     let mut args = Args { mode, rounds: None, writes: writes::Cells::default(), agents: 1_000 };

@@ -85,9 +85,7 @@ fn no_acknowledged_payment_is_lost() {
     }));
     // PostgreSQL has one password for each role, so a new role gets the new password.
     nothing_failed(payments.during("a new password", || {
-        let create = "CREATE ROLE shop SUPERUSER LOGIN PASSWORD 'battery staple'";
-        let psql = ["exec", "postgres", "--", "su", "postgres", "-c"];
-        ok(&[&psql[..], &[&format!("psql -c \"{create}\"")]].concat());
+        application.sql("CREATE ROLE shop SUPERUSER LOGIN PASSWORD 'battery staple'");
         application.set_login("shop", "battery staple");
     }));
     nothing_failed(payments.during("all servers stopped", || {
@@ -150,8 +148,7 @@ fn no_acknowledged_payment_is_lost() {
 fn assert_one_short_outage_of_the_database(failed: &[Failure]) {
     // The web application answers 503 without its database. nginx answers 502 without the web application.
     assert!(failed.iter().all(|failure| failure.error.contains(" 503 ")), "{failed:#?}");
-    let times = || failed.iter().map(|failure| failure.began);
-    let outage = times().max().zip(times().min()).map(|(last, first)| last - first).unwrap_or_default();
+    let outage = Failure::span(failed);
     println!("the database was unavailable for {outage:.1?}");
     assert!(outage < MOVE, "requests failed for {outage:?}");
 }

@@ -86,6 +86,20 @@ impl Application {
         self.cli.ok(&["secret", "set", "shop-login", "--wait", "--file", &user, "--file", &password]);
     }
 
+    /// Runs statements as the administrator of PostgreSQL, and returns their rows without headers.
+    pub fn sql(&self, statements: &str) -> String {
+        self.cli.ok(&[
+            "exec",
+            "postgres",
+            "--",
+            "/usr/lib/postgresql/15/bin/psql",
+            "--username",
+            "postgres",
+            "-Atc",
+            statements,
+        ])
+    }
+
     fn file(&self, name: &str, contents: &str) -> String {
         let path = self.folder.path().join(name);
         std::fs::write(&path, contents).expect("a file");

@@ -71,6 +71,14 @@ pub struct Failure {
     pub error: String,
 }
 
+impl Failure {
+    /// Returns the time from the first to the last of the requests.
+    pub fn span(failed: &[Failure]) -> Duration {
+        let times = || failed.iter().map(|failure| failure.began);
+        times().max().zip(times().min()).map(|(last, first)| last - first).unwrap_or_default()
+    }
+}
+
 impl Payments {
     /// Sends requests to the published port of a host until [`Payments::end`].
     pub fn start(address: SocketAddr, pace: Pace) -> Payments {
