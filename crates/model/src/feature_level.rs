@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 14] = [
+    pub const FEATURES: [&str; 15] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -34,6 +34,7 @@ impl FeatureLevel {
         "encryption between nodes, `sessionAffinity`, pauses by users",
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
         "stored virtual addresses, `dualStack`",
+        "copies of volumes that nodes report, moves of unused volumes",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -68,6 +69,8 @@ impl FeatureLevel {
     pub const STORED_ADDRESSES: FeatureLevel = FeatureLevel(14);
     /// Only servers need this level. Agents of lower levels resolve names to IPv4 addresses only.
     pub const DUAL_STACK: FeatureLevel = FeatureLevel(14);
+    /// Generations of volumes, the adoption of copies, and transfers of volumes without a service.
+    pub const COPY_REPORTS: FeatureLevel = FeatureLevel(15);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

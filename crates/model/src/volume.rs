@@ -202,8 +202,10 @@ pub struct CopyProgress {
     /// The size of the source, and how much of it the node has already.
     pub total_bytes: u64,
     pub copied_bytes: u64,
-    /// Why the node cannot continue at present. It tries again.
+    /// Why the node cannot continue at present. It tries again unless the copy has failed.
     pub problem: Option<String>,
+    /// Whether the node has given up because of the problem.
+    pub has_failed: bool,
 }
 
 /// In the order of the progress.

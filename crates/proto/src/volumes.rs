@@ -297,6 +297,7 @@ pub fn progress_to_wire(id: CopyId, progress: &CopyProgress) -> report::Progress
         total_bytes: progress.total_bytes,
         copied_bytes: progress.copied_bytes,
         problem: progress.problem.clone(),
+        has_failed: progress.has_failed,
     }
 }
 
@@ -314,6 +315,7 @@ impl TryFrom<report::Progress> for CopyProgress {
             total_bytes: wire.total_bytes,
             copied_bytes: wire.copied_bytes,
             problem: wire.problem,
+            has_failed: wire.has_failed,
         })
     }
 }

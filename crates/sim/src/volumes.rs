@@ -114,7 +114,13 @@ impl World {
             } else {
                 self.volumes.copies.insert(order.id, (node, write));
             }
-            let progress = CopyProgress { state, total_bytes: write, copied_bytes: write, problem: None };
+            let progress = CopyProgress {
+                state,
+                total_bytes: write,
+                copied_bytes: write,
+                problem: None,
+                has_failed: false,
+            };
             report.incoming.insert(order.id, progress);
         }
         for id in orders.unwanted {

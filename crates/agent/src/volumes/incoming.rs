@@ -92,6 +92,7 @@ impl Incoming {
             total_bytes: counters.map_or(0, Progress::bytes_total),
             copied_bytes: counters.map_or(0, Progress::bytes_compared),
             problem: current.problem.clone(),
+            has_failed: false,
         }
     }
 

@@ -2052,9 +2052,12 @@ pub mod volume_report {
         pub total_bytes: u64,
         #[prost(uint64, tag = "4")]
         pub copied_bytes: u64,
-        /// Why the node cannot continue at present. It tries again.
+        /// Why the node cannot continue at present. It tries again unless the copy has failed.
         #[prost(string, optional, tag = "5")]
         pub problem: ::core::option::Option<::prost::alloc::string::String>,
+        /// Whether the node has given up because of the problem.
+        #[prost(bool, tag = "6")]
+        pub has_failed: bool,
     }
     #[derive(
         Clone,

@@ -95,12 +95,13 @@ pub(crate) fn orders() -> impl Strategy<Value = VolumeOrders> {
 pub(super) fn report() -> impl Strategy<Value = VolumeReport> {
     let state =
         prop_oneof![Just(CopyState::Copying), Just(CopyState::NearlyComplete), Just(CopyState::Complete)];
-    let progress = (state, any::<u64>(), any::<u64>(), option::of(text())).prop_map(
-        |(state, total_bytes, copied_bytes, problem)| CopyProgress {
+    let progress = (state, any::<u64>(), any::<u64>(), option::of(text()), any::<bool>()).prop_map(
+        |(state, total_bytes, copied_bytes, problem, has_failed)| CopyProgress {
             state,
             total_bytes,
             copied_bytes,
             problem,
+            has_failed,
         },
     );
     (btree_map(copy_id(), progress, 0..3), vec(copy_id(), 0..3))
