@@ -84,15 +84,15 @@ fn exit_outcome(role: Role, when: RestartWhen, success: bool) -> ExitOutcome {
 impl Replica {
     /// Starts the containers that are due, and supervises the running ones.
     pub(super) fn run(&mut self, now: Timestamp, out: &mut Effects) {
-        let has_sandbox = self.sandbox_is_ready(now, out);
+        let can_start = self.sandbox_is_ready(now, out) && self.other_writer.is_none();
         for index in 0..self.record.containers.len() {
             match self.record.containers[index].stage {
-                Stage::Waiting if has_sandbox && self.may_start(index) => {
+                Stage::Waiting if can_start && self.may_start(index) => {
                     if self.live[index].starting.begin(now) {
                         self.start(index, out);
                     }
                 }
-                Stage::BackingOff { until } if has_sandbox && until <= now => self.start_again(index, out),
+                Stage::BackingOff { until } if can_start && until <= now => self.start_again(index, out),
                 Stage::Running { .. } => self.supervise(index, now, out),
                 Stage::Waiting | Stage::BackingOff { .. } | Stage::Starting | Stage::Ended => {}
             }
@@ -274,6 +274,7 @@ impl Replica {
         let runs = self.record.phase == Phase::Running;
         match (self.record.containers[index].stage, &live.ending) {
             (Stage::Starting | Stage::Ended, _) => None,
+            (Stage::Waiting | Stage::BackingOff { .. }, _) if self.other_writer.is_some() => None,
             (Stage::Waiting, _) => {
                 live.starting.wake().filter(|_| runs && self.address().is_some() && self.may_start(index))
             }

@@ -12,6 +12,7 @@
 //! - A container receives its stop signal only after the load balancer has confirmed the removal of its replica, or has
 //!   not answered for five seconds.
 //! - Replicas with `onPartition: stop` run only under a lease ([`lease`]).
+//! - At most one replica uses a volume at a time ([`writers`]).
 //! - The desired state of a replica only moves forward, regardless of the order of messages.
 //!
 //! Start reading at `next_step` in [`replica`], the table of transitions. Continue with [`container`] (starts and
@@ -33,6 +34,7 @@ mod replica;
 mod restart;
 mod stopping;
 mod wakes;
+mod writers;
 
 mod action;
 mod event;
@@ -66,6 +68,8 @@ pub struct Core {
     sequence: Option<u64>,
     lease: Lease,
     wakes: Wakes,
+    /// The replicas that wait for another writer of their volumes.
+    waiting_for_volumes: BTreeSet<ReplicaId>,
 }
 
 /// The lifecycle of the core.
@@ -89,12 +93,17 @@ impl Core {
     pub fn handle(&mut self, now: Timestamp, event: Event) -> Vec<Action> {
         let mut out = Effects::default();
         let concerns_all = event.concerns_all();
-        let touched = self.apply(now, event, &mut out);
+        let mut touched = self.apply(now, event, &mut out);
         let mut balance_changed = false;
         if self.lifecycle != Lifecycle::Recovering {
             self.orphans.step(now, &mut out);
             for id in &touched {
                 balance_changed |= self.step(now, *id, &mut out);
+            }
+            // The event or the steps above may have ended the writers that these replicas wait for.
+            for id in std::mem::take(&mut self.waiting_for_volumes) {
+                balance_changed |= self.step(now, id, &mut out);
+                touched.insert(id);
             }
         }
         let rebalances =
@@ -306,7 +315,12 @@ impl Core {
             return false;
         }
         let shutdown = self.shutdown_reason();
+        let other_writer = self.other_writer(id);
         let Some(replica) = self.replicas.get_mut(&id) else { return false };
+        if other_writer.is_some() {
+            self.waiting_for_volumes.insert(id);
+        }
+        replica.other_writer = other_writer;
         replica.step(now, shutdown, self.lease, out);
         replica.last_balanced != Some(replica.balance_state())
     }

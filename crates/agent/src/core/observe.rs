@@ -94,6 +94,9 @@ impl Replica {
         {
             return Some(format!("cannot be prepared yet: {reason}"));
         }
+        if let Some(writer) = &self.other_writer {
+            return Some(writer.to_string());
+        }
         (0..self.record.containers.len()).find_map(|index| self.container_problem(index))
     }
 

@@ -36,8 +36,13 @@ impl Orphans {
         self.containers.is_empty() && self.replicas.is_empty()
     }
 
-    fn has_containers(&self, replica: ReplicaId) -> bool {
-        self.containers.keys().any(|id| id.replica == replica)
+    /// Iterates over the replicas of the orphans that still run.
+    pub(super) fn running(&self) -> impl Iterator<Item = ReplicaId> {
+        self.containers.keys().map(|id| id.replica)
+    }
+
+    pub(super) fn has_containers(&self, replica: ReplicaId) -> bool {
+        self.running().any(|id| id == replica)
     }
 
     /// Handles an exit. Returns false if the container was not an orphan.
@@ -64,7 +69,7 @@ impl Orphans {
             *kill_at = now + KILL_RETRY_INTERVAL;
             out.actions.push(Action::Kill { id: id.clone() });
         }
-        let occupied: BTreeSet<ReplicaId> = self.containers.keys().map(|id| id.replica).collect();
+        let occupied: BTreeSet<ReplicaId> = self.running().collect();
         for (replica, attempts) in self.replicas.iter_mut().filter(|(id, _)| !occupied.contains(id)) {
             if attempts.begin(now) {
                 out.actions.push(Action::Clean {

@@ -15,6 +15,7 @@ use super::{
     balancer::BalanceState,
     container::{Live, Role},
     lease::{Lease, RunPermission},
+    writers::OtherWriter,
 };
 
 #[derive(Debug)]
@@ -30,6 +31,8 @@ pub(super) struct Replica {
     pub(super) permission: RunPermission,
     /// The next time at which the permission can change without an event.
     pub(super) permission_changes_at: Option<Timestamp>,
+    /// The writer of its volumes that the replica had to wait for at the last step.
+    pub(super) other_writer: Option<OtherWriter>,
     /// The state that the last load balancer order is based on.
     pub(super) last_balanced: Option<BalanceState>,
     /// The record in the ledger. `None` before the first save.
@@ -142,6 +145,7 @@ impl Replica {
             cleaning: Attempts::Idle,
             permission: RunPermission::Allowed,
             permission_changes_at: None,
+            other_writer: None,
             last_balanced: None,
             saved: None,
             reported: None,
@@ -219,6 +223,9 @@ impl Replica {
             match step {
                 Step::Prepare => self.prepare(now, out),
                 Step::Hold => {
+                    self.sandbox_is_ready(now, out);
+                }
+                Step::Launch if self.other_writer.is_some() => {
                     self.sandbox_is_ready(now, out);
                 }
                 Step::Launch => self.record.phase = Phase::Running,

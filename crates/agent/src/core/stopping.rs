@@ -35,8 +35,7 @@ impl Replica {
     /// Returns the initial drain state. A replica that is not ready also has to be drained, because its removal may not
     /// be in effect yet. Without a running or starting container there is nothing to protect.
     pub(super) fn begin_drain(&self) -> Drain {
-        let runs = |stage| matches!(stage, Stage::Starting | Stage::Running { .. });
-        let runs = self.record.containers.iter().any(|container| runs(container.stage));
+        let runs = self.has_processes();
         if self.has_ports() && runs && self.address().is_some() { Drain::Requested } else { Drain::Complete }
     }
 

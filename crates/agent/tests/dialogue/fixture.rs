@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Assignment, Backoff, Bytes, ContainerSpec, Desired, Health, ImageRef, MilliCpu, Millis, Name,
-    OnPartition, Port, Probe, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, Resources, RestartWhen,
-    RevisionNumber, ServiceKey, Slot, probe::ProbePort,
+    Assignment, Backoff, Bytes, ContainerSpec, CopyId, Desired, Health, ImageRef, MilliCpu, Millis, Mount,
+    Name, OnPartition, Port, Probe, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, Resources,
+    RestartWhen, RevisionNumber, ServiceKey, Slot, probe::ProbePort,
 };
 
 #[derive(Debug, Default)]
@@ -31,20 +31,26 @@ impl Templates {
         }
     }
 
-    pub(super) fn assignment(&self, template: &str, number: u64, desired: Desired) -> Assignment {
+    /// Each replica has its own copies of the volumes.
+    pub(super) fn assignment(&self, template: &str, number: u64, slot: u64, desired: Desired) -> Assignment {
+        let mounted = self.0[template].main.mounts.iter().filter_map(|mount| match mount {
+            Mount::Volume { name, .. } => Some((name.clone(), CopyId(number))),
+            _ => None,
+        });
         Assignment {
             replica: ReplicaId(number),
             service: ServiceKey { namespace: name("default"), name: name(template) },
-            slot: Slot::new(number as u32).unwrap(),
+            slot: Slot::new(slot as u32).unwrap(),
             revision: RevisionNumber(1),
             desired,
             template: Arc::new(self.0[template].clone()),
-            volumes: Default::default(),
+            volumes: mounted.collect(),
         }
     }
 }
 
-/// Parses options such as `partition=stop publish=8080 restart=never grace=3000 base=10000 max=300000 reset=600000`.
+/// Parses options such as `partition=stop publish=8080 restart=never grace=3000 base=10000 max=300000 reset=600000
+/// volume=data`.
 fn template(options: &[&str]) -> ReplicaTemplate {
     let mut template = ReplicaTemplate::new(container("main", &[]));
     for option in options {
@@ -63,6 +69,12 @@ fn template(options: &[&str]) -> ReplicaTemplate {
             "base" => *base = ms(),
             "max" => *max = ms(),
             "partition" if value == "stop" => template.on_partition = OnPartition::Stop,
+            "volume" => template.main.mounts.push(Mount::Volume {
+                name: name(value),
+                target: format!("/{value}"),
+                read_only: false,
+                size: None,
+            }),
             "reset" => *reset_after = ms(),
             other => panic!("{other}"),
         }

@@ -56,7 +56,7 @@ impl Dialogue {
                 self.templates.define(command, rest);
                 vec![]
             }
-            // full SEQUENCE TEMPLATE/NUMBER=DESIRED...
+            // full SEQUENCE TEMPLATE/NUMBER[@SLOT]=DESIRED...: the slot is the number by default.
             "full" => {
                 let assignments = rest[1..].iter().map(|text| self.assignment(text)).collect();
                 self.send(Event::Assigned(Dispatch::Full { sequence: number(rest[0]), assignments }))
@@ -163,11 +163,12 @@ impl Dialogue {
     fn assignment(&self, text: &str) -> Assignment {
         let (name, desired) = text.split_once('=').unwrap();
         let (template, number_text) = name.split_once('/').unwrap();
+        let (number_text, slot) = number_text.split_once('@').unwrap_or((number_text, number_text));
         let desired = [Desired::Prepared, Desired::Running, Desired::Stopped]
             .into_iter()
             .find(|known| known.as_str() == desired)
             .unwrap();
-        self.templates.assignment(template, number(number_text), desired)
+        self.templates.assignment(template, number(number_text), number(slot), desired)
     }
 
     fn exit(&self, cause: &str) -> Exit {

@@ -1,0 +1,85 @@
+//! One writer per volume, whatever the control plane sends.
+//!
+//! The control plane starts a replica only after its predecessor has ended. But it gives up the replicas of a node that
+//! is down, and forgets replicas when a backup is restored. So the node decides last: a replica starts no container
+//! while another one uses a volume with the same namespace, name and slot, in any copy.
+//!
+//! A replica takes its volumes when it enters the phase `Running`, and keeps them until it has left that phase and all
+//! its containers have ended. So no other replica writes between an init container and the main container, or between
+//! two attempts. Both facts are in the ledger, and survive a restart of the agent. A replica that waits to enter the
+//! phase holds nothing, which rules out a deadlock, and has not started, so its `healthyDeadline` does not run.
+
+use std::fmt;
+
+use model::{Assignment, Desired, Name, Phase, ReplicaId};
+
+use super::{Core, Stage, replica::Replica};
+
+/// The reason why a replica must not start a container yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum OtherWriter {
+    Replica {
+        id: ReplicaId,
+        volume: Name,
+    },
+    /// An orphan without a record, which may use any volume.
+    Unknown {
+        id: ReplicaId,
+    },
+}
+
+impl fmt::Display for OtherWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OtherWriter::Replica { id, volume } => {
+                write!(f, "waiting until replica {id} has stopped, which still uses volume {volume}")
+            }
+            OtherWriter::Unknown { id } => {
+                write!(f, "waiting until the unknown replica {id} is killed, which may use the same volumes")
+            }
+        }
+    }
+}
+
+impl Core {
+    /// Returns a writer that a replica has to wait for. `None` also if the replica has no container to start.
+    pub(super) fn other_writer(&self, id: ReplicaId) -> Option<OtherWriter> {
+        let replica = self.replicas.get(&id).filter(|replica| replica.wants_to_write())?;
+        // Older agents let several replicas enter the phase. These wait only for each other's containers.
+        let has_entered = replica.record.phase == Phase::Running;
+        let holds_volumes = |other: &&Replica| {
+            let is_between_containers = other.record.phase == Phase::Running && !has_entered;
+            is_between_containers || other.has_processes() || self.orphans.has_containers(other.id())
+        };
+        let mut others = self.replicas.values().filter(|other| other.id() != id).filter(holds_volumes);
+        let known = others.find_map(|other| {
+            let volume = shared_volume(&replica.record.assignment, &other.record.assignment)?.clone();
+            Some(OtherWriter::Replica { id: other.id(), volume })
+        });
+        let unknown = || self.orphans.running().find(|orphan| !self.replicas.contains_key(orphan));
+        known.or_else(|| unknown().map(|id| OtherWriter::Unknown { id }))
+    }
+}
+
+impl Replica {
+    /// Whether the replica has volumes, and a container that is still to be started.
+    fn wants_to_write(&self) -> bool {
+        let Assignment { volumes, desired, .. } = &self.record.assignment;
+        let is_due = |stage| matches!(stage, Stage::Waiting | Stage::BackingOff { .. });
+        !volumes.is_empty()
+            && *desired == Desired::Running
+            && self.record.phase <= Phase::Running
+            && self.record.containers.iter().any(|container| is_due(container.stage))
+    }
+
+    /// Whether a container runs or is being started.
+    pub(super) fn has_processes(&self) -> bool {
+        let runs = |stage| matches!(stage, Stage::Starting | Stage::Running { .. });
+        self.record.containers.iter().any(|container| runs(container.stage))
+    }
+}
+
+fn shared_volume<'a>(one: &'a Assignment, other: &Assignment) -> Option<&'a Name> {
+    let is_same_slot = one.slot == other.slot && one.service.namespace == other.service.namespace;
+    one.volumes.keys().find(|name| is_same_slot && other.volumes.contains_key(*name))
+}
