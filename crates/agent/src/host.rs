@@ -93,7 +93,7 @@ pub(crate) struct Host {
     firewalls: Arc<firewalls::Firewalls>,
     packet_loss: Arc<network_problems::PacketLoss>,
     pub(crate) names: Arc<Names>,
-    users: users::MappingPolicy,
+    users: Arc<users::MappingPolicy>,
     pub(crate) counters: Arc<Counters>,
     state: Arc<Mutex<HostState>>,
 }
@@ -181,7 +181,7 @@ impl Host {
             make_dir(&path)?;
         }
         skeleton::make(&config.skeleton_dir())?;
-        let users = users::MappingPolicy::find(&config, &runtime);
+        let users = Arc::new(users::MappingPolicy::find(&config, &runtime));
         let images = Store::open(&config.images_dir()).map_err(HostError::Images)?;
         let values = ValueStore::open(&config.data_dir).map_err(HostError::Values)?;
         let volumes = VolumeStore::open(&config.volumes_dir(), &config.volume_marks_dir());

@@ -77,6 +77,17 @@ impl Failure {
         Failure { step, subject: bounded(&subject), reason: bounded(&reason), errno: None }
     }
 
+    /// Returns a failure because the kernel or the file system lacks a feature.
+    pub(crate) fn unsupported(step: Step, subject: impl fmt::Display, reason: impl fmt::Display) -> Failure {
+        Failure { errno: Some(libc::EOPNOTSUPP), ..Failure::new(step, subject, reason) }
+    }
+
+    /// Whether the failure of a [`crate::Trial`] proves that the host lacks the feature. After any other failure, such as
+    /// a full disk, the answer is still unknown.
+    pub fn proves_lack_of_support(&self) -> bool {
+        self.errno.is_some_and(proves_lack_of_support)
+    }
+
     pub(crate) fn errno(step: Step, subject: impl fmt::Display, errno: i32) -> Failure {
         let reason = rustix::io::Errno::from_raw_os_error(errno).to_string();
         // The number is in `errno`, so the text omits it.
@@ -87,9 +98,17 @@ impl Failure {
     pub(crate) fn of(step: Step, subject: impl fmt::Display, error: &io::Error) -> Failure {
         match error.raw_os_error() {
             Some(errno) => Failure::errno(step, subject, errno),
+            None if error.kind() == io::ErrorKind::Unsupported => Failure::unsupported(step, subject, error),
             None => Failure::new(step, subject, error),
         }
     }
+}
+
+/// Whether an error number is a refusal by the kernel, a file system or a security policy that a retry would get again.
+/// Sources: clone(2), mount_setattr(2), fsopen(2).
+pub(crate) fn proves_lack_of_support(errno: i32) -> bool {
+    use libc::{EACCES, EINVAL, ENODEV, ENOSYS, EOPNOTSUPP, EOVERFLOW, EPERM};
+    matches!(errno, EACCES | EINVAL | ENODEV | ENOSYS | EOPNOTSUPP | EOVERFLOW | EPERM)
 }
 
 /// Truncates a text: a failure is sent in one packet, and names and paths of a spec have no length limit.

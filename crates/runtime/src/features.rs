@@ -16,6 +16,7 @@ use std::sync::OnceLock;
 use rustix::fs::{Mode, OFlags};
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, OpenTreeFlags};
 
+use crate::failure::proves_lack_of_support;
 use crate::sys;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -114,11 +115,20 @@ fn try_all(dir: &Path) -> io::Result<Features> {
         layers_by_name: overlay_takes(by_name),
         layers_by_mount: overlay_takes(by_mount),
         volatile: overlay_takes(volatile),
-        mount_setattr: sys::mount_setattr(a.as_fd(), false, sys::MountAttr::default()).is_ok(),
+        mount_setattr: has_mount_setattr(a)?,
         mapped_layers: true,
         close_range: sys::has_close_range(),
         cgroup_kill: true,
     })
+}
+
+/// User namespaces depend on this answer, so only a refusal counts as "no". The older methods for the other features
+/// isolate equally well.
+fn has_mount_setattr(directory: &OwnedFd) -> io::Result<bool> {
+    match sys::mount_setattr(directory.as_fd(), false, sys::MountAttr::default()) {
+        Err(error) if error.raw_os_error().is_some_and(proves_lack_of_support) => Ok(false),
+        other => other.map(|()| true),
+    }
 }
 
 fn set(fs: &OwnedFd, option: &str, value: &str) -> io::Result<()> {

@@ -115,7 +115,7 @@ impl VolumeStore {
             (None, false) => {
                 self.check_disk()?;
                 self.make(&path, |new| {
-                    mark.project = self.start_counting(name, new);
+                    mark.project = self.start_counting(name, new).map_err(io::Error::other)?;
                     fill(new)
                 })?;
             }

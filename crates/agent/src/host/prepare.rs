@@ -126,8 +126,8 @@ impl Host {
         }
         let all_users: Vec<&User> = images.values().map(|(_, user)| user).chain(&owners).collect();
         let location = (self.subnet, address);
-        let users =
-            self.users.users(&self.runtime, assignment, &all_users, location).map_err(Failure::Users)?;
+        let attempt = |trial: &runtime::Trial| self.runtime.attempt(trial);
+        let users = self.users.users(attempt, assignment, &all_users, location).map_err(Failure::Users)?;
         let sandbox = self.network.create_sandbox(&replica.to_string(), address)?;
         self.names.add_caller(address, &assignment.service.namespace);
         self.make_log_dir(assignment)?;

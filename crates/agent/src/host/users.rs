@@ -3,8 +3,11 @@
 //! A process that escapes from its container then has no rights on the host. The range of host ids derives from the
 //! replica's address, which is unique and remains the same across restarts. A replica that cannot have a user namespace
 //! runs without one, and its message states the reason.
+//!
+//! Only a proof that the host lacks a feature lowers the isolation of a replica. If a trial fails for any other reason,
+//! such as a full disk, the replica waits and the trial is repeated.
 
-use std::net::Ipv4Addr;
+use std::{fs, net::Ipv4Addr, path::PathBuf, sync::OnceLock};
 
 use image::User;
 use model::{Assignment, Capabilities, ContainerSpec, Mount};
@@ -16,6 +19,10 @@ use crate::config::Config;
 
 /// The number of uids and gids of a replica. Images use ids up to 65,534, which is `nobody`.
 pub(crate) const IDS_PER_REPLICA: u32 = 65_536;
+
+/// An empty file in the data directory, which says that the last answer of a trial was "yes". An agent that starts on a
+/// full disk needs it to take over the replicas that run.
+const SUPPORT_MARK: &str = "has-user-namespaces";
 
 /// The mapping of a replica's user ids to the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,45 +57,90 @@ impl UserMapping {
     }
 }
 
-/// The mapping that this host supports, determined when the agent starts.
-#[derive(Clone, Debug)]
-pub(super) enum MappingPolicy {
-    Host,
-    Fallback(String),
-    /// Each replica has a range of ids. The first range starts at this id.
-    Ranges(u32),
+/// Decides the mappings of replicas by the configuration and by what the host supports.
+#[derive(Debug)]
+pub(super) struct MappingPolicy {
+    /// The host id at which the first range starts. `None` if user namespaces are turned off.
+    first_id: Option<u32>,
+    data_dir: PathBuf,
+    /// Empty until a trial has given an answer.
+    support: OnceLock<Support>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Support {
+    Present,
+    Lacking(String),
+}
+
+impl Support {
+    /// Interprets the result of a trial. An error means that the answer is still unknown.
+    fn of(trial: Result<(), StartError>) -> Result<Support, StartError> {
+        match trial {
+            Ok(()) => Ok(Support::Present),
+            Err(StartError::Failed(failure)) if failure.proves_lack_of_support() => {
+                Ok(Support::Lacking(failure.to_string()))
+            }
+            Err(error) => Err(error),
+        }
+    }
 }
 
 impl MappingPolicy {
+    /// Creates the policy and makes the first trial, so that the first replica does not wait for it.
     pub(super) fn find(config: &Config, runtime: &Runtime) -> MappingPolicy {
-        let Some(first) = config.user_namespaces else { return MappingPolicy::Host };
-        match runtime.attempt(&Trial::Layers { dir: config.data_dir.clone() }) {
-            Ok(()) => MappingPolicy::Ranges(first),
-            Err(error) => {
-                let reason = chain(&error);
+        let policy = MappingPolicy::new(config.user_namespaces, config.data_dir.clone());
+        if policy.first_id.is_some()
+            && let Err(error) = policy.support(|trial| runtime.attempt(trial))
+        {
+            tracing::warn!(error = chain(&error), "cannot try user namespaces yet; new replicas wait for it");
+        }
+        policy
+    }
+
+    fn new(first_id: Option<u32>, data_dir: PathBuf) -> MappingPolicy {
+        MappingPolicy { first_id, data_dir, support: OnceLock::new() }
+    }
+
+    /// Returns whether containers can have user namespaces. Repeats the trial until it has given an answer.
+    fn support(&self, attempt: impl Fn(&Trial) -> Result<(), StartError>) -> Result<Support, StartError> {
+        if let Some(known) = self.support.get() {
+            return Ok(known.clone());
+        }
+        let mark = self.data_dir.join(SUPPORT_MARK);
+        let support = match Support::of(attempt(&Trial::Layers { dir: self.data_dir.clone() })) {
+            Ok(support) => support,
+            Err(_) if mark.exists() => return Ok(Support::Present),
+            Err(error) => return Err(error),
+        };
+        // Without the mark, the next agent only depends on its own trial.
+        let _marked = match &support {
+            Support::Present => fs::write(mark, ""),
+            Support::Lacking(reason) => {
                 tracing::warn!(
                     reason,
                     "containers run without user namespaces; run `wharf doctor` for details"
                 );
-                MappingPolicy::Fallback(reason)
+                fs::remove_file(mark)
             }
-        }
+        };
+        Ok(self.support.get_or_init(|| support).clone())
     }
 
-    /// Returns the mapping of a replica. `users` are the users of its containers. Errors are failures of the launcher.
+    /// Returns the mapping of a replica. `users` are the users of its containers. After an error, the replica has to wait
+    /// and ask again.
     pub(super) fn users(
         &self,
-        runtime: &Runtime,
+        attempt: impl Fn(&Trial) -> Result<(), StartError>,
         assignment: &Assignment,
         users: &[&User],
         (subnet, address): (Subnet, Ipv4Addr),
     ) -> Result<UserMapping, StartError> {
-        let first = match self {
-            MappingPolicy::Host => return Ok(UserMapping::Host),
-            MappingPolicy::Fallback(reason) => return Ok(UserMapping::Fallback(reason.clone())),
-            MappingPolicy::Ranges(first) => id_range(*first, subnet, address),
-        };
-        let Some(first) = first else {
+        let Some(first) = self.first_id else { return Ok(UserMapping::Host) };
+        if let Support::Lacking(reason) = self.support(&attempt)? {
+            return Ok(UserMapping::Fallback(reason));
+        }
+        let Some(first) = id_range(first, subnet, address) else {
             let reason = format!("subnet {subnet} has more addresses than there are id ranges");
             return Ok(UserMapping::Fallback(reason));
         };
@@ -102,9 +154,9 @@ impl MappingPolicy {
             return Ok(UserMapping::Same(reason));
         }
         for source in assignment.template.containers().flat_map(host_paths) {
-            match runtime.attempt(&Trial::Bind { source: source.into(), recursive: true }) {
+            match attempt(&Trial::Bind { source: source.into(), recursive: true }) {
                 Ok(()) => {}
-                Err(StartError::Failed(failure)) => {
+                Err(StartError::Failed(failure)) if failure.proves_lack_of_support() => {
                     let reason = format!("owners of files in {source} cannot be mapped ({})", failure.reason);
                     return Ok(UserMapping::Same(reason));
                 }
@@ -142,7 +194,7 @@ fn id_out_of_range(user: &User) -> Option<String> {
 fn host_paths(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     container.mounts.iter().filter_map(|mount| match mount {
         Mount::HostPath { source, .. } => Some(source.as_str()),
-        // Volumes are on the file system of the agent's data, which `MappingPolicy::find` tries.
+        // Volumes are on the file system of the agent's data, which `MappingPolicy::support` tries.
         Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
     })
 }
@@ -150,7 +202,65 @@ fn host_paths(container: &ContainerSpec) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compile::tests::container;
+    use crate::compile::tests::{assignment, container};
+    use runtime::{Failure, Step};
+    use rustix::io::Errno;
+
+    const FIRST: u32 = 1_000_000;
+    const TEMPORARY: [Option<Errno>; 6] = [
+        Some(Errno::NOSPC),
+        Some(Errno::ROFS),
+        Some(Errno::NOMEM),
+        Some(Errno::AGAIN),
+        Some(Errno::STALE),
+        None,
+    ];
+
+    fn fails(errno: Option<Errno>) -> Result<(), StartError> {
+        let errno = errno.map(Errno::raw_os_error);
+        Err(StartError::Failed(Failure {
+            step: Step::Rootfs,
+            subject: "x".into(),
+            reason: "no".into(),
+            errno,
+        }))
+    }
+
+    /// Returns the first id of a replica with a host path, or the error for which it waits.
+    fn first_id(
+        policy: &MappingPolicy,
+        attempt: impl Fn(&Trial) -> Result<(), StartError>,
+    ) -> Result<Option<u32>, StartError> {
+        let mut main = container("main");
+        main.mounts =
+            vec![Mount::HostPath { source: "/srv".into(), target: "/srv".into(), read_only: false }];
+        let location = ("10.201.0.0/16".parse().unwrap(), [10, 201, 0, 0].into());
+        Ok(policy.users(attempt, &assignment(&main), &[], location)?.first_id())
+    }
+
+    #[test]
+    fn replicas_wait_after_temporary_errors_and_then_get_their_own_ids() {
+        for errno in TEMPORARY {
+            let dir = tempfile::tempdir().unwrap();
+            let policy = MappingPolicy::new(Some(FIRST), dir.path().into());
+            assert!(first_id(&policy, |_| fails(errno)).is_err(), "{errno:?}");
+            let only_bind =
+                |trial: &Trial| if matches!(trial, Trial::Bind { .. }) { fails(errno) } else { Ok(()) };
+            assert!(first_id(&policy, only_bind).is_err(), "{errno:?}");
+            assert_eq!(first_id(&policy, |_| Ok(())).unwrap(), Some(FIRST));
+        }
+    }
+
+    #[test]
+    fn next_agent_uses_the_last_answer_until_its_own_trial_gives_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = || MappingPolicy::new(Some(FIRST), dir.path().into());
+        start().support(|_| Ok(())).unwrap();
+        let next = start();
+        assert_eq!(next.support(|_| fails(Some(Errno::NOSPC))).unwrap(), Support::Present);
+        assert_eq!(first_id(&next, |_| fails(Some(Errno::INVAL))).unwrap(), None);
+        assert!(start().support(|_| fails(Some(Errno::NOSPC))).is_err());
+    }
 
     #[test]
     fn id_ranges_of_a_subnet_do_not_overlap() {

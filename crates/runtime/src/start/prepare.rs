@@ -84,7 +84,9 @@ pub(super) fn detached(
     if !features().mount_setattr {
         return match userns {
             None => Ok(tree),
-            Some(_) => Err(std::io::Error::other("id-mapped mounts need Linux 5.12")),
+            Some(_) => {
+                Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "id-mapped mounts need Linux 5.12"))
+            }
         };
     }
     attr.propagation = libc::MS_PRIVATE;

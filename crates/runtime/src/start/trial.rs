@@ -46,6 +46,11 @@ pub(crate) fn attempt(trial: &Trial) -> Result<(), Failure> {
 }
 
 fn with_userns(act: impl FnOnce(&OwnedFd) -> Result<(), Failure>) -> Result<(), Failure> {
+    // The kernel reports this setting with ENOSPC, like a limit that is only reached at present.
+    const LIMIT: &str = "/proc/sys/user/max_user_namespaces";
+    if fs::read_to_string(LIMIT).is_ok_and(|limit| limit.trim() == "0") {
+        return Err(Failure::unsupported(Step::Namespaces, "user namespace", format_args!("{LIMIT} is 0")));
+    }
     let idle = IdleProcess::new(libc::CLONE_NEWUSER as u64).at(Step::Namespaces, "user namespace")?;
     act(&idle.mapped_userns().at(Step::Namespaces, "user namespace")?)
 }
@@ -54,7 +59,7 @@ fn with_userns(act: impl FnOnce(&OwnedFd) -> Result<(), Failure>) -> Result<(), 
 fn layers(dir: &Path, userns: &OwnedFd) -> Result<(), Failure> {
     let subject = format_args!("layers with mapped owners in {}", dir.display());
     if !features().mapped_layers {
-        return Err(Failure::new(Step::Rootfs, subject, "switched off"));
+        return Err(Failure::unsupported(Step::Rootfs, subject, "switched off"));
     }
     let scratch = Scratch::new(dir).at(Step::Rootfs, subject)?;
     let [lower, upper, work] = ["lower", "upper", "work"].map(|name| scratch.path(name));
@@ -68,7 +73,7 @@ fn layers(dir: &Path, userns: &OwnedFd) -> Result<(), Failure> {
     })?;
     let made = rustix::fs::stat(upper.join("made")).at(Step::Rootfs, subject)?;
     if made.st_uid != 0 {
-        return Err(Failure::new(Step::Rootfs, subject, "owners are not mapped back"));
+        return Err(Failure::unsupported(Step::Rootfs, subject, "owners are not mapped back"));
     }
     Ok(())
 }

@@ -119,6 +119,7 @@ fn trials_return_the_reason_of_a_failure(host: &Host) {
     let proc = host.runtime.attempt(&Trial::Bind { source: "/proc".into(), recursive: false });
     let Err(StartError::Failed(failure)) = proc else { panic!("{proc:?}") };
     assert!(failure.subject.contains("/proc"), "{failure}");
+    assert!(failure.proves_lack_of_support(), "{failure:?}");
     let nowhere = host.runtime.attempt(&Trial::Layers { dir: "/nowhere".into() });
     assert!(matches!(nowhere, Err(StartError::Failed(_))), "{nowhere:?}");
     let left = fs::read_dir(&source).unwrap().count();

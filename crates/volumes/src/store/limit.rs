@@ -59,18 +59,13 @@ impl VolumeStore {
         }
     }
 
-    /// Gives a new, empty directory a project id. `None` if that is impossible: the volume then works without limits.
-    pub(super) fn start_counting(&self, name: &CopyName, directory: &Path) -> Option<u32> {
+    /// Gives a new, empty directory a project id. `None` if the host does not support it: the volume then works without
+    /// limits. Other errors fail the creation, because a directory with files cannot get a project later.
+    pub(super) fn start_counting(&self, name: &CopyName, directory: &Path) -> Result<Option<u32>, Error> {
         match self.quota_mount(directory).and_then(|_| self.assign_project(name, directory)) {
-            Ok(project) => Some(project),
-            Err(Refusal::Unsupported(_)) => None,
-            Err(Refusal::Failed(error)) => {
-                tracing::warn!(
-                    error = &error as &dyn std::error::Error,
-                    "a new volume cannot have a size limit"
-                );
-                None
-            }
+            Ok(project) => Ok(Some(project)),
+            Err(Refusal::Unsupported(_)) => Ok(None),
+            Err(Refusal::Failed(error)) => Err(error),
         }
     }
 
@@ -134,9 +129,12 @@ impl VolumeStore {
 
 /// Runs a program of a package, with a path as its last argument.
 fn run(program: &str, package: &str, arguments: &[&str], path: &Path) -> Result<(), Refusal> {
-    let error = match Command::new(program).args(arguments).arg(path).output() {
+    let error = match Command::new(program).env("LC_ALL", "C").args(arguments).arg(path).output() {
         Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
+        Ok(output) => match String::from_utf8_lossy(&output.stderr).trim().to_owned() {
+            message if is_lasting(&message) => return Err(Refusal::Unsupported(message)),
+            message => io::Error::other(message),
+        },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let reason = format!("the program {program} is missing: install the package {package}");
             return Err(Refusal::Unsupported(reason));
@@ -144,6 +142,13 @@ fn run(program: &str, package: &str, arguments: &[&str], path: &Path) -> Result<
         Err(error) => error,
     };
     Err(error).at("set a quota on", path).map_err(Refusal::Failed)
+}
+
+/// Whether the error message of a program contains a refusal by the kernel that a retry would get again.
+fn is_lasting(message: &str) -> bool {
+    ["not supported", "not permitted", "Invalid argument", "Inappropriate ioctl"]
+        .iter()
+        .any(|words| message.contains(words))
 }
 
 fn reason(mount: Option<Mount>, root: &Path) -> String {
@@ -187,6 +192,16 @@ fn find_mount(table: &str, device: &str) -> Option<Mount> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_refusals_of_the_kernel_leave_a_volume_without_a_limit() {
+        let fail_with =
+            |message| run("sh", "dash", &["-c", "echo \"$0\" >&2; exit 1", message], Path::new("/"));
+        let refused = fail_with("chattr: Operation not supported while setting project on /x");
+        assert!(matches!(refused, Err(Refusal::Unsupported(_))));
+        let full = fail_with("chattr: No space left on device while setting project on /x");
+        assert!(matches!(full, Err(Refusal::Failed(_))));
+    }
 
     #[test]
     fn the_mount_table_tells_whether_limits_are_possible() {
