@@ -56,6 +56,7 @@ use crate::{
     state::{
         clock::Clock,
         directory_file,
+        settled_time::SettledTime,
         value_store::{ValueStore, ValueStoreError},
     },
 };
@@ -94,6 +95,8 @@ pub(crate) struct Host {
     packet_loss: Arc<network_problems::PacketLoss>,
     pub(crate) names: Arc<Names>,
     users: Arc<users::MappingPolicy>,
+    /// The time by which old files are deleted.
+    settled_time: Arc<SettledTime>,
     pub(crate) counters: Arc<Counters>,
     state: Arc<Mutex<HostState>>,
 }
@@ -221,6 +224,7 @@ impl Host {
             packet_loss: Default::default(),
             names: Default::default(),
             users,
+            settled_time: Default::default(),
             counters: Default::default(),
             state,
         })
@@ -376,9 +380,14 @@ impl Host {
         usage::free_disk(&self.config.images_dir()).is_some_and(|free| free < Usage::LOW_DISK)
     }
 
-    pub(crate) fn remove_unused_values(&self, used: &BTreeSet<ContentId>) {
-        if let Err(error) = self.values.remove_unused(used) {
+    /// Removes old values that are not `used`, and old parts of pushes.
+    pub(crate) fn remove_old_files(&self, used: &BTreeSet<ContentId>) {
+        let Some(now) = self.settled_time.now() else { return };
+        if let Err(error) = self.values.remove_unused(used, now) {
             tracing::warn!(%error, "cannot remove unused values of configs and secrets");
+        }
+        if let Err(error) = self.images.remove_old_parts(now) {
+            tracing::warn!(%error, "parts of images that were pushed stay longer than needed");
         }
     }
 

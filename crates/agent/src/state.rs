@@ -7,4 +7,5 @@ pub(crate) mod directory_file;
 pub(crate) mod identity;
 pub(crate) mod lease_file;
 pub(crate) mod ledger;
+pub(crate) mod settled_time;
 pub(crate) mod value_store;

@@ -3,12 +3,17 @@
 use std::{error::Error, future::Future, time::Duration};
 
 use model::Timestamp;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 /// The maximum time between two checks. Clocks can be changed and hosts suspended, so do not sleep until the renewal.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(600);
+/// A change of the wall clock by more than this is a jump.
+const MIN_JUMP: Duration = Duration::from_secs(3_600);
+/// The pause after a jump. If the clock is wrong only for a moment, a renewal would replace a valid certificate by one
+/// that is not valid at the right time.
+const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(60);
 
 /// Calls `step` at the start, when a renewal may be due, and when `news` changes. Never returns.
 ///
@@ -35,9 +40,30 @@ where
                 pause
             }
         };
+        let (before, began) = (now(), Instant::now());
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             Ok(()) = news.changed() => {}
         }
+        if has_jumped(before, began.elapsed(), now()) {
+            tokio::time::sleep(PAUSE_AFTER_JUMP).await;
+        }
+    }
+}
+
+fn has_jumped(before: Timestamp, passed: Duration, now: Timestamp) -> bool {
+    let expected = Duration::from_millis(before.0) + passed;
+    expected.abs_diff(Duration::from_millis(now.0)) > MIN_JUMP
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn detects_jumps_in_both_directions_but_not_small_corrections() {
+        const DAY_MS: u64 = 24 * 3_600_000;
+        let jumps_to = |now| has_jumped(Timestamp(DAY_MS), MAX_CHECK_INTERVAL, Timestamp(now));
+        assert_eq!([0, DAY_MS, DAY_MS + 600_000, 2 * DAY_MS].map(jumps_to), [true, false, false, true]);
     }
 }

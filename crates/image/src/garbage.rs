@@ -120,10 +120,6 @@ impl Store {
         }
         inner.remove_blobs(&needed, &mut freed)?;
         inner.remove_layers(&needed, &mut freed)?;
-        drop(state);
-        if let Err(error) = inner.remove_old_parts() {
-            tracing::warn!(%error, "parts of images that were pushed stay longer than needed");
-        }
         Ok(freed)
     }
 }

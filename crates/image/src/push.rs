@@ -114,6 +114,11 @@ impl Store {
         Ok(Some(file.metadata().at("look at", &pushed)?.len()))
     }
 
+    /// Removes the parts and interrupted uploads that are old at `now`, a time of the wall clock that the caller trusts.
+    pub fn remove_old_parts(&self, now: SystemTime) -> Result<(), IoError> {
+        self.inner.remove_old_parts(now)
+    }
+
     /// Starts or continues an upload. With an `offset`, exactly this many bytes must have been received before.
     pub fn upload(&self, id: &UploadId, offset: Option<u64>) -> Result<Upload, PushError> {
         let inner = &self.inner;
@@ -237,8 +242,7 @@ impl Inner {
         self.root.join("pushed").join(format!("upload-{id}"))
     }
 
-    /// Removes old parts and interrupted uploads.
-    pub(crate) fn remove_old_parts(&self) -> Result<(), IoError> {
+    fn remove_old_parts(&self, now: SystemTime) -> Result<(), IoError> {
         let dir = self.root.join("pushed");
         for entry in fs::read_dir(&dir).at("list", &dir)? {
             let path = entry.at("list", &dir)?.path();
@@ -247,7 +251,7 @@ impl Inner {
             let is_partial =
                 path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"upload-"));
             let kept_for = if is_partial { UPLOAD_RETENTION } else { PART_RETENTION };
-            let is_old = modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > kept_for));
+            let is_old = modified.is_ok_and(|at| now.duration_since(at).is_ok_and(|age| age > kept_for));
             if is_old
                 && let Err(error) = fs::remove_file(&path)
                 // Another collection may have removed it first.

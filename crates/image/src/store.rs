@@ -116,7 +116,6 @@ impl Store {
             _lock: lock,
             root,
         };
-        inner.remove_old_parts()?;
         Ok(Store { inner: Arc::new(inner) })
     }
 

@@ -137,7 +137,7 @@ fn parts_without_an_image_are_removed_after_a_day() {
         let path = home.path("store/pushed").join(name);
         File::options().write(true).open(path).unwrap().set_modified(yesterday).unwrap();
     }
-    home.store.collect_garbage(&home.store.unused(&BTreeSet::new()), &BTreeSet::new()).unwrap();
+    home.store.remove_old_parts(SystemTime::now()).unwrap();
     assert_eq!(listing(&home.path("store/pushed")).into_keys().collect::<Vec<_>>(), [new.hex()]);
     assert_eq!(home.store.upload(&id(3), None).unwrap().size_bytes(), 0);
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use imbl::OrdMap;
 use model::{
-    CLUSTER_REGISTRY, Digest, Millis, Name, PushedImage, PushedName, PushedReference,
+    CLUSTER_REGISTRY, Digest, Millis, Name, PushedImage, PushedName, PushedReference, Timestamp,
     pushed_image::split_registry,
 };
 
@@ -81,9 +81,11 @@ const UNEXPIRING_PER_REPOSITORY: usize = 10;
 
 /// Returns the pushed images whose names the cluster removes automatically. An image expires 30 days after the push if
 /// no revision uses it and it is not among the ten newest of its repository.
-pub fn expired_images(state: &State) -> Vec<Arc<PushedImage>> {
+///
+/// The last command may have been written while a clock was far ahead, so no time after `at_most` counts.
+pub fn expired_images(state: &State, at_most: Timestamp) -> Vec<Arc<PushedImage>> {
     // The same clock as that of the push times.
-    let Some(now) = state.decided_at() else { return Vec::new() };
+    let Some(now) = state.decided_at().map(|at| at.min(at_most)) else { return Vec::new() };
     let needed: BTreeSet<&Digest> = revision_images(state).map(|(.., digest)| digest).collect();
     let images: Vec<&Arc<PushedImage>> = state.pushed_images().iter().collect();
     let of_one = |a: &&Arc<PushedImage>, b: &&Arc<PushedImage>| {

@@ -94,12 +94,13 @@ fn expires_old_unused_images_except_for_the_ten_newest() {
     app.spec.template.main.image.digest = Some(digest(2));
     app.at = Timestamp(29 * DAY);
     state.say(Command::Apply(app)).unwrap();
-    assert_eq!(expired_images(&state), []);
+    assert_eq!(expired_images(&state, Timestamp(40 * DAY)), []);
     state.say(Command::Place { placements: Vec::new(), at: Timestamp(31 * DAY) }).unwrap();
     let mut expired: Vec<String> =
-        expired_images(&state).into_iter().map(|image| image.name.tag.clone()).collect();
+        expired_images(&state, Timestamp(40 * DAY)).into_iter().map(|image| image.name.tag.clone()).collect();
     expired.sort();
     assert_eq!(expired, ["1", "3"], "the second is used");
+    assert_eq!(expired_images(&state, Timestamp(29 * DAY)), [], "the clock of the last command was ahead");
 }
 
 /// Returns observations of ready nodes with these images.

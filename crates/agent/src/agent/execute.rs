@@ -67,7 +67,7 @@ impl Agent {
         tokio::spawn(async move {
             let removable = garbage::find_removable(&host, in_use).await;
             let collected = spawn_blocking(move || {
-                host.remove_unused_values(&contents);
+                host.remove_old_files(&contents);
                 host.collect_garbage(&removable)
             })
             .await;

@@ -132,7 +132,7 @@ impl Host {
             ids.into_iter().any(|id| id.replica == replica)
         };
         removed.retain(|log| !self.state().present.contains(&log.replica) && !running(log.replica));
-        for log in expired(removed, SystemTime::now()) {
+        for log in expired(removed, self.settled_time.now()) {
             remove_dir(&self.log_dir(&log.service, log.replica))?;
         }
         for service in services {
@@ -184,8 +184,8 @@ pub(crate) fn spawn_sweeper(host: Host) -> JoinSet<()> {
 }
 
 /// Returns the logs of removed replicas that exceed the retention time, the number per service or the total size. The
-/// oldest are deleted first.
-fn expired(mut removed: Vec<KeptLog>, now: SystemTime) -> Vec<KeptLog> {
+/// oldest are deleted first. Without `now`, ages are unknown.
+fn expired(mut removed: Vec<KeptLog>, now: Option<SystemTime>) -> Vec<KeptLog> {
     removed.sort_by_key(|log| Reverse(log.ended));
     let (mut bytes, mut of_service) = (0, BTreeMap::<ServiceKey, usize>::new());
     removed.retain(|log| {
@@ -193,7 +193,7 @@ fn expired(mut removed: Vec<KeptLog>, now: SystemTime) -> Vec<KeptLog> {
         *count += 1;
         bytes += log.bytes;
         // A time in the future means that the clock was set back.
-        let age = now.duration_since(log.ended).unwrap_or_default();
+        let age = now.and_then(|now| now.duration_since(log.ended).ok()).unwrap_or_default();
         age > MAX_AGE || *count > MAX_REPLICAS_PER_SERVICE || bytes > MAX_TOTAL_BYTES
     });
     removed
@@ -269,7 +269,7 @@ mod tests {
     }
 
     fn expired_ids(logs: Vec<KeptLog>) -> Vec<u64> {
-        let mut ids: Vec<u64> = expired(logs, SystemTime::UNIX_EPOCH + 1_000 * HOUR)
+        let mut ids: Vec<u64> = expired(logs, Some(SystemTime::UNIX_EPOCH + 1_000 * HOUR))
             .into_iter()
             .map(|log| log.replica.0)
             .collect();

@@ -108,13 +108,13 @@ impl ValueStore {
     }
 
     /// Removes the contents that no replica uses.
-    pub(crate) fn remove_unused(&self, used: &BTreeSet<ContentId>) -> io::Result<()> {
+    pub(crate) fn remove_unused(&self, used: &BTreeSet<ContentId>, now: SystemTime) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
             let content = entry.file_name().to_str().and_then(|name| name.parse().ok());
             // A draft of a write that a crash interrupted is not the name of a content.
             let is_used = content.is_some_and(|content| used.contains(&content));
-            let is_old = entry.metadata()?.modified()?.elapsed().is_ok_and(|age| age > MIN_AGE);
+            let is_old = now.duration_since(entry.metadata()?.modified()?).is_ok_and(|age| age > MIN_AGE);
             if !is_used && is_old {
                 fs::remove_file(entry.path())?;
             }
@@ -167,7 +167,7 @@ mod tests {
             let file = File::open(store.path(ContentId(content))).unwrap();
             file.set_modified(SystemTime::now() - 2 * MIN_AGE).unwrap();
         }
-        store.remove_unused(&[ContentId(1)].into()).unwrap();
+        store.remove_unused(&[ContentId(1)].into(), SystemTime::now()).unwrap();
         assert_eq!([1, 2, 3].map(|content| store.get(ContentId(content)).is_ok()), [true, false, true]);
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use manager::Request;
-use model::{Digest, NodeId};
+use model::{Digest, NodeId, Timestamp};
 use proto::v1::open;
 use store::{MissingCopy, PushChange, State, expired_images, missing_copies};
 use tokio::{
@@ -52,11 +52,15 @@ pub(crate) async fn keep_enough(
     mut pushed: mpsc::UnboundedReceiver<Digest>,
 ) {
     let (mut copies, mut expires) = (Copies::default(), Instant::now());
+    let mut last_check = Timestamp(0);
     loop {
         let view = event_loop.local_view();
         if expires <= Instant::now() {
             expires = Instant::now() + EXPIRY_INTERVAL;
-            remove_expired(&event_loop, &view.state).await;
+            // A clock that is ahead for a moment changes only one of the two readings.
+            let now = crate::clock::wall();
+            remove_expired(&event_loop, &view.state, now.min(last_check)).await;
+            last_check = now;
         }
         let failed = copies.failed.keys().cloned().collect();
         copies.begin(&relays, missing_copies(&view.state, &view.observed, &failed));
@@ -111,8 +115,8 @@ async fn make(relays: &Relays, copy: &MissingCopy) -> Result<(), tonic::Status> 
     Ok(())
 }
 
-async fn remove_expired(event_loop: &EventLoopHandle, state: &State) {
-    for image in expired_images(state) {
+async fn remove_expired(event_loop: &EventLoopHandle, state: &State, at_most: Timestamp) {
+    for image in expired_images(state, at_most) {
         let (name, digest) = (image.name.clone(), image.digest.clone());
         match event_loop.request(Request::PushImage(PushChange::Remove { name, digest })).await {
             Ok(Ok(_)) => {
