@@ -1,10 +1,11 @@
 //! The small static program that stays with a container as its shim, and that enters it as init.
 //!
-//! It runs under three names, which select the mode:
+//! It runs under four names, which select the mode:
 //!
 //! * `wharf-keeper`: outside the container, parent of its first process; start reading in `keep.rs`.
 //! * `wharf-init`: PID 1 inside the container; see `init.rs`.
 //! * `wharf-exec`: inside the container; executes the application at once.
+//! * `wharf-freezer`: outside the containers, while they are frozen; see `freezer.rs`.
 //!
 //! It uses no libc, no allocator and no threads, so only a few pages are resident. The program is executed from a
 //! sealed memfd, never from the launcher's file, so that a container cannot reach the agent's executable through
@@ -14,6 +15,7 @@
 
 mod deadline;
 mod exit;
+mod freezer;
 mod init;
 mod keep;
 mod log;
@@ -29,6 +31,7 @@ fn run(args: Args) -> ! {
         Some(b"wharf-keeper") => keep::run(&args),
         Some(b"wharf-init") => init::run(&args),
         Some(b"wharf-exec") => init::run_exec(&args),
+        Some(b"wharf-freezer") => freezer::run(&args),
         _ => sys::exit(64),
     }
 }

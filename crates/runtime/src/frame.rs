@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Trial;
 use crate::failure::Failure;
+use crate::freeze::FreezePlan;
 use crate::id::ContainerId;
 use crate::plan::{Plan, ProcessPlan};
 
@@ -35,6 +36,7 @@ pub(crate) enum Request {
     Try(Trial),
     /// Ends killed processes of one container that wait for an NFS server.
     Release(Vec<i32>),
+    Freeze(FreezePlan),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

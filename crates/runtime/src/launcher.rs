@@ -16,7 +16,7 @@ use rustix::process::{Pid, WaitOptions};
 
 use crate::cgroup::Layout;
 use crate::frame::{self, Body, Refusal, Reply, Request};
-use crate::{exec, keeper, nfs, record, start, sys};
+use crate::{exec, freeze, keeper, nfs, record, start, sys};
 
 /// The data that every fork of the launcher inherits.
 #[derive(Debug)]
@@ -170,6 +170,7 @@ fn answer(context: &Arc<Context>, body: OwnedFd, reply: &OwnedFd, stdio: Vec<Own
         Ok(Body { request: Request::Exec(plan), .. }) => exec::run(context, &plan, stdio, reply),
         Ok(Body { request: Request::Try(trial), .. }) => start::trial::run(&trial, reply),
         Ok(Body { request: Request::Release(pids), .. }) => nfs::release::run(&pids, reply),
+        Ok(Body { request: Request::Freeze(plan), .. }) => freeze::run(context, &plan, &stdio, reply),
         // Both sides belong to this crate, so this is a bug; the caller notices it by the missing reply.
         Err(_) => sys::exit_now(1),
     }

@@ -24,6 +24,7 @@
 //! * exec: `exec/mod.rs`
 //! * operations on an existing container: `runtime/container.rs`
 //! * graceful stop, and the selection of processes to signal: `stop/mod.rs`, `stop/rules.rs`
+//! * freezing containers for a moment: `freeze.rs`
 //! * limits, devices and OOM kills: `cgroup/mod.rs`; system call filters: `seccomp/mod.rs`
 //! * mounts from NFS servers, and the end of processes that wait for one: `nfs/mod.rs`
 //! * output: written by `keeper/log.rs`, read by `logs/mod.rs`
@@ -44,6 +45,7 @@ mod exec;
 mod failure;
 mod features;
 mod frame;
+mod freeze;
 mod id;
 mod keeper;
 mod launcher;
@@ -62,6 +64,7 @@ mod sys;
 pub use cgroup::{LimitCounts, LimitMeter, Pressure, Statistics, Usage};
 pub use doctor::{Check, CheckStatus, doctor};
 pub use failure::{Failure, Step};
+pub use freeze::{Freeze, FreezeError};
 pub use id::{ContainerId, InvalidId};
 pub use nfs::NfsSource;
 pub use plan::PlanError;

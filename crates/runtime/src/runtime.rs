@@ -7,6 +7,7 @@ mod container;
 mod errors;
 mod exec;
 mod files;
+mod freezing;
 mod watches;
 
 pub use container::{Container, Status};

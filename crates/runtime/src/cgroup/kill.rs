@@ -19,7 +19,8 @@ impl Groups {
     /// Kills every process in all the groups, for containers whose state file is lost.
     pub(crate) fn kill_everywhere(&self) -> io::Result<()> {
         self.kill()?;
-        self.v1.values().try_for_each(|path| kill_each(path))
+        self.v1.values().try_for_each(|path| kill_each(path))?;
+        self.thaw()
     }
 }
 
@@ -63,7 +64,7 @@ pub(super) fn members(group: &Path) -> io::Result<BTreeSet<i32>> {
     Ok(members)
 }
 
-fn is_gone(error: &io::Error) -> bool {
+pub(super) fn is_gone(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
 }
 

@@ -7,7 +7,7 @@
 //!
 //! `layout.rs` finds the hierarchies of the host. `v1.rs` and `v2.rs` write the files of each controller below given
 //! paths, so that tests can use temporary directories. `usage.rs`, `limit_counts.rs` and `statistics.rs` read values,
-//! `kill.rs` kills all processes, and `child_group.rs` creates groups for single processes.
+//! `kill.rs` kills all processes, `freezer.rs` freezes them, and `child_group.rs` creates groups for single processes.
 //!
 //! Entering a group is the expensive part. On v1, the container's first process writes `0` to `tasks` itself; on v2, it
 //! is cloned into its group. Writing a pid to `cgroup.procs` would wait for an RCU grace period, 10 ms on an idle host.
@@ -19,6 +19,7 @@ mod v2;
 
 mod child_group;
 mod devices;
+mod freezer;
 mod kill;
 mod limit_counts;
 mod statistics;
@@ -26,6 +27,7 @@ mod usage;
 mod visible;
 
 pub(crate) use child_group::ChildGroup;
+pub(crate) use freezer::Freezer;
 pub(crate) use layout::Layout;
 pub use limit_counts::{LimitCounts, LimitMeter};
 pub use statistics::{Pressure, Statistics};
@@ -91,6 +93,8 @@ impl Groups {
             // Programs read their own processor time here, and this runtime uses it without cgroup2.
             "cpuacct" => true,
             "devices" => !limits.devices.is_empty(),
+            // Every cgroup2 group has a freezer.
+            "freezer" => layout.unified.is_none(),
             _ => false,
         };
         let path = |mount: &PathBuf| mount.join(parent).join(id.as_str());

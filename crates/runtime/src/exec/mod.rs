@@ -181,7 +181,7 @@ fn read_plan(run_dir: &Path) -> Result<Option<(Plan, Vec<u8>)>, Failure> {
     let body = Body::<Request>::decode(&bytes).at(Step::RunDirectory, path.display())?;
     match body.request {
         Request::Start(plan) => Ok(Some((*plan, body.seccomp))),
-        Request::Exec(_) | Request::Try(_) | Request::Release(_) => {
+        Request::Exec(_) | Request::Try(_) | Request::Release(_) | Request::Freeze(_) => {
             Err(Failure::new(Step::RunDirectory, path.display(), "is not a start request"))
         }
     }

@@ -190,7 +190,8 @@ impl Runtime {
         if state.boot != self.inner.context.boot {
             return Ok(());
         }
-        state.groups.kill().map_err(|source| Error::of(id, source))?;
+        // Processes that the v1 freezer holds end only when they are thawed.
+        state.groups.kill().and_then(|()| state.groups.thaw()).map_err(|source| Error::of(id, source))?;
         let pids = state.groups.processes().map_err(|source| Error::of(id, source))?;
         if pids.iter().any(|pid| nfs::release::has_mounts(*pid)) {
             // Without a launcher, the processes wait for the server, or for the next kill.
@@ -249,7 +250,7 @@ impl Runtime {
         self.known(id)?.groups.processes().map_err(|source| Error::of(id, source))
     }
 
-    fn run_dir(&self, id: &ContainerId) -> PathBuf {
+    pub(super) fn run_dir(&self, id: &ContainerId) -> PathBuf {
         self.inner.context.state_dir.join(id.as_str())
     }
 
@@ -262,7 +263,7 @@ impl Runtime {
         State::read(&self.run_dir(id)).map_err(|source| Error::of(id, source))
     }
 
-    fn known(&self, id: &ContainerId) -> Result<State, Error> {
+    pub(super) fn known(&self, id: &ContainerId) -> Result<State, Error> {
         self.state(id)?.ok_or_else(|| Error::Unknown(id.clone()))
     }
 

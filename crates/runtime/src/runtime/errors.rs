@@ -95,7 +95,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(super) fn of(id: &ContainerId, source: io::Error) -> Error {
+    pub(crate) fn of(id: &ContainerId, source: io::Error) -> Error {
         Error::Container { id: id.clone(), source }
     }
 }

@@ -98,6 +98,8 @@ impl Stop {
             // time.
             record::replace(&self.target.run_dir, FILE, &self.rules.progress)?;
         }
+        // A frozen process could not use its grace period.
+        self.target.groups.thaw()?;
         for id in &signal {
             if let Some(process) = id.open()? {
                 sys::send_signal(process.as_fd(), before.signal)?;
@@ -138,6 +140,11 @@ impl AsFd for Stop {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.ended.as_fd()
     }
+}
+
+/// Whether the container with this run directory was asked to stop.
+pub(crate) fn has_begun(run_dir: &Path) -> bool {
+    run_dir.join(FILE).exists()
 }
 
 fn new_progress(target: &Target, signal: i32) -> io::Result<Option<Progress>> {
