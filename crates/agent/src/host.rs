@@ -6,10 +6,12 @@
 
 mod adopt;
 mod clean;
+mod copy_locks;
 mod etc;
 mod exits;
 pub(crate) mod fault;
 pub(crate) mod firewalls;
+pub(crate) mod freezes;
 mod guard;
 pub(crate) mod kept_logs;
 pub(crate) mod network_problems;
@@ -61,6 +63,7 @@ use crate::{
     },
 };
 
+pub(crate) use copy_locks::CopyLock;
 pub(crate) use exits::{exit_of, unknown_exit};
 pub(crate) use node::node_info;
 use tunnel_keys::TunnelKeys;
@@ -83,6 +86,8 @@ pub(crate) struct Host {
     pub(crate) images: Store,
     pub(crate) values: Arc<ValueStore>,
     volumes: Arc<VolumeStore>,
+    copy_locks: Arc<copy_locks::CopyLocks>,
+    pub(crate) freezes: Arc<freezes::Freezes>,
     /// The work for volumes, as the leader ordered it last.
     pub(crate) volume_orders: Arc<watch::Sender<VolumeOrders>>,
     pub(crate) puller: Arc<Puller>,
@@ -214,6 +219,8 @@ impl Host {
             images,
             values: Arc::new(values),
             volumes: Arc::new(volumes),
+            copy_locks: Default::default(),
+            freezes: Default::default(),
             volume_orders: Arc::new(watch::Sender::new(VolumeOrders::default())),
             puller,
             uplink: Arc::new(watch::Sender::new(None)),

@@ -89,7 +89,7 @@ async fn dial_back(
         Some(Request::PullImage(request)) => images::pull(&host, request, &stream, &events).await,
         Some(Request::CollectGarbage(request)) => images::release(&host, request, &events).await,
         Some(Request::CopyImage(request)) => pushes::copy(request, &events).await,
-        Some(Request::ReadVolume(request)) => volumes::read(&host, request, &stream).await,
+        Some(Request::ReadVolume(request)) => volumes::read(&host, request, &mut stream).await,
         Some(Request::WriteVolume(request)) => volumes::write(&host, request, &mut stream).await,
         Some(Request::ListLogs(request)) => kept::serve(&host, request, &stream).await,
         Some(Request::Measure(v1::open::Measure {})) => measure::serve(&host, &stream).await,

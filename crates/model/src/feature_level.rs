@@ -34,7 +34,7 @@ impl FeatureLevel {
         "encryption between nodes, `sessionAffinity`, pauses by users",
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
         "stored virtual addresses, `dualStack`",
-        "copies of volumes that nodes report, moves of unused volumes",
+        "copies of volumes that nodes report, moves of unused volumes, backups without a stop",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -71,6 +71,8 @@ impl FeatureLevel {
     pub const DUAL_STACK: FeatureLevel = FeatureLevel(14);
     /// Generations of volumes, the adoption of copies, and transfers of volumes without a service.
     pub const COPY_REPORTS: FeatureLevel = FeatureLevel(15);
+    /// Only agents need this level. They freeze a replica for a backup instead of stopping it.
+    pub const FROZEN_BACKUPS: FeatureLevel = FeatureLevel(15);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

@@ -31,6 +31,11 @@
 //! attributes `user.*` and `trusted.*`. Sockets, inode flags (chattr(1)) and space that is reserved but unwritten are not
 //! copied.
 //!
+//! # Space
+//!
+//! A pass fails before it copies any content if the changed files do not fit, and whenever a write would take a part
+//! of the reserve (see `space`).
+//!
 //! # Costs
 //!
 //! A pass needs about 300 bytes of memory per entry, and 100 between passes.
@@ -47,6 +52,7 @@ use std::time::{Duration, Instant};
 use crate::entry::Entry;
 use crate::error::Error;
 use crate::source::{Source, Writers};
+use crate::store::Temporary;
 use crate::target::Target;
 use known::Known;
 
@@ -56,6 +62,8 @@ pub struct Copying {
     target: Target,
     known: Known,
     progress: Arc<Progress>,
+    /// Whether the copy has to survive a crash of the host.
+    is_durable: bool,
 }
 
 /// The work of one pass. Repeat passes until one is cheap, then stop the service and run the final one.
@@ -106,7 +114,13 @@ impl Copying {
     /// Opens an existing directory as the target. Content that is already there is reused, and removed if the source
     /// does not have it. Nothing else may use the directory until the final pass has succeeded.
     pub fn new(target: &Path) -> Result<Copying, Error> {
-        Ok(Copying { target: Target::open(target)?, known: Known::default(), progress: Arc::default() })
+        let target = Target::open(target)?;
+        Ok(Copying { target, known: Known::default(), progress: Arc::default(), is_durable: true })
+    }
+
+    /// Like [`Copying::new`], for a copy that need not survive a crash. Its passes do not wait for the disk.
+    pub fn temporary(target: &Temporary) -> Result<Copying, Error> {
+        Ok(Copying { is_durable: false, ..Copying::new(target.path())? })
     }
 
     pub fn progress(&self) -> Arc<Progress> {
@@ -124,11 +138,14 @@ impl Copying {
         let changed = self.known.compare(&listing);
         self.arrange(&listing, &changed)?;
         let jobs = jobs::plan(&listing, &changed);
+        self.target.space().expect(self.growth(&jobs)?)?;
         let bytes_compared = jobs.iter().map(jobs::Job::size).sum();
         self.progress.total.store(bytes_compared, Ordering::Relaxed);
         transfer::run(&self.target, source, writers, &jobs, &mut self.known, &self.progress)?;
         self.finish_directories(&listing, &changed)?;
-        self.target.sync()?;
+        if self.is_durable {
+            self.target.sync()?;
+        }
         Ok(PassReport {
             entries: listing.len() as u64,
             changed: changed.iter().filter(|changed| **changed).count() as u64,
@@ -151,6 +168,16 @@ impl Copying {
             }
         }
         Ok(())
+    }
+
+    /// Returns the bytes by which the target grows.
+    fn growth(&self, jobs: &[jobs::Job<'_>]) -> Result<u64, Error> {
+        let (mut wanted, mut present) = (0_u64, 0_u64);
+        for file in jobs.iter().filter(|job| job.size() > 0).map(jobs::Job::entry) {
+            wanted = wanted.saturating_add(file.allocated_bytes);
+            present = present.saturating_add(self.target.allocated_bytes(&file.path)?);
+        }
+        Ok(wanted.saturating_sub(present))
     }
 
     /// Sets the attributes of directories after their content, which changes their times.

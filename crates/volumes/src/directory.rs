@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use rustix::fs::{FileType, OFlags};
 use rustix::time::ClockId;
@@ -20,6 +21,8 @@ use crate::tree::{self, Handle, Tree};
 const MARGIN_SECONDS: i64 = 2;
 /// The size after which a message is sent. A message exceeds it by at most one entry or block.
 const MESSAGE_BYTES: usize = 512 << 10;
+/// The time after which a message is sent, even an empty one, so that the receiver can tell work from a hang.
+const MESSAGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A local directory that can be copied.
 #[derive(Debug)]
@@ -73,6 +76,7 @@ impl Directory {
             attributes: attributes::read(entry).at("read the attributes of", &shown())?,
             links: stat.stx_nlink,
             version,
+            allocated_bytes: tree::allocated_bytes(stat),
             is_settled: version.ctime < settled,
         }))
     }
@@ -92,6 +96,7 @@ impl Directory {
         let mut data = data.as_slice();
         let mut buffer = blocks::buffer(&range);
         for (number, block) in blocks::blocks(range).enumerate() {
+            outbox.show_progress()?;
             let there = wanted.hashes.get(number);
             let buffer = &mut buffer[..(block.end - block.start) as usize];
             let parts = blocks::inside(&mut data, &block);
@@ -132,15 +137,15 @@ impl Source for Directory {
             Writers::Stopped => NEVER,
         };
         let mut batch = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut sent_at) = (0, Instant::now());
         let vanished = self.tree.walk(|path, handle| {
             let Some(entry) = self.describe(path, handle, settled)? else { return Ok(()) };
             bytes += size_of_message(&entry);
             batch.push(entry);
-            if bytes < MESSAGE_BYTES {
+            if bytes < MESSAGE_BYTES && sent_at.elapsed() < MESSAGE_INTERVAL {
                 return Ok(());
             }
-            bytes = 0;
+            (bytes, sent_at) = (0, Instant::now());
             receive(std::mem::take(&mut batch))
         })?;
         match vanished {
@@ -156,7 +161,7 @@ impl Source for Directory {
         wanted: &[Wanted],
         receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut outbox = Outbox { receive, pieces: Vec::new(), bytes: 0 };
+        let mut outbox = Outbox { receive, pieces: Vec::new(), bytes: 0, shown_at: Instant::now() };
         for (index, range) in (0..).zip(wanted) {
             self.read_range(index, range, &mut outbox)?;
         }
@@ -187,6 +192,7 @@ struct Outbox<'a> {
     receive: &'a mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
     pieces: Vec<Piece>,
     bytes: usize,
+    shown_at: Instant,
 }
 
 impl Outbox<'_> {
@@ -205,6 +211,15 @@ impl Outbox<'_> {
             return Ok(());
         }
         self.send(Piece { wanted, offset: range.start, content: Content::Hole(range.end - range.start) })
+    }
+
+    /// Sends a message from time to time. Equal blocks cause none.
+    fn show_progress(&mut self) -> Result<(), Error> {
+        if self.shown_at.elapsed() < MESSAGE_INTERVAL {
+            return Ok(());
+        }
+        (self.bytes, self.shown_at) = (0, Instant::now());
+        (self.receive)(std::mem::take(&mut self.pieces))
     }
 
     fn flush(&mut self) -> Result<(), Error> {

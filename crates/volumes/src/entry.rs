@@ -64,6 +64,8 @@ pub struct Entry {
     /// The number of hard links. Entries with the same inode are links to one file, if this is more than 1.
     pub links: u32,
     pub version: Version,
+    /// The disk space of a file's content, without its holes. 0 if it is unknown.
+    pub allocated_bytes: u64,
     /// Whether any later change will change `version`, so that an equal version needs no second look.
     pub is_settled: bool,
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 
 use crate::archive::ArchiveError;
+use crate::space::Shortage;
 use crate::store::CopyName;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +34,26 @@ pub enum Error {
     StillChanging { path: PathBuf },
     #[error("{} is not empty; archives are only restored into new volumes", path.display())]
     NotEmpty { path: PathBuf },
+    /// Callers add advice, which depends on the purpose of the copy.
+    #[error("{0}")]
+    NoSpace(Shortage),
+    #[error("{} has the data of a replica, so it is not overwritten", path.display())]
+    Used { path: PathBuf },
+    #[error(
+        "{} is an incomplete copy, so no replica uses it; restore a backup of the volume, or to use these files \
+         anyway, delete {}",
+        path.display(),
+        mark.display()
+    )]
+    Partial { path: PathBuf, mark: PathBuf },
+    #[error("{} is being deleted", path.display())]
+    Removing { path: PathBuf },
+    #[error("a container still runs with {}, so its files can still change", path.display())]
+    StillRunning { path: PathBuf },
+    #[error("{} is busy with a backup or a move", path.display())]
+    Busy { path: PathBuf },
+    #[error("the copy is not needed any more")]
+    Cancelled,
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     /// An error of a [`crate::Source`] outside of this crate.
@@ -46,6 +67,13 @@ impl Error {
     /// Wraps an error of a [`crate::Source`] outside of this crate, such as a lost connection.
     pub fn source(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
         Error::Source(error.into())
+    }
+
+    /// Whether the disk or the size limit has no room for a copy, so that another attempt is useless.
+    pub fn is_out_of_space(&self) -> bool {
+        let full = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
+        matches!(self, Error::NoSpace(_))
+            || matches!(self, Error::Io { source, .. } if full.contains(&source.kind()))
     }
 
     pub(crate) fn unexpected(what: &'static str, path: &[u8]) -> Error {

@@ -27,6 +27,7 @@ mod blocks;
 mod entry;
 mod error;
 mod removal;
+mod space;
 mod target;
 mod tree;
 
@@ -35,5 +36,6 @@ pub use copying::{Copying, PassReport, Progress};
 pub use directory::Directory;
 pub use entry::{Attributes, Device, Entry, Kind, Time, Version, Xattr};
 pub use error::Error;
-pub use source::{BLOCK_BYTES, BlockHash, Content, Piece, Source, Wanted, Writers};
-pub use store::{CopyName, Limit, Listed, Owner, VolumeStore};
+pub use source::{Activity, BLOCK_BYTES, BlockHash, Content, Piece, Source, Wanted, Watched, Writers};
+pub use space::Shortage;
+pub use store::{CopyName, Limit, Listed, Owner, Stage, Temporary, VolumeStore};

@@ -1,11 +1,11 @@
-//! Removes directory trees of any size and depth, with constant use of memory, stack and open files.
+//! Removes directory trees of any size and depth, with constant use of stack and open files, also on a full disk.
 //!
-//! Containers created these trees, so they may be deeper than a recursive walk or a path allows. A directory inside of
-//! another is therefore first moved up, next to it.
+//! Containers created these trees, so they may be deeper than a recursive walk or a path allows. Only one directory is
+//! open at a time, and the walk returns through `..`. Nothing is created or renamed, because that can need a block.
 
 use std::os::fd::AsFd;
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, RenameFlags, ResolveFlags};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 /// Removes a file, or a directory with its content. Succeeds if it does not exist.
@@ -19,53 +19,54 @@ pub(crate) fn remove(directory: impl AsFd, name: &[u8]) -> Result<(), Errno> {
     if remove_empty(&directory, name)? { Ok(()) } else { Err(Errno::NOTEMPTY) }
 }
 
-/// Removes the content of a directory. After an interruption, the next call removes the rest.
-pub(crate) fn empty(top: impl AsFd) -> Result<(), Errno> {
-    let mut moved = 0_u64;
-    loop {
-        // Removal during the iteration can hide some names from it, so it is repeated until there are none.
-        let mut is_empty = true;
-        for entry in Dir::read_from(&top)? {
-            let entry = entry?;
-            let name = entry.file_name().to_bytes();
-            if name != b"." && name != b".." {
-                is_empty = false;
-                remove_level(&top, name, &mut moved)?;
-            }
-        }
-        if is_empty {
-            return Ok(());
-        }
-    }
+/// A directory on the way from the top to the open one.
+struct Level {
+    inode: u64,
+    /// The names of the directories in it that are left.
+    directories: Vec<Vec<u8>>,
 }
 
-/// Removes an entry of `top`. Its subdirectories are moved to `top`, where the caller finds them.
-fn remove_level(top: impl AsFd, name: &[u8], moved: &mut u64) -> Result<(), Errno> {
-    if unlink(&top, name)? {
-        return Ok(());
-    }
-    while !remove_empty(&top, name)? {
-        let Some(inner) = open(&top, name)? else { return Ok(()) };
-        for child in Dir::read_from(&inner)? {
-            let child = child?;
-            let child = child.file_name().to_bytes();
-            if child != b"." && child != b".." && !unlink(&inner, child)? {
-                move_up(&inner, child, &top, moved)?;
+/// Removes the content of a directory. After an interruption, the next call removes the rest.
+pub(crate) fn empty(top: impl AsFd) -> Result<(), Errno> {
+    let mut at = rustix::io::fcntl_dupfd_cloexec(top, 0)?;
+    let mut levels = vec![remove_files(&at)?];
+    while let Some(level) = levels.last_mut() {
+        let Some(name) = level.directories.last() else {
+            levels.pop();
+            if let Some(parent) = levels.last() {
+                at = rustix::fs::openat(&at, "..", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+                // Another program has moved the directory, so the walk may have left the tree.
+                if rustix::fs::fstat(&at)?.st_ino != parent.inode {
+                    return Err(Errno::STALE);
+                }
             }
+            continue;
+        };
+        if remove_empty(&at, name)? {
+            level.directories.pop();
+        } else if let Some(inner) = open(&at, name)? {
+            levels.push(remove_files(&inner)?);
+            at = inner;
         }
     }
     Ok(())
 }
 
-fn move_up(inner: impl AsFd, child: &[u8], top: impl AsFd, moved: &mut u64) -> Result<(), Errno> {
+/// Removes everything in a directory except other directories.
+fn remove_files(directory: impl AsFd) -> Result<Level, Errno> {
     loop {
-        *moved += 1;
-        let name = format!("removed-{moved}");
-        match rustix::fs::renameat_with(&inner, child, &top, name, RenameFlags::NOREPLACE) {
-            // The name is taken, by the content or since an interrupted removal.
-            Err(Errno::EXIST) => {}
-            Err(Errno::NOENT) => return Ok(()),
-            done => return done,
+        // Removal during the iteration can hide some names from it, so it is repeated until it removes nothing.
+        let (mut directories, mut has_removed) = (Vec::new(), false);
+        for entry in Dir::read_from(&directory)? {
+            let entry = entry?;
+            match entry.file_name().to_bytes() {
+                b"." | b".." => {}
+                name if unlink(&directory, name)? => has_removed = true,
+                name => directories.push(name.to_vec()),
+            }
+        }
+        if !has_removed {
+            return Ok(Level { inode: rustix::fs::fstat(&directory)?.st_ino, directories });
         }
     }
 }
@@ -118,7 +119,7 @@ mod tests {
             at = open(&at, name.as_bytes()).unwrap().unwrap();
             rustix::fs::symlinkat("../outside", &at, "link").unwrap();
         }
-        symlink(&outside, dir.path().join(&name).join("removed-1")).unwrap();
+        symlink(&outside, dir.path().join(&name).join("absolute")).unwrap();
         remove(&top, name.as_bytes()).unwrap();
         remove(&top, name.as_bytes()).unwrap();
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path()).collect();

@@ -74,3 +74,48 @@ pub trait Source: Sync {
         receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
     ) -> Result<(), Error>;
 }
+
+/// A step of a pass that [`Watched`] announces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    /// The source was asked, or has answered without content.
+    Comparing,
+    /// The source has sent content, which the target writes next.
+    Writing,
+}
+
+/// A source that calls a function before each step of a pass. An error of the function ends the pass.
+pub struct Watched<'a> {
+    pub source: &'a dyn Source,
+    pub watch: &'a (dyn Fn(Activity) -> Result<(), Error> + Sync),
+}
+
+impl std::fmt::Debug for Watched<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Watched").finish_non_exhaustive()
+    }
+}
+
+impl Source for Watched<'_> {
+    fn list(
+        &self,
+        writers: Writers,
+        receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        (self.watch)(Activity::Comparing)?;
+        self.source
+            .list(writers, &mut |entries| (self.watch)(Activity::Comparing).and_then(|()| receive(entries)))
+    }
+
+    fn read(
+        &self,
+        wanted: &[Wanted],
+        receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        (self.watch)(Activity::Comparing)?;
+        self.source.read(wanted, &mut |pieces| {
+            (self.watch)(if pieces.is_empty() { Activity::Comparing } else { Activity::Writing })?;
+            receive(pieces)
+        })
+    }
+}

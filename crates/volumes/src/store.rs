@@ -3,7 +3,7 @@
 //! ```text
 //! ROOT/shop.db-data.1.ID    the data of one copy of a volume
 //! ROOT/.new                 a directory that is being created
-//! ROOT/.removed/            removed directories, which a thread deletes
+//! ROOT/.temporary-N         a copy that exists only while a backup is written
 //! MARKS/shop.db-data.1.ID   the mark of a directory that was created
 //! ```
 //!
@@ -12,30 +12,32 @@
 //! error. While all marked directories are missing, no other directory is created either, because it would be hidden once
 //! the disk is mounted.
 
+mod deletion;
 mod limit;
 mod marks;
 mod name;
+mod stage;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread;
 
 use rustix::fs::{CWD, RenameFlags};
-use rustix::io::Errno;
 
 use crate::error::{At, Error};
 use crate::removal;
 use crate::tree::Tree;
+pub use deletion::Temporary;
 pub use limit::Limit;
 use marks::{Mark, Marks};
 pub use name::CopyName;
+pub use stage::Stage;
 
 const NEW: &str = ".new";
-const REMOVED: &str = ".removed";
 
 /// The owner and permissions of a new volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +53,8 @@ pub struct Listed {
     pub name: CopyName,
     /// Whether the directory was created and does not exist now.
     pub is_missing: bool,
+    /// Whether its last pass or its restore has not succeeded yet.
+    pub is_partial: bool,
 }
 
 /// The directories of a node's volumes. Only one process may use them at a time; it may use many threads.
@@ -58,10 +62,12 @@ pub struct Listed {
 pub struct VolumeStore {
     root: PathBuf,
     marks: Marks,
-    /// Held while directories are created and removed.
+    /// Held while directories are created, and while marks change.
     changes: Mutex<()>,
-    /// Held by the thread that deletes removed directories.
+    /// Held while a volume is deleted.
     deletion: Arc<Mutex<()>>,
+    /// The number of the next temporary copy.
+    temporaries: AtomicU64,
 }
 
 impl VolumeStore {
@@ -75,13 +81,9 @@ impl VolumeStore {
             marks: Marks::new(marks),
             changes: Mutex::default(),
             deletion: Arc::default(),
+            temporaries: AtomicU64::new(0),
         };
-        for (name, mark) in store.marks.all()? {
-            if mark.is_removing {
-                store.finish_removal(&name)?;
-            }
-        }
-        store.delete_removed();
+        store.delete_leftovers()?;
         Ok(store)
     }
 
@@ -101,18 +103,30 @@ impl VolumeStore {
         name: &CopyName,
         fill: impl FnOnce(&Path) -> io::Result<Owner>,
     ) -> Result<PathBuf, Error> {
-        let _changes = self.lock();
+        self.create_in(Stage::Used, name, fill)
+    }
+
+    fn create_in(
+        &self,
+        stage: Stage,
+        name: &CopyName,
+        fill: impl FnOnce(&Path) -> io::Result<Owner>,
+    ) -> Result<PathBuf, Error> {
         if self.marks.read(name)?.is_some_and(|mark| mark.is_removing) {
-            self.finish_removal(name)?;
+            self.remove(name)?;
         }
+        let _changes = self.lock();
         let path = self.path(name);
         let mut mark = Mark::default();
         match (self.marks.read(name)?, is_there(&path)?) {
+            (Some(mark), _) if mark.is_removing => return Err(Error::Removing { path }),
             (Some(_), true) => return Ok(path),
             (Some(_), false) => return Err(Error::Missing { path }),
             // An interrupted creation, or an administrator who moved the directory here.
-            (None, true) => {}
+            (None, true) if fs::read_dir(&path).at("list", &path)?.next().is_some() => {}
+            (None, true) => mark.stage = stage,
             (None, false) => {
+                mark.stage = stage;
                 self.check_disk()?;
                 self.make(&path, |new| {
                     mark.project = self.start_counting(name, new).map_err(io::Error::other)?;
@@ -135,37 +149,32 @@ impl VolumeStore {
         }
     }
 
-    /// Returns all directories, including missing ones and those without a mark, sorted by name.
+    /// Returns all directories, including missing ones and those without a mark, sorted by name. Those that are being
+    /// deleted are omitted.
     pub fn list(&self) -> Result<Vec<Listed>, Error> {
         let _changes = self.lock();
-        let marks = self.marks.all()?.into_iter().filter(|(_, mark)| !mark.is_removing);
-        let mut found: BTreeMap<CopyName, bool> = marks.map(|(name, _)| (name, true)).collect();
+        let marks = self.marks.all()?;
+        let present = self.directories()?;
+        let names: BTreeSet<&CopyName> = marks.keys().chain(&present).collect();
+        let listed = |name: &CopyName| {
+            let mark = marks.get(name).copied().unwrap_or_default();
+            let (is_missing, is_partial) = (!present.contains(name), mark.stage == Stage::Partial);
+            (!mark.is_removing).then(|| Listed { name: name.clone(), is_missing, is_partial })
+        };
+        Ok(names.into_iter().filter_map(listed).collect())
+    }
+
+    fn directories(&self) -> Result<BTreeSet<CopyName>, Error> {
+        let mut found = BTreeSet::new();
         for entry in fs::read_dir(&self.root).at("list", &self.root)? {
             let name = entry.at("list", &self.root)?.file_name();
             if let Some(name) = name.to_str().and_then(|name| name.parse::<CopyName>().ok())
                 && is_there(&self.path(&name))?
             {
-                found.insert(name, false);
+                found.insert(name);
             }
         }
-        Ok(found.into_iter().map(|(name, is_missing)| Listed { name, is_missing }).collect())
-    }
-
-    /// Removes a volume with its data. The space is freed a little later. Succeeds if there is no such volume.
-    ///
-    /// A missing directory is an error, because its disk may only be unmounted; see [`VolumeStore::forget`].
-    pub fn remove(&self, name: &CopyName) -> Result<(), Error> {
-        let _changes = self.lock();
-        let path = self.path(name);
-        match (self.marks.read(name)?, is_there(&path)?) {
-            (None, false) => return Ok(()),
-            (Some(mark), false) if !mark.is_removing => return Err(Error::Missing { path }),
-            // From here on, the directory may disappear without being missed.
-            (mark, _) => self.marks.write(name, &Mark { is_removing: true, ..mark.unwrap_or_default() })?,
-        }
-        self.finish_removal(name)?;
-        self.delete_removed();
-        Ok(())
+        Ok(found)
     }
 
     /// Returns the disk space of a volume, like du(1). This reads all its directories.
@@ -189,7 +198,8 @@ impl VolumeStore {
     }
 
     fn check_disk(&self) -> Result<(), Error> {
-        let marks = self.marks.all()?;
+        let mut marks = self.marks.all()?;
+        marks.retain(|_, mark| !mark.is_removing);
         for name in marks.keys() {
             if is_there(&self.path(name))? {
                 return Ok(());
@@ -219,42 +229,6 @@ impl VolumeStore {
         }
         sync(&new)?;
         rustix::fs::renameat_with(CWD, &new, CWD, path, RenameFlags::NOREPLACE).at("create", path)
-    }
-
-    /// Moves a directory to the removed ones, and then removes its mark.
-    fn finish_removal(&self, name: &CopyName) -> Result<(), Error> {
-        let path = self.path(name);
-        let removed = self.root.join(REMOVED);
-        make_private(&removed)?;
-        for number in 0_u64.. {
-            let to = removed.join(number.to_string());
-            match rustix::fs::renameat_with(CWD, &path, CWD, &to, RenameFlags::NOREPLACE) {
-                Err(Errno::EXIST) => {}
-                Ok(()) | Err(Errno::NOENT) => break,
-                Err(errno) => return Err(errno).at("remove", &path),
-            }
-        }
-        sync(&self.root)?;
-        self.marks.remove(name)
-    }
-
-    /// Starts a thread that deletes removed directories. After a crash, the next process continues.
-    fn delete_removed(&self) {
-        let removed = self.root.join(REMOVED);
-        let deletion = Arc::clone(&self.deletion);
-        let delete = move || {
-            let _deletion = deletion.lock().unwrap_or_else(PoisonError::into_inner);
-            let emptied = match File::open(&removed) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                opened => opened.and_then(|directory| Ok(removal::empty(&directory)?)),
-            };
-            if let Err(error) = emptied {
-                tracing::warn!(directory = %removed.display(), %error, "removed volumes still take space");
-            }
-        };
-        if let Err(error) = thread::Builder::new().name("volume-removal".to_owned()).spawn(delete) {
-            tracing::warn!(%error, "removed volumes take space until another one is removed");
-        }
     }
 }
 

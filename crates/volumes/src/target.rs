@@ -13,11 +13,13 @@ use crate::blocks;
 use crate::entry::{Device, Entry, Kind};
 use crate::error::{At, Error};
 use crate::removal;
+use crate::space::Space;
 use crate::tree::{self, Handle, Tree};
 
 #[derive(Debug)]
 pub(crate) struct Target {
     tree: Tree,
+    space: Space,
 }
 
 /// An existing entry.
@@ -31,7 +33,17 @@ struct Found {
 
 impl Target {
     pub(crate) fn open(path: &Path) -> Result<Target, Error> {
-        Ok(Target { tree: Tree::open(path)? })
+        let tree = Tree::open(path)?;
+        Ok(Target { space: Space::of(tree.root(), path)?, tree })
+    }
+
+    pub(crate) fn space(&self) -> &Space {
+        &self.space
+    }
+
+    /// Returns the disk space of a file's content; 0 if there is none.
+    pub(crate) fn allocated_bytes(&self, path: &[u8]) -> Result<u64, Error> {
+        Ok(self.tree.find(path)?.map_or(0, |found| tree::allocated_bytes(&found.stat)))
     }
 
     pub(crate) fn shown(&self, path: &[u8]) -> PathBuf {
@@ -163,6 +175,7 @@ impl Target {
     }
 
     pub(crate) fn write(&self, path: &[u8], file: &File, data: &[u8], offset: u64) -> Result<(), Error> {
+        self.space.allow_write(data.len() as u64)?;
         file.write_all_at(data, offset).at("write", &self.shown(path))
     }
 
@@ -203,6 +216,7 @@ impl Target {
     }
 
     fn create(&self, entry: &Entry) -> Result<(), Error> {
+        self.space.allow_entry()?;
         let create = || {
             let (parent, name) = self.parent(&entry.path)?;
             // Only root can use it until it is complete.

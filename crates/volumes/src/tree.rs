@@ -168,6 +168,11 @@ pub(crate) fn stat(fd: impl AsFd) -> Result<Statx, Errno> {
     rustix::fs::statx(fd, "", AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS)
 }
 
+/// Returns the disk space of a file's content. Space that is reserved after its end does not count.
+pub(crate) fn allocated_bytes(stat: &Statx) -> u64 {
+    stat.stx_blocks.saturating_mul(512).min(stat.stx_size.next_multiple_of(4096))
+}
+
 pub(crate) fn version(stat: &Statx) -> Version {
     let ctime = Time { seconds: stat.stx_ctime.tv_sec, nanoseconds: stat.stx_ctime.tv_nsec };
     Version { inode: stat.stx_ino, size: stat.stx_size, ctime }

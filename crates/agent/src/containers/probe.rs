@@ -15,8 +15,17 @@ use crate::{
     host::{Host, chain, fault::classify},
 };
 
-/// Runs the probe. Always returns within `timeout`.
+/// Runs the probe. Returns within `timeout`, unless a backup freezes the replica: the probe then runs afterwards.
 pub(crate) async fn run(
+    host: &Host,
+    id: &ContainerId,
+    target: &ProbeTarget,
+    timeout: Millis,
+) -> Result<(), ActionError> {
+    host.freezes.outside(id.replica, || run_once(host, id, target, timeout)).await
+}
+
+async fn run_once(
     host: &Host,
     id: &ContainerId,
     target: &ProbeTarget,

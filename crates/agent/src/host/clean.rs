@@ -60,6 +60,7 @@ impl Host {
         state.sandboxes.remove(&replica);
         state.present.remove(&replica);
         drop(state);
+        self.freezes.forget(replica);
         if let Some(address) = address {
             self.names.remove_caller(address);
         }

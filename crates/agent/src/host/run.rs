@@ -41,6 +41,7 @@ impl Host {
         address: Ipv4Addr,
     ) -> Result<u32, ActionError> {
         let sandbox = self.startable(assignment, address)?;
+        let _copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
         // Repeated before each start, because a symbolic link may have changed.
         self.guard_host_paths(&assignment.template).map_err(|error| classify(&error))?;
         // Repeated before each start, because a crash of the host can leave empty files.

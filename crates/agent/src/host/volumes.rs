@@ -1,16 +1,21 @@
 //! The directories of volumes on this host.
 
-use std::path::PathBuf;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use image::{Prepared, User};
 use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, VolumeKey};
-use volumes::{CopyName, Error, Limit, Owner};
+use volumes::{CopyName, Directory, Error, Limit, Listed, Owner, Stage, Temporary, Writers};
 
-use super::{Host, prepare::Failure};
+use super::{CopyLock, Host, chain, copy_locks::Access, prepare::Failure};
 use crate::compile::ContainerValues;
 
 /// The permissions of a new volume, which images expect of a directory of their own.
 const MODE: u32 = 0o755;
+/// The longest wait for the other users of a copy. Callers try again later: the stops of a replica wait for its starts.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Host {
     /// Adds the directories of a container's volumes to its mounts. Returns notes for users.
@@ -31,6 +36,11 @@ impl Host {
                 assignment.volumes.get(name).ok_or_else(|| Failure::NoCopy { volume: name.to_string() })?;
             let (namespace, slot) = (assignment.service.namespace.clone(), assignment.slot);
             let key = VolumeKey { namespace, name: name.clone(), slot };
+            // The successor of a moving replica can be prepared before the first pass, and must not make a new volume.
+            let is_incoming = self.volume_orders.borrow().incoming.iter().any(|copy| copy.id == *id);
+            if is_incoming {
+                self.create_partial_copy(&key, *id)?;
+            }
             let path = self.volumes.create_with(&copy_name(&key, *id)?, |new| {
                 let of_image = image.copy_directory(target, new)?;
                 let of_user = (user.uid, user.gid);
@@ -58,31 +68,114 @@ impl Host {
         }
     }
 
-    /// Creates the directory of a copy, if it does not exist, and returns its path.
-    pub(crate) fn create_copy(&self, key: &VolumeKey, id: CopyId, owner: Owner) -> Result<PathBuf, Error> {
-        self.volumes.create(&copy_name(key, id)?, owner)
+    /// Records that a replica uses its copies, and keeps backups from freezing it during the start of a container.
+    pub(super) fn lock_for_start(&self, assignment: &Assignment) -> Result<Vec<CopyLock<'_>>, Error> {
+        let lock = |(name, id): (&model::Name, &CopyId)| {
+            let (namespace, slot) = (assignment.service.namespace.clone(), assignment.slot);
+            let key = VolumeKey { namespace, name: name.clone(), slot };
+            let lock = self.lock_copy(&key, *id, Access::Start)?;
+            self.set_stage(&key, *id, Stage::Used)?;
+            Ok(lock)
+        };
+        assignment.volumes.iter().map(lock).collect()
     }
 
-    pub(crate) fn copy_path(&self, key: &VolumeKey, id: CopyId) -> Result<PathBuf, Error> {
-        Ok(self.volumes.path(&copy_name(key, id)?))
+    /// Keeps containers from starting with a copy.
+    pub(crate) fn lock_exclusively(&self, key: &VolumeKey, id: CopyId) -> Result<CopyLock<'_>, Error> {
+        self.lock_copy(key, id, Access::Exclusive)
     }
 
-    /// Deletes a copy. Returns whether it is gone: a replica may still use it.
+    /// Returns the directory of a complete copy, which is not deleted while the lock is held.
+    pub(crate) fn lock_for_reading(
+        &self,
+        key: &VolumeKey,
+        id: CopyId,
+    ) -> Result<(PathBuf, CopyLock<'_>), Error> {
+        let (name, lock) = (copy_name(key, id)?, self.lock_copy(key, id, Access::Read)?);
+        let path = self.volumes.path(&name);
+        match self.volumes.exists(&name)? && self.volumes.stage(&name)? != Stage::Partial {
+            true => Ok((path, lock)),
+            false => Err(Error::Missing { path }),
+        }
+    }
+
+    fn lock_copy(&self, key: &VolumeKey, id: CopyId, access: Access) -> Result<CopyLock<'_>, Error> {
+        let path = self.volumes.path(&copy_name(key, id)?);
+        self.copy_locks.lock(id, access, LOCK_TIMEOUT).ok_or(Error::Busy { path })
+    }
+
+    /// Creates the directory of a copy that is filled next, if it does not exist. Returns its path and its stage.
+    pub(crate) fn create_partial_copy(&self, key: &VolumeKey, id: CopyId) -> Result<(PathBuf, Stage), Error> {
+        let name = copy_name(key, id)?;
+        Ok((self.volumes.create_partial(&name)?, self.volumes.stage(&name)?))
+    }
+
+    pub(crate) fn set_stage(&self, key: &VolumeKey, id: CopyId, stage: Stage) -> Result<(), Error> {
+        self.volumes.set_stage(&copy_name(key, id)?, stage)
+    }
+
+    /// Frees the space of a copy if it is partial and no container runs with it.
+    pub(crate) fn clear_partial_copy(&self, key: &VolumeKey, id: CopyId) -> Result<(), Error> {
+        let _lock = self.lock_exclusively(key, id)?;
+        // An earlier version of the agent starts containers without changing the stage.
+        if self.runs_with_copy(id) { Ok(()) } else { self.volumes.clear_partial(&copy_name(key, id)?) }
+    }
+
+    pub(crate) fn create_temporary_copy(&self) -> Result<Temporary, Error> {
+        self.volumes.create_temporary()
+    }
+
+    /// Returns all copies on this host, without the temporary ones of backups.
+    pub(crate) fn list_copies(&self) -> Result<Vec<Listed>, Error> {
+        self.volumes.list()
+    }
+
+    /// Deletes a copy, and waits until its space is free. Returns `false` while a replica or a reader uses it.
     pub(crate) fn remove_copy(&self, id: CopyId) -> Result<bool, Error> {
+        let Some(_lock) = self.copy_locks.lock(id, Access::Delete, Duration::ZERO) else { return Ok(false) };
         if self.uses_copy(id) {
             return Ok(false);
         }
         let end = format!(".{id}");
-        let copies = self.volumes.list()?.into_iter().map(|listed| listed.name);
-        copies
-            .filter(|name| name.as_str().ends_with(&end))
-            .try_for_each(|name| self.volumes.remove(&name))?;
+        self.volumes.remove_all(|name| name.as_str().ends_with(&end))?;
         Ok(true)
     }
 
-    /// Whether a replica on this host has a copy.
+    /// Whether a replica on this host has a copy, even if none of its containers runs now.
     pub(crate) fn uses_copy(&self, id: CopyId) -> bool {
-        self.state().sandboxes.values().any(|sandbox| sandbox.copies.contains(&id))
+        let is_prepared = self.state().sandboxes.values().any(|sandbox| sandbox.copies.contains(&id));
+        is_prepared || self.runs_with_copy(id)
+    }
+
+    /// Whether a container may be running with a copy.
+    pub(crate) fn runs_with_copy(&self, id: CopyId) -> bool {
+        let containers = self.containers_with(id).inspect_err(|error| {
+            tracing::warn!(copy = %id, error = chain(error), "cannot find the containers that use a volume");
+        });
+        !containers.is_ok_and(|containers| containers.is_empty())
+    }
+
+    /// Returns the running containers that mount a copy. The runtime also knows those without a [`super::Sandbox`]:
+    /// orphans, and adopted ones whose specs could not be loaded.
+    pub(super) fn containers_with(&self, id: CopyId) -> Result<Vec<runtime::ContainerId>, runtime::Error> {
+        let end = format!(".{id}");
+        let is_copy =
+            |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().ends_with(&end));
+        self.runtime.running_with(is_copy)
+    }
+
+    /// Returns the directory of a copy as the source of a pass. The last pass is refused while a container runs with it.
+    pub(crate) fn open_source(
+        &self,
+        key: &VolumeKey,
+        id: CopyId,
+        writers: Writers,
+    ) -> Result<(Directory, CopyLock<'_>), Error> {
+        let (path, lock) = self.lock_for_reading(key, id)?;
+        if writers == Writers::Stopped && (self.runs_with_copy(id) || lock.has_seen_start()) {
+            return Err(Error::StillRunning { path });
+        }
+        Ok((Directory::open(&path)?, lock))
     }
 }
 

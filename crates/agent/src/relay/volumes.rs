@@ -1,4 +1,6 @@
-//! Relay streams for backups of volumes.
+//! Relay streams for backups and restores of volumes.
+
+mod backup;
 
 use std::{
     io::{self, Write},
@@ -9,16 +11,18 @@ use bytes::Bytes;
 use model::{CopyId, VolumeKey};
 use proto::v1::{self, relay_frame::Frame};
 use tokio::{
-    sync::{mpsc, oneshot},
+    runtime::Handle,
+    sync::{mpsc, oneshot, watch},
     task::spawn_blocking,
 };
-use volumes::{Compression, Directory, Owner, Writers};
+use volumes::{Error, Stage};
 
 use super::{RelayStream, StreamError};
 use crate::{
     host::{Host, chain},
     images::chunks::Chunks,
 };
+use backup::Backup;
 
 /// The number of chunks that may wait for the disk.
 const CHUNKS: usize = 16;
@@ -29,31 +33,56 @@ fn key(wire: Option<v1::VolumeKey>) -> Result<VolumeKey, StreamError> {
     wire.try_into().map_err(|error: proto::DecodeError| failed(error.to_string()))
 }
 
-/// Sends a copy as an archive.
+/// Runs work that waits for a client on a thread of its own, because the async runtime has few threads for blocking work.
+fn spawn(
+    name: &str,
+    work: impl FnOnce() -> Result<(), String> + Send + 'static,
+) -> Result<impl Future<Output = Result<(), StreamError>>, StreamError> {
+    let (done, result) = oneshot::channel();
+    let thread = thread::Builder::new().name(name.to_owned());
+    thread.spawn(move || done.send(work())).map_err(|error| StreamError::Failed(chain(&error)))?;
+    let panicked = |_| Err("the node failed unexpectedly; see the log of its agent".to_owned());
+    Ok(async move { result.await.unwrap_or_else(panicked).map_err(StreamError::Failed) })
+}
+
+/// Sends a copy as an archive. The backup ends as soon as the server closes the stream.
 pub(super) async fn read(
     host: &Host,
     request: v1::open::ReadVolume,
-    stream: &RelayStream,
+    stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
-    let (key, id) = (key(request.volume)?, CopyId(request.copy));
-    let (host, output) = (host.clone(), FrameWriter(stream.sender()));
-    let written = spawn_blocking(move || {
-        let directory = Directory::open(&host.copy_path(&key, id)?)?;
-        let writers = if host.uses_copy(id) { Writers::Running } else { Writers::Stopped };
-        volumes::write_archive(&directory, writers, Compression::Zstd, output)
-    });
-    let written = written.await.map_err(|panic| StreamError::Failed(chain(&panic)))?;
-    written.map_err(|error| StreamError::Failed(chain(&error)))
+    let (host, key, id) = (host.clone(), key(request.volume)?, CopyId(request.copy));
+    let (_is_wanted, wanted) = watch::channel(());
+    let output = FrameWriter { frames: stream.sender(), wanted: wanted.clone(), runtime: Handle::current() };
+    let written = spawn("volume-backup", move || {
+        let backup = Backup { host: &host, key: &key, id, is_cancelled: &|| wanted.has_changed().is_err() };
+        backup.write(output).map_err(|error| chain(&error))
+    })?;
+    tokio::select! {
+        written = written => written,
+        () = async { while stream.receive().await.is_ok() {} } => Err(StreamError::Closed),
+    }
 }
 
 /// Sends everything that is written as frames.
-struct FrameWriter(mpsc::Sender<v1::RelayFrame>);
+struct FrameWriter {
+    frames: mpsc::Sender<v1::RelayFrame>,
+    /// Closed when the stream has ended.
+    wanted: watch::Receiver<()>,
+    runtime: Handle,
+}
 
 impl Write for FrameWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let frame = v1::RelayFrame { frame: Some(Frame::LoadChunk(Bytes::copy_from_slice(bytes))) };
-        self.0.blocking_send(frame).map_err(|_| io::ErrorKind::BrokenPipe)?;
-        Ok(bytes.len())
+        let FrameWriter { frames, wanted, runtime } = self;
+        let is_sent = runtime.block_on(async {
+            tokio::select! {
+                sent = frames.send(frame) => sent.is_ok(),
+                _ = wanted.changed() => false,
+            }
+        });
+        if is_sent { Ok(bytes.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -70,22 +99,17 @@ pub(super) async fn write(
     let (key, id) = (key(request.volume)?, CopyId(request.copy));
     let (chunks, received) = mpsc::channel(CHUNKS);
     let restoring = host.clone();
-    let work = move || {
-        // The archive has the owner and the permissions.
-        let path = restoring.create_copy(&key, id, Owner { uid: 0, gid: 0, mode: 0o755 })?;
-        volumes::restore_archive(Chunks::new(received), &path)
-    };
-    // A dedicated thread, because it waits for the client and the async runtime has few threads for blocking work.
-    let (done, mut restored) = oneshot::channel();
-    let thread = thread::Builder::new().name("volume-restore".to_owned());
-    thread.spawn(move || done.send(work())).map_err(|error| StreamError::Failed(chain(&error)))?;
+    let restored = spawn("volume-restore", move || {
+        restore(&restoring, &key, id, Chunks::new(received)).map_err(|error| match error {
+            Error::NoSpace(_) => format!("{error}; free space there, or choose another node with --node"),
+            _ => chain(&error),
+        })
+    })?;
+    tokio::pin!(restored);
     let mut chunks = Some(chunks);
     let result = loop {
         tokio::select! {
-            result = &mut restored => break match result {
-                Ok(result) => result.map_err(|error| StreamError::Failed(chain(&error))),
-                Err(_) => Err(StreamError::Failed("the restore failed; see the log of the agent".to_owned())),
-            },
+            result = &mut restored => break result,
             frame = stream.receive(), if chunks.is_some() => match frame {
                 // The thread stopped reading. Its result has the reason.
                 Ok(Frame::LoadChunk(chunk)) => {
@@ -111,4 +135,11 @@ pub(super) async fn write(
         }
     }
     result
+}
+
+fn restore(host: &Host, key: &VolumeKey, id: CopyId, archive: Chunks) -> Result<(), Error> {
+    let _no_starts = host.lock_exclusively(key, id)?;
+    let (path, _) = host.create_partial_copy(key, id)?;
+    volumes::restore_archive(archive, &path)?;
+    host.set_stage(key, id, Stage::Complete)
 }

@@ -2,38 +2,32 @@
 //!
 //! Passes repeat until one takes only a few seconds. Then the leader stops the service, and the last pass copies the
 //! rest. All of this runs on a thread, which ends when the leader withdraws the order.
+//!
+//! A copy that cannot succeed (see `pace`) reports its failure and frees its space without waiting for the leader.
+//!
+//! The order can be out of date, for example after the restore of a cluster. So a copy that a replica has used is never
+//! changed. A new leader can also repeat the last pass of a complete copy, and make it the current one at the same time.
+//! So such a copy stays complete unless the source sends other content.
+
+mod pace;
 
 use std::{
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
-use model::{CopyProgress, CopyState, IncomingCopy, Transfer};
+use model::{CopyProgress, CopyState, IncomingCopy};
 use tokio::{
     runtime::Handle,
     sync::{Notify, watch},
     task::{JoinHandle, spawn_blocking},
     time::timeout,
 };
-use volumes::{
-    Copying, Directory, Entry, Error, Owner, PassReport, Piece, Progress, Source, Wanted, Writers,
-};
+use volumes::{Activity, Copying, Error, Progress, Source, Stage, Watched, Writers};
 
 use super::{Peers, remote::RemoteVolume};
 use crate::host::{Host, chain};
-
-/// A pass that takes no longer is cheap enough to be repeated while the service is stopped.
-const SHORT_PASS: Duration = Duration::from_secs(3);
-/// A service that writes a lot never has a short pass. After this many, another one would not help.
-const MAX_PASSES: u32 = 5;
-/// The service is not stopped if the last pass would take longer, because the transfer would fail.
-const LONGEST_LAST_PASS: Duration = Duration::from_secs(Transfer::MAX_SWITCH.0 / 2_000);
-/// The interval of passes while the leader waits, for example for the end of a rollout.
-const IDLE_INTERVAL: Duration = Duration::from_secs(20);
-const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+use pace::{Attempt, Next, Pace};
 
 #[derive(Debug)]
 pub(super) struct Incoming {
@@ -45,7 +39,6 @@ pub(super) struct Incoming {
 #[derive(Debug)]
 struct Status {
     current: Mutex<Current>,
-    is_cancelled: AtomicBool,
     progressed: Arc<Notify>,
 }
 
@@ -53,6 +46,7 @@ struct Status {
 struct Current {
     state: CopyState,
     problem: Option<String>,
+    has_failed: bool,
     /// The counters of the current pass; `None` before the first.
     counters: Option<Arc<Progress>>,
 }
@@ -64,12 +58,8 @@ impl Incoming {
         progressed: Arc<Notify>,
         order: IncomingCopy,
     ) -> Incoming {
-        let current = Current { state: CopyState::Copying, problem: None, counters: None };
-        let status = Arc::new(Status {
-            current: Mutex::new(current),
-            is_cancelled: AtomicBool::new(false),
-            progressed,
-        });
+        let current = Current { state: CopyState::Copying, problem: None, has_failed: false, counters: None };
+        let status = Arc::new(Status { current: Mutex::new(current), progressed });
         let (sender, receiver) = watch::channel(order);
         let copy =
             Copy { host: host.clone(), peers: peers.clone(), status: Arc::clone(&status), order: receiver };
@@ -92,13 +82,12 @@ impl Incoming {
             total_bytes: counters.map_or(0, Progress::bytes_total),
             copied_bytes: counters.map_or(0, Progress::bytes_compared),
             problem: current.problem.clone(),
-            has_failed: false,
+            has_failed: current.has_failed,
         }
     }
 
     /// Ends the copy. What was copied stays.
     pub(super) async fn end(self) {
-        self.status.is_cancelled.store(true, Ordering::Relaxed);
         drop(self.order);
         if let Err(error) = self.thread.await {
             tracing::error!(error = chain(&error), "copying a volume failed");
@@ -112,10 +101,12 @@ impl Status {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, state: CopyState, problem: Option<String>) {
+    fn set(&self, next: &Next) {
         let mut current = self.current();
-        current.state = state;
-        current.problem = problem;
+        (current.state, current.problem, current.has_failed) = match next {
+            Next::Continue { state, problem, .. } => (*state, problem.clone(), false),
+            Next::Fail { problem } => (CopyState::Copying, Some(problem.clone()), true),
+        };
         drop(current);
         self.progressed.notify_one();
     }
@@ -130,105 +121,82 @@ struct Copy {
 
 impl Copy {
     fn run(mut self) {
-        let (mut copying, mut passes) = (None, 0);
-        loop {
+        let (mut copying, mut pace) = (None, Pace::default());
+        while self.order.has_changed().is_ok() {
             let order = self.order.borrow_and_update().clone();
-            let pass = self.pass(&mut copying, &order);
-            passes += u32::from(pass.is_ok());
-            let wait = match pass {
-                Ok(_) if order.is_final => {
-                    self.status.set(CopyState::Complete, None);
-                    Duration::MAX
-                }
-                Ok(PassReport { duration, .. }) if duration <= SHORT_PASS => {
-                    self.status.set(CopyState::NearlyComplete, None);
-                    IDLE_INTERVAL
-                }
-                Ok(_) if passes < MAX_PASSES => Duration::ZERO,
-                Ok(PassReport { duration, .. }) if duration <= LONGEST_LAST_PASS => {
-                    self.status.set(CopyState::NearlyComplete, None);
-                    IDLE_INTERVAL
-                }
-                Ok(PassReport { duration, .. }) => {
-                    let seconds = duration.as_secs();
-                    let problem = format!(
-                        "the service writes so much that the last pass took {seconds} s; let it write less, or stop it"
-                    );
-                    self.status.set(CopyState::Copying, Some(problem));
-                    IDLE_INTERVAL
-                }
+            let writers = if order.is_final { Writers::Stopped } else { Writers::Running };
+            let begun = Instant::now();
+            let progressed = Mutex::new(begun);
+            let next = match self.pass(&mut copying, &order, writers, &progressed) {
+                Ok(duration) => pace.succeeded(writers, duration),
+                Err(Error::Cancelled) => continue,
                 Err(error) => {
-                    let problem = chain(&error);
-                    tracing::warn!(volume = %order.volume, problem, "cannot copy a volume yet");
-                    let state = self.status.current().state;
-                    self.status.set(state, Some(problem));
-                    RETRY_INTERVAL
+                    tracing::warn!(volume = %order.volume, error = chain(&error), "cannot copy a volume");
+                    let progressed = progressed.into_inner().unwrap_or_else(PoisonError::into_inner);
+                    pace.failed(writers, &error, Attempt { begun, progressed, ended: Instant::now() })
                 }
             };
-            let changed = async { timeout(wait, self.order.changed()).await };
-            if matches!(Handle::current().block_on(changed), Ok(Err(_))) || self.is_cancelled() {
-                return;
+            self.status.set(&next);
+            match next {
+                Next::Continue { wait, .. } => {
+                    // The condition of the loop notices an order that was withdrawn.
+                    let _ = Handle::current().block_on(async { timeout(wait, self.order.changed()).await });
+                }
+                Next::Fail { .. } => return self.free(&order),
             }
         }
     }
 
-    fn is_cancelled(&self) -> bool {
-        self.status.is_cancelled.load(Ordering::Relaxed)
+    fn free(&self, order: &IncomingCopy) {
+        if let Err(error) = self.host.clear_partial_copy(&order.volume, order.id) {
+            tracing::warn!(volume = %order.volume, error = chain(&error), "a failed copy still takes space");
+        }
     }
 
-    fn pass(&self, copying: &mut Option<Copying>, order: &IncomingCopy) -> Result<PassReport, Error> {
+    /// Runs a pass and returns its duration. It is cancelled when the order changes or is withdrawn.
+    fn pass(
+        &self,
+        copying: &mut Option<Copying>,
+        order: &IncomingCopy,
+        writers: Writers,
+        progressed: &Mutex<Instant>,
+    ) -> Result<Duration, Error> {
+        let (host, volume) = (&self.host, &order.volume);
+        let _no_starts = host.lock_exclusively(volume, order.id)?;
+        let (path, stage) = host.create_partial_copy(volume, order.id)?;
+        if stage == Stage::Used || host.runs_with_copy(order.id) {
+            return Err(Error::Used { path });
+        }
+        if stage == Stage::Complete && writers == Writers::Running {
+            return Ok(Duration::ZERO);
+        }
         let copying = match copying {
             Some(copying) => copying,
-            None => {
-                // The first pass sets the owner and the permissions of the source.
-                let owner = Owner { uid: 0, gid: 0, mode: 0o700 };
-                let path = self.host.create_copy(&order.volume, order.id, owner)?;
-                copying.insert(Copying::new(&path)?)
-            }
+            None => copying.insert(Copying::new(&path)?),
         };
         self.status.current().counters = Some(copying.progress());
-        let writers = if order.is_final { Writers::Stopped } else { Writers::Running };
-        copying.pass(&self.source(order)?, writers)
-    }
-
-    fn source(&self, order: &IncomingCopy) -> Result<Cancellable<'_>, Error> {
-        let source: Box<dyn Source> = match self.peers.node == order.from.node {
-            true => Box::new(Directory::open(&self.host.copy_path(&order.volume, order.from.id)?)?),
-            false => Box::new(RemoteVolume::connect(&self.peers, order)?),
+        let (local, remote);
+        let source: &dyn Source = if self.peers.node == order.from.node {
+            local = host.open_source(volume, order.from.id, writers)?;
+            &local.0
+        } else {
+            remote = RemoteVolume::connect(&self.peers, order, self.order.clone())?;
+            &remote
         };
-        Ok(Cancellable { source, status: &self.status })
-    }
-}
-
-/// A source that fails once the order is withdrawn, so that a long pass ends.
-struct Cancellable<'a> {
-    source: Box<dyn Source>,
-    status: &'a Status,
-}
-
-impl Cancellable<'_> {
-    fn check(&self) -> Result<(), Error> {
-        match self.status.is_cancelled.load(Ordering::Relaxed) {
-            true => Err(Error::source("the copy is not needed any more")),
-            false => Ok(()),
+        let watch = |activity| {
+            if self.order.has_changed().unwrap_or(true) {
+                return Err(Error::Cancelled);
+            }
+            *progressed.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            match (stage, activity) {
+                (Stage::Complete, Activity::Writing) => host.set_stage(volume, order.id, Stage::Partial),
+                _ => Ok(()),
+            }
+        };
+        let report = copying.pass(&Watched { source, watch: &watch }, writers)?;
+        if writers == Writers::Stopped {
+            host.set_stage(volume, order.id, Stage::Complete)?;
         }
-    }
-}
-
-impl Source for Cancellable<'_> {
-    fn list(
-        &self,
-        writers: Writers,
-        receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        self.source.list(writers, &mut |entries| self.check().and_then(|()| receive(entries)))
-    }
-
-    fn read(
-        &self,
-        wanted: &[Wanted],
-        receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        self.source.read(wanted, &mut |pieces| self.check().and_then(|()| receive(pieces)))
+        Ok(report.duration)
     }
 }

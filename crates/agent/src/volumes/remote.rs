@@ -5,7 +5,7 @@ use std::{future::Future, net::SocketAddr, time::Duration};
 use dial::{ServerEndpoint, dial};
 use model::{HostRole, IncomingCopy};
 use proto::v1::{self, volume_copies_client::VolumeCopiesClient};
-use tokio::{runtime::Handle, time::timeout};
+use tokio::{runtime::Handle, sync::watch, time::timeout};
 use tonic::{Response, Status, Streaming, transport::Channel};
 use trust::identity::Identity;
 use volumes::{Entry, Error, Piece, Source, Wanted, Writers};
@@ -15,16 +15,45 @@ use crate::images::copy::{DIAL_TIMEOUTS, PORT};
 
 /// Timeout for the next message. The other node may have to write its cache to a slow disk before it lists the files.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The timeout in the last pass, for which the service is stopped. A working source sends two messages per second.
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct RemoteVolume {
     channel: Channel,
     of: v1::CopyOfVolume,
+    waiter: Waiter,
+}
+
+/// Waits for the other node as long as the order of a pass holds.
+#[derive(Debug)]
+struct Waiter {
     runtime: Handle,
+    /// Has seen the order of this pass.
+    orders: watch::Receiver<IncomingCopy>,
+    limit: Duration,
+}
+
+impl Waiter {
+    fn wait<T>(&self, call: impl Future<Output = T>) -> Result<T, Error> {
+        let mut orders = self.orders.clone();
+        let late = |_| Error::source(format!("it did not answer within {} s", self.limit.as_secs()));
+        self.runtime.block_on(async {
+            tokio::select! {
+                answer = timeout(self.limit, call) => answer.map_err(late),
+                _ = orders.changed() => Err(Error::Cancelled),
+            }
+        })
+    }
 }
 
 impl RemoteVolume {
-    pub(super) fn connect(peers: &Peers, order: &IncomingCopy) -> Result<RemoteVolume, Error> {
+    /// Connects for one pass. All calls fail when `orders` changes.
+    pub(super) fn connect(
+        peers: &Peers,
+        order: &IncomingCopy,
+        orders: watch::Receiver<IncomingCopy>,
+    ) -> Result<RemoteVolume, Error> {
         let node = order.from.node;
         let unknown = || Error::source(format!("the address of node {node} is unknown"));
         let directory = peers.configs.borrow().directory.clone();
@@ -33,10 +62,11 @@ impl RemoteVolume {
         let identity = Identity { cluster: tls.identity.cluster, role: HostRole::Agent, node };
         let (address, config) = (SocketAddr::new(entry.address.into(), PORT), tls.to_agents.current());
         let way = ServerEndpoint::Tls { address: address.to_string(), name: identity.server_name(), config };
-        let runtime = Handle::current();
-        let channel = runtime.block_on(dial(way, DIAL_TIMEOUTS)).map_err(Error::source)?;
+        let limit = if order.is_final { LAST_MESSAGE_TIMEOUT } else { MESSAGE_TIMEOUT };
+        let waiter = Waiter { runtime: Handle::current(), orders, limit };
+        let channel = waiter.wait(dial(way, DIAL_TIMEOUTS))?.map_err(Error::source)?;
         let of = v1::CopyOfVolume { copy: order.from.id.0, volume: Some((&order.volume).into()) };
-        Ok(RemoteVolume { channel, of, runtime })
+        Ok(RemoteVolume { channel, of, waiter })
     }
 
     /// Passes each message of an answer to `receive`.
@@ -53,9 +83,7 @@ impl RemoteVolume {
     }
 
     fn wait<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Error> {
-        let answer = self.runtime.block_on(async { timeout(MESSAGE_TIMEOUT, call).await });
-        let answer = answer.map_err(|_| Error::source("the other node did not answer in time"))?;
-        answer.map_err(|status| Error::source(status.message()))
+        self.waiter.wait(call)?.map_err(|status| Error::source(status.message()))
     }
 }
 

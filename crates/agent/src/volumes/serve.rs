@@ -34,7 +34,7 @@ impl VolumeCopies for VolumeServer {
         let caller = caller(&request)?;
         let v1::ListEntriesRequest { of, is_final } = request.into_inner();
         let writers = if is_final { Writers::Stopped } else { Writers::Running };
-        self.answer(caller, of, move |directory, send| {
+        self.answer(caller, of, writers, move |directory, send| {
             directory.list(writers, &mut |batch| {
                 send(v1::VolumeEntries { entries: batch.into_iter().map(wire::entry_to_wire).collect() })
             })
@@ -46,7 +46,7 @@ impl VolumeCopies for VolumeServer {
         let v1::ReadBlocksRequest { of, wanted } = request.into_inner();
         let wanted: Result<Vec<_>, Error> = wanted.into_iter().map(wire::wanted_from_wire).collect();
         let wanted = wanted.map_err(|error| Status::invalid_argument(chain(&error)))?;
-        self.answer(caller, of, move |directory, send| {
+        self.answer(caller, of, Writers::Running, move |directory, send| {
             directory.read(&wanted, &mut |batch| {
                 send(v1::VolumePieces { pieces: batch.into_iter().map(wire::piece_to_wire).collect() })
             })
@@ -60,6 +60,7 @@ impl VolumeServer {
         &self,
         caller: NodeId,
         of: Option<v1::CopyOfVolume>,
+        writers: Writers,
         read: impl FnOnce(&Directory, &dyn Fn(M) -> Result<(), Error>) -> Result<(), Error> + Send + 'static,
     ) -> Answer<M> {
         let of = of.ok_or_else(|| Status::invalid_argument("the request names no volume"))?;
@@ -75,8 +76,8 @@ impl VolumeServer {
             let send = |message| {
                 messages.blocking_send(Ok(message)).map_err(|_| Error::source("the other node went away"))
             };
-            let opened = host.copy_path(&volume, id).and_then(|path| Directory::open(&path));
-            if let Err(error) = opened.and_then(|directory| read(&directory, &send)) {
+            let opened = host.open_source(&volume, id, writers);
+            if let Err(error) = opened.and_then(|(directory, _lock)| read(&directory, &send)) {
                 // Fails if the other node went away.
                 let _ = messages.blocking_send(Err(Status::failed_precondition(chain(&error))));
             }

@@ -57,6 +57,7 @@ pub(super) fn entry_to_wire(from: Entry) -> v1::VolumeEntry {
         links: from.links,
         version: Some(version_to_wire(from.version)),
         is_settled: from.is_settled,
+        allocated_bytes: from.allocated_bytes,
     }
 }
 
@@ -88,6 +89,7 @@ fn entry_from_wire(wire: v1::VolumeEntry) -> Result<Entry, Error> {
         attributes,
         links: wire.links,
         version: version_from_wire(wire.version)?,
+        allocated_bytes: wire.allocated_bytes,
         is_settled: wire.is_settled,
     })
 }

@@ -43,8 +43,9 @@ pub enum Volume {
     },
     /// Write a backup to a file
     #[command(
-        after_help = "The file is a tar archive, compressed with zstd. The replica is stopped for a moment, so that the data is \
-                            consistent. To back up without a stop, let the program prepare its data first:\n  \
+        after_help = "The file is a tar archive, compressed with zstd. It has the files of one moment: the node copies them while \
+                            the replica runs, and freezes it for the last changes. Its connections stay open. A program that keeps data in \
+                            memory can write it first:\n  \
                             wharf volume backup db-data db.tar.zst --after 'redis-cli save'\n\n\
                             The command runs in a shell in the container that uses the volume. If it fails, there is no backup."
     )]
@@ -54,10 +55,10 @@ pub enum Volume {
         name: Target,
         /// File to write; - for standard output
         file: PathBuf,
-        /// Read the data while the replica runs. Files that change meanwhile can be inconsistent
+        /// Has no effect: every backup is made while the replica runs
         #[arg(long)]
         live: bool,
-        /// Run this command in the container first, and then read the data while the replica runs
+        /// Run this command in the container first
         #[arg(long, value_name = "COMMAND")]
         after: Option<String>,
     },

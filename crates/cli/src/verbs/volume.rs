@@ -42,14 +42,14 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             }
             say(format_args!("volume {key} moves to node {node}; `wharf volume ls` shows the progress"));
         }
-        Volume::Backup { name, file, live, after } => {
+        Volume::Backup { name, file, live: _, after } => {
             archive::check_output(&file)?;
             let key = find(client, global, &name).await?;
             if let Some(command) = &after {
                 let service = get(client, &key).await?.service;
                 preparation::run(client, &key, service, command).await?;
             }
-            archive::back_up(client, &key, &file, live || after.is_some()).await?;
+            archive::back_up(client, &key, &file).await?;
         }
         Volume::Restore { name, file, node } => {
             let key = restored_key(client, global, &name).await?;

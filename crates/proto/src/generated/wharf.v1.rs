@@ -2171,7 +2171,7 @@ pub struct RemoveVolumeResponse {}
 pub struct BackupVolumeRequest {
     #[prost(message, optional, tag = "1")]
     pub volume: ::core::option::Option<VolumeKey>,
-    /// Reads the data while the replica runs. Otherwise the replica is stopped for the last changes of a snapshot.
+    /// Has no effect: every backup has the files of one moment.
     #[prost(bool, tag = "2")]
     pub live: bool,
 }
@@ -7834,6 +7834,9 @@ pub struct VolumeEntry {
     /// Whether any later change will change `version`.
     #[prost(bool, tag = "15")]
     pub is_settled: bool,
+    /// The disk space of a file's content, without its holes. Nodes below feature level 15 send 0.
+    #[prost(uint64, tag = "16")]
+    pub allocated_bytes: u64,
     #[prost(oneof = "volume_entry::Kind", tags = "2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<volume_entry::Kind>,
 }

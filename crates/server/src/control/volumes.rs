@@ -19,7 +19,7 @@ use super::{Control, nodes};
 use crate::{
     access::Authorized,
     agents::relay::Relay,
-    grpc_errors::{invalid, refuse, request_error, stopped},
+    grpc_errors::{invalid, refuse, stopped},
 };
 
 impl Control {

@@ -196,7 +196,8 @@ impl<R: Read> Members<R> {
             xattrs: records.xattrs,
         };
         let version = Version { inode: 0, size: real_size, ctime: Time::default() };
-        let entry = Entry { path, kind, attributes, links: 1, version, is_settled: false };
+        let allocated_bytes = parts.iter().map(|part| part.end - part.start).sum();
+        let entry = Entry { path, kind, attributes, links: 1, version, allocated_bytes, is_settled: false };
         Ok(Member { entry, original: header.entry_type().is_hard_link().then_some(link), parts })
     }
 

@@ -13,6 +13,8 @@ use crate::target::Target;
 /// Restores a tar archive, which can be compressed with gzip or zstd, into an empty directory. The result is durable.
 /// After an error, the directory contains a part of the archive.
 ///
+/// The size of the whole archive is unknown, so the space is checked for each file.
+///
 /// Paths of the archive cannot leave the directory, also not through links.
 pub fn restore_archive(input: impl Read, directory: &Path) -> Result<(), Error> {
     let target = Target::open(directory)?;
@@ -61,6 +63,7 @@ fn restore(target: &Target, member: &Member, members: &mut Members<impl Read>) -
     }
     target.replace(entry)?;
     if entry.kind == Kind::File {
+        target.space().expect(entry.allocated_bytes)?;
         let file = target.file(&entry.path)?;
         let mut buffer = blocks::buffer(&(0..entry.version.size));
         for block in member.parts.iter().cloned().flat_map(blocks::blocks) {
@@ -79,7 +82,15 @@ fn make_parents(target: &Target, path: &[u8]) -> Result<(), Error> {
             Attributes { mode: 0o755, uid: 0, gid: 0, mtime: Time::default(), xattrs: Vec::new() };
         let version = Version { inode: 0, size: 0, ctime: Time::default() };
         let path = path[..slash].to_vec();
-        let parent = Entry { path, kind: Kind::Directory, attributes, links: 1, version, is_settled: false };
+        let parent = Entry {
+            path,
+            kind: Kind::Directory,
+            attributes,
+            links: 1,
+            version,
+            allocated_bytes: 0,
+            is_settled: false,
+        };
         if target.make_directory(&parent)? {
             target.finish(&parent)?;
         }

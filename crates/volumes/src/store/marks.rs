@@ -1,24 +1,30 @@
 //! Durable records of the directories that were created: one small file for each.
+//!
+//! The first line of a mark is its state. It is overwritten in place, which works on a full disk. Earlier versions of
+//! wharf know only `created` and `removing`, and take all other states for `created`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::name::CopyName;
+use super::stage::Stage;
 use crate::error::{At, Error};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mark {
     /// Whether the removal of the directory has begun.
     pub(super) is_removing: bool,
+    pub(super) stage: Stage,
     /// The project id by which the file system counts its size.
     pub(super) project: Option<u32>,
     /// Whether the project has ever had a limit. Other volumes do not need the programs that change limits.
     pub(super) was_limited: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Marks {
     directory: PathBuf,
 }
@@ -61,6 +67,13 @@ impl Marks {
         durable_file::replace_from(&self.directory.join(".draft"), &path, mark.to_text()).at("write", &path)
     }
 
+    /// Changes the state of an existing mark durably, without a new file.
+    pub(super) fn overwrite(&self, name: &CopyName, mark: &Mark) -> Result<(), Error> {
+        let path = self.directory.join(name.as_str());
+        let file = fs::OpenOptions::new().write(true).open(&path).at("open", &path)?;
+        file.write_all_at(mark.to_text().as_bytes(), 0).and_then(|()| file.sync_all()).at("write", &path)
+    }
+
     pub(super) fn remove(&self, name: &CopyName) -> Result<(), Error> {
         let path = self.directory.join(name.as_str());
         durable_file::remove(&path).at("remove", &path)
@@ -69,7 +82,13 @@ impl Marks {
 
 impl Mark {
     fn to_text(self) -> String {
-        let state = if self.is_removing { "removing" } else { "created" };
+        // The stages have names of one length, so that a change of the stage moves no other line.
+        let state = match self.stage {
+            _ if self.is_removing => "removing",
+            Stage::Partial => "partial",
+            Stage::Complete => "written",
+            Stage::Used => "created",
+        };
         let unlimited = if self.was_limited { "" } else { "unlimited\n" };
         let project = self.project.map(|project| format!("project {project}\n{unlimited}"));
         format!("{state}\n{}", project.unwrap_or_default())
@@ -79,7 +98,13 @@ impl Mark {
     fn parse(text: &str) -> Mark {
         let project = text.lines().find_map(|line| line.strip_prefix("project ")?.parse().ok());
         let was_limited = project.is_some() && !text.lines().any(|line| line == "unlimited");
-        Mark { is_removing: text.lines().next() == Some("removing"), project, was_limited }
+        let state = text.lines().next();
+        let stage = match state {
+            Some("partial") => Stage::Partial,
+            Some("written") => Stage::Complete,
+            _ => Stage::Used,
+        };
+        Mark { is_removing: state == Some("removing"), stage, project, was_limited }
     }
 }
 
@@ -89,12 +114,14 @@ mod tests {
 
     #[test]
     fn the_text_of_marks_is_stable() {
-        for (text, is_removing, project, was_limited) in [
-            ("created\n", false, None, false),
-            ("removing\nproject 7\n", true, Some(7), true),
-            ("created\nproject 7\nunlimited\n", false, Some(7), false),
+        for (text, is_removing, stage, project, was_limited) in [
+            ("created\n", false, Stage::Used, None, false),
+            ("partial\n", false, Stage::Partial, None, false),
+            ("written\n", false, Stage::Complete, None, false),
+            ("removing\nproject 7\n", true, Stage::Used, Some(7), true),
+            ("created\nproject 7\nunlimited\n", false, Stage::Used, Some(7), false),
         ] {
-            let mark = Mark { is_removing, project, was_limited };
+            let mark = Mark { is_removing, stage, project, was_limited };
             assert_eq!((Mark::parse(text), mark.to_text().as_str()), (mark, text));
         }
     }

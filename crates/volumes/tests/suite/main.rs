@@ -7,4 +7,5 @@ mod changes;
 mod copying;
 mod snapshot;
 mod sources;
+mod space;
 mod store;

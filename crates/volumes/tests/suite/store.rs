@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
-use volumes::{CopyName, Error, Limit, Owner, VolumeStore};
+use volumes::{CopyName, Error, Limit, Owner, Stage, VolumeStore};
 
 use crate::sources::wait_until;
 
@@ -83,14 +83,44 @@ fn removals_continue_after_a_crash() {
     for name in [&second, &third] {
         fs::write(dir.path().join("marks").join(name.as_str()), "removing\n").unwrap();
     }
+    fs::create_dir(dir.path().join("volumes/.removed")).unwrap();
     fs::rename(store.path(&third), dir.path().join("volumes/.removed/77")).unwrap();
+    std::mem::forget(store.create_temporary().unwrap());
     drop(store);
     let store = open(dir.path());
     assert_eq!(store.list().unwrap(), []);
-    let removed = dir.path().join("volumes/.removed");
-    wait_until("removed volumes to be deleted", || fs::read_dir(&removed).unwrap().next().is_none());
+    let is_empty = |name| fs::read_dir(dir.path().join(name)).unwrap().next().is_none();
+    wait_until("the leftovers to be deleted", || is_empty("volumes") && is_empty("marks"));
     store.create(&second, OWNER).unwrap();
     assert!(fs::read_dir(store.path(&second)).unwrap().next().is_none());
+}
+
+#[test]
+fn only_partial_copies_are_cleared_and_only_complete_ones_are_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let db = name("db.1");
+    let file = store.create_partial(&db).unwrap().join("table");
+    let is_partial = || open(dir.path()).list().unwrap()[0].is_partial;
+    let survives_clearing = || {
+        fs::write(&file, "rows").unwrap();
+        store.clear_partial(&db).unwrap();
+        file.exists()
+    };
+    // A prepared successor creates the same directory.
+    store.create(&db, OWNER).unwrap();
+    assert!(is_partial() && !survives_clearing());
+    assert!(matches!(store.set_stage(&db, Stage::Used), Err(Error::Partial { .. })));
+    store.set_stage(&db, Stage::Complete).unwrap();
+    assert!(!is_partial() && survives_clearing());
+    store.set_stage(&db, Stage::Used).unwrap();
+    store.create_partial(&db).unwrap();
+    assert!(matches!(store.set_stage(&db, Stage::Partial), Err(Error::Used { .. })));
+    assert!(!is_partial() && survives_clearing());
+    // Files without a mark are somebody's data as well.
+    fs::remove_file(dir.path().join("marks/db.1")).unwrap();
+    store.create_partial(&db).unwrap();
+    assert!(!is_partial() && survives_clearing());
 }
 
 #[test]

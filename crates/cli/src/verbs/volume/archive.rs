@@ -13,12 +13,15 @@ use std::{
 use bytes::Bytes;
 use model::VolumeKey;
 use proto::v1::{self, restore_volume_request::Part};
-use tokio::sync::mpsc;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::mpsc,
+};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     connect::Client,
-    exit::Failure,
+    exit::{Code, Failure},
     output::{display::size, eprint, transfer},
 };
 
@@ -39,13 +42,8 @@ pub(super) fn check_output(path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a backup to a file. `live` reads the data while the replica runs.
-pub(super) async fn back_up(
-    client: &mut Client,
-    key: &VolumeKey,
-    path: &Path,
-    live: bool,
-) -> Result<(), Failure> {
+/// Writes a backup to a file.
+pub(super) async fn back_up(client: &mut Client, key: &VolumeKey, path: &Path) -> Result<(), Failure> {
     let unwritable =
         |error: std::io::Error| Failure::new(format!("cannot write {}", path.display())).caused_by(error);
     let is_stdout = path == Path::new("-");
@@ -61,7 +59,8 @@ pub(super) async fn back_up(
     };
     let written = AtomicU64::new(0);
     let writing = async {
-        let request = v1::BackupVolumeRequest { volume: Some(key.into()), live };
+        // With `live`, servers below feature level 15 would send the files of different moments.
+        let request = v1::BackupVolumeRequest { volume: Some(key.into()), live: false };
         let mut answer = client.backup_volume(request).await?.into_inner();
         while let Some(v1::BackupVolumeResponse { chunk }) = answer.message().await? {
             output.write_all(&chunk).map_err(unwritable)?;
@@ -73,13 +72,32 @@ pub(super) async fn back_up(
         0 => "making a consistent copy".to_owned(),
         bytes => format!("received {}", size(bytes)),
     };
-    transfer::show(&key.to_string(), state, writing).await?;
+    let label = key.to_string();
+    tokio::select! {
+        written = transfer::show(&label, state, writing) => written?,
+        () = interrupted(!is_stdout) => {
+            return Err(Failure::new("interrupted; nothing was backed up").code(Code::Interrupted));
+        }
+    }
     if let Some(partial) = partial {
         partial.as_file().sync_all().map_err(unwritable)?;
         partial.persist_noclobber(path).map_err(|error| unwritable(error.error))?;
     }
     eprint(&format!("volume {key} backed up: {}\n", size(written.into_inner())));
     Ok(())
+}
+
+/// Completes at Ctrl-C or SIGTERM if there is an incomplete file to delete. Otherwise they end the process, also while
+/// it is blocked by a pipe.
+async fn interrupted(has_file: bool) {
+    let listen = |kind| has_file.then(|| signal(kind).ok()).flatten();
+    match (listen(SignalKind::interrupt()), listen(SignalKind::terminate())) {
+        (Some(mut interrupt), Some(mut terminate)) => tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        },
+        _ => std::future::pending().await,
+    }
 }
 
 /// Sends an archive, and waits until the volume has its content.

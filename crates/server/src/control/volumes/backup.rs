@@ -1,22 +1,23 @@
 //! Backups of volumes.
 //!
-//! A backup of a volume in use is made from a snapshot: its node copies the data while the service runs, and stops the
-//! replica only for the last changes.
+//! The node makes the archive, with the files of one moment, and the replicated state does not change. Agents below
+//! [`FeatureLevel::FROZEN_BACKUPS`] cannot do that for a volume in use. They read a snapshot instead: a transfer copies
+//! the data while the service runs, and stops the replica for the last changes.
 
 use manager::{Request, View, VolumeRequest};
-use model::{VolumeCopy, VolumeKey};
-use proto::v1::{self, open, relay_frame::Frame};
+use model::{FeatureLevel, VolumeCopy, VolumeKey};
+use proto::v1::{self, Reason, open, relay_frame::Frame};
 use store::Rejected;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{rejected, transfer, volume_key};
+use super::{node_name, rejected, transfer, volume_key};
 use crate::{
     access::Authorized,
     agents::relay::Relay,
     control::{Control, Outbound},
-    grpc_errors::request_error,
+    grpc_errors::{refuse, request_error},
 };
 
 const QUEUED_CHUNKS: usize = 16;
@@ -26,27 +27,46 @@ impl Control {
         &self,
         asked: Authorized<v1::BackupVolumeRequest>,
     ) -> Result<Outbound<v1::BackupVolumeResponse>, Status> {
-        let v1::BackupVolumeRequest { volume, live } = asked.into_inner();
-        let key = volume_key(volume)?;
+        let key = volume_key(asked.into_inner().volume)?;
         let view = self.leaders_view().await?;
         let present = view.state.volumes().get(&key).map(|volume| volume.current);
         let present = present.ok_or_else(|| request_error(rejected(Rejected::NoVolume(key.clone()))))?;
-        let is_used = view.state.slot_user(&key).is_some();
-        let snapshot = if is_used && !live { Some(self.make_snapshot(&key).await?) } else { None };
-        let copy = snapshot.unwrap_or(present);
-        let read = open::ReadVolume { copy: copy.id.0, volume: Some((&key).into()) };
-        let relay = self.relays.open(copy.node, open::Request::ReadVolume(read)).await?;
+        let Some(report) = view.observed.node(present.node) else {
+            let node = node_name(&view, present.node);
+            let message =
+                format!("volume {key} is on node {node}, which is not ready; see `wharf get nodes`");
+            return Err(refuse(Reason::NodeSilent, message));
+        };
+        let needs_snapshot =
+            report.level < FeatureLevel::FROZEN_BACKUPS && view.state.slot_user(&key).is_some();
         let (to_user, outbound) = mpsc::channel(QUEUED_CHUNKS);
-        let control = self.clone();
+        let (control, (opened, is_open)) = (self.clone(), oneshot::channel());
+        // A task of its own also discards the snapshot if the user disconnects.
         tokio::spawn(async move {
-            send_archive(relay, to_user).await;
-            if let Some(copy) = snapshot {
-                let discard = Request::Volume(VolumeRequest::Discard { copy });
-                if let Err(status) = control.request(discard).await {
-                    tracing::debug!(%status, "the snapshot of a backup is removed later");
+            let snapshot = match needs_snapshot {
+                true => control.make_snapshot(&key).await.map(Some),
+                false => Ok(None),
+            };
+            let snapshot = match snapshot {
+                Ok(snapshot) => snapshot,
+                Err(status) => return drop(opened.send(Err(status))),
+            };
+            let copy = snapshot.unwrap_or(present);
+            let read = open::ReadVolume { copy: copy.id.0, volume: Some((&key).into()) };
+            match control.relays.open(copy.node, open::Request::ReadVolume(read)).await {
+                Ok(relay) => {
+                    drop(opened.send(Ok(())));
+                    send_archive(relay, to_user).await;
                 }
+                Err(status) => drop(opened.send(Err(status))),
+            }
+            if let Some(copy) = snapshot
+                && let Err(status) = control.request(Request::Volume(VolumeRequest::Discard { copy })).await
+            {
+                tracing::debug!(%status, "the snapshot of a backup is removed later");
             }
         });
+        is_open.await.map_err(|_| Status::internal("the backup has ended unexpectedly"))??;
         Ok(Box::pin(ReceiverStream::new(outbound)))
     }
 
@@ -70,7 +90,12 @@ impl Control {
 /// Forwards an archive from a node to the user.
 async fn send_archive(mut relay: Relay, to_user: mpsc::Sender<Result<v1::BackupVolumeResponse, Status>>) {
     loop {
-        let message = match relay.next().await {
+        let frame = tokio::select! {
+            frame = relay.next() => frame,
+            // The node sends nothing while it copies the volume, and has to stop that as well.
+            () = to_user.closed() => return,
+        };
+        let message = match frame {
             Ok(Some(Frame::LoadChunk(chunk))) => Ok(v1::BackupVolumeResponse { chunk }),
             Ok(Some(_)) => continue,
             Ok(None) => return,

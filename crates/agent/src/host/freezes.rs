@@ -1,0 +1,126 @@
+//! Freezes the containers that use a copy, and tells probes about it.
+
+use std::{collections::HashMap, time::Duration};
+
+use model::{CopyId, ReplicaId};
+use runtime::{Freeze, FreezeError};
+use tokio::{sync::watch, time::timeout};
+
+use super::Host;
+use crate::core::ContainerId;
+
+/// The longest time for which a replica is frozen.
+pub(crate) const MAX_FREEZE: Duration = Duration::from_secs(60);
+
+/// The freezes of each replica that has had one.
+#[derive(Debug, Default)]
+pub(crate) struct Freezes(watch::Sender<HashMap<ReplicaId, Count>>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Count {
+    begun: u64,
+    ended: u64,
+}
+
+/// Counts replicas as frozen until it is dropped.
+#[derive(Debug)]
+struct Announcement<'a> {
+    freezes: &'a Freezes,
+    replicas: Vec<ReplicaId>,
+}
+
+/// Frozen containers, which thaw when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Frozen<'a> {
+    pub(crate) freeze: Freeze,
+    /// Dropped after the freeze.
+    _announcement: Announcement<'a>,
+}
+
+impl Host {
+    /// Freezes all running containers with a copy. The caller holds [`Host::lock_exclusively`].
+    pub(crate) fn freeze_users(&self, id: CopyId) -> Result<Frozen<'_>, FreezeError> {
+        let containers = self.containers_with(id)?;
+        let replicas = containers.iter().filter_map(|id| id.as_str().parse::<ContainerId>().ok());
+        let announcement = self.freezes.announce(replicas.map(|id| id.replica).collect());
+        Ok(Frozen { freeze: self.runtime.freeze(&containers, MAX_FREEZE)?, _announcement: announcement })
+    }
+}
+
+impl Freezes {
+    fn announce(&self, replicas: Vec<ReplicaId>) -> Announcement<'_> {
+        self.0.send_modify(|all| replicas.iter().for_each(|id| all.entry(*id).or_default().begun += 1));
+        Announcement { freezes: self, replicas }
+    }
+
+    pub(super) fn forget(&self, replica: ReplicaId) {
+        self.0.send_if_modified(|all| all.remove(&replica).is_some());
+    }
+
+    /// Runs a check while the replica is not frozen. Repeats it if it fails and a freeze has begun meanwhile.
+    pub(crate) async fn outside<E, F: Future<Output = Result<(), E>>>(
+        &self,
+        replica: ReplicaId,
+        check: impl Fn() -> F,
+    ) -> Result<(), E> {
+        let count = |all: &HashMap<ReplicaId, Count>| all.get(&replica).copied().unwrap_or_default();
+        let mut changes = self.0.subscribe();
+        loop {
+            // After the limit, the replica runs again even if the backup hangs.
+            let thawed = changes.wait_for(|all| count(all).begun == count(all).ended);
+            drop(timeout(MAX_FREEZE, thawed).await);
+            let before = count(&changes.borrow());
+            let result = check().await;
+            let has_begun = count(&changes.borrow()).begun > before.begun;
+            if result.is_ok() || !has_begun {
+                return result;
+            }
+        }
+    }
+}
+
+impl Drop for Announcement<'_> {
+    fn drop(&mut self) {
+        self.freezes.0.send_modify(|all| {
+            for replica in &self.replicas {
+                all.entry(*replica).and_modify(|count| count.ended += 1);
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_check_is_repeated_only_if_a_freeze_of_its_replica_overlaps_it() {
+        let freezes = Freezes::default();
+        for (frozen, expected) in [(ReplicaId(1), 2), (ReplicaId(2), 1)] {
+            let attempts = Cell::new(0);
+            let check = || async {
+                attempts.set(attempts.get() + 1);
+                if attempts.get() == 1 {
+                    drop(freezes.announce(vec![frozen]));
+                }
+                Err(attempts.get())
+            };
+            assert_eq!(freezes.outside(ReplicaId(1), check).await, Err(expected));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_check_waits_until_the_replica_thaws() {
+        let freezes = Freezes::default();
+        let (announcement, is_frozen) = (freezes.announce(vec![ReplicaId(1)]), Cell::new(true));
+        let check = || async { if is_frozen.get() { Err(()) } else { Ok(()) } };
+        let thaw = async {
+            tokio::task::yield_now().await;
+            is_frozen.set(false);
+            drop(announcement);
+        };
+        assert_eq!(tokio::join!(freezes.outside(ReplicaId(1), check), thaw).0, Ok(()));
+    }
+}

@@ -1,0 +1,72 @@
+//! The stages of a copy that is filled from another one or from an archive.
+//!
+//! The orders of a cluster can be older than the data on a node. So the node records which directories it may overwrite
+//! or delete by itself, and which ones replicas may use.
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use super::marks::Mark;
+use super::{CopyName, Owner, VolumeStore};
+use crate::error::{At, Error};
+use crate::removal;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// The content is incomplete.
+    Partial,
+    /// The last pass or the restore has succeeded, and no replica has used the copy yet.
+    Complete,
+    /// A replica may have written to it. This includes all directories that did not begin as partial ones.
+    #[default]
+    Used,
+}
+
+impl VolumeStore {
+    /// Creates an empty directory in [`Stage::Partial`], and returns its path. An existing one is not changed.
+    pub fn create_partial(&self, name: &CopyName) -> Result<PathBuf, Error> {
+        // The source or the archive has the real owner and permissions.
+        self.create_in(Stage::Partial, name, |_| Ok(Owner { uid: 0, gid: 0, mode: 0o700 }))
+    }
+
+    pub fn stage(&self, name: &CopyName) -> Result<Stage, Error> {
+        let _changes = self.lock();
+        Ok(self.mark(name)?.stage)
+    }
+
+    /// Changes the stage durably. [`Stage::Used`] is final, and a partial copy cannot reach it.
+    pub fn set_stage(&self, name: &CopyName, stage: Stage) -> Result<(), Error> {
+        // Every start of a container comes here, and should not wait for the creation of another volume.
+        if stage == Stage::Used && self.mark(name)?.stage == Stage::Used {
+            return Ok(());
+        }
+        let _changes = self.lock();
+        let (mark, path) = (self.mark(name)?, self.path(name));
+        match (mark.stage, stage) {
+            (from, to) if from == to => Ok(()),
+            (Stage::Used, _) => Err(Error::Used { path }),
+            (Stage::Partial, Stage::Used) => {
+                Err(Error::Partial { path, mark: self.marks.directory().join(name.as_str()) })
+            }
+            (Stage::Partial | Stage::Complete, _) => self.marks.overwrite(name, &Mark { stage, ..mark }),
+        }
+    }
+
+    /// Deletes the content of a copy if it is partial. The directory stays, so that nothing creates it as a new volume.
+    pub fn clear_partial(&self, name: &CopyName) -> Result<(), Error> {
+        if self.stage(name)? != Stage::Partial {
+            return Ok(());
+        }
+        let path = self.path(name);
+        let directory = File::open(&path).at("open", &path)?;
+        removal::empty(&directory).at("empty", &path)?;
+        directory.sync_all().at("flush", &path)
+    }
+
+    fn mark(&self, name: &CopyName) -> Result<Mark, Error> {
+        match self.marks.read(name)?.unwrap_or_default() {
+            mark if mark.is_removing => Err(Error::Removing { path: self.path(name) }),
+            mark => Ok(mark),
+        }
+    }
+}
