@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Phase, RevisionNumber, Rollout, RolloutPhase, Service, Slot, StopReason, Timestamp,
-    UpdateOrder,
+    Desired, IdSource, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service, Slot,
+    StopReason, Timestamp, UpdateOrder,
 };
 use store::{Observations, State, Step};
 
 use crate::{
     eviction::Eviction,
+    holding,
     limits::RolloutLimits,
     slot_replica::SlotReplica,
     startup::{self, Dependencies},
@@ -158,17 +159,25 @@ impl<'a> Draft<'a> {
         Some(due.max(since.unwrap_or_default() + self.service.spec.update.progress_deadline))
     }
 
-    /// Whether a new replica may run in a vacant slot. The first replicas of a service wait for the services that it
-    /// depends on. Later ones do not wait: filling a slot that lost its replica takes precedence. None runs while the last
-    /// changes of its volumes are copied.
+    /// Whether a replica of the target may run in a vacant slot.
     pub(crate) fn may_run_in(&self, slot: Slot) -> bool {
-        let is_held_back = !self.may_start() && startup::is_first_deploy(self)
-            || self.state.volumes().is_switching(&self.service.key, slot);
-        let is_free = match self.limits.order {
+        self.is_free(slot) && !holding::is_held_back(self)
+    }
+
+    /// Whether the order of the rollout allows a replica to run in a vacant slot. None runs while the last changes of
+    /// its volumes are copied.
+    pub(crate) fn is_free(&self, slot: Slot) -> bool {
+        let is_its_turn = match self.limits.order {
             UpdateOrder::StartFirst => true,
             UpdateOrder::StopFirst => self.is_vacated(slot),
         };
-        is_free && !is_held_back
+        is_its_turn && !self.state.volumes().is_switching(&self.service.key, slot)
+    }
+
+    /// Whether a rollout to this revision of the service has completed.
+    pub(crate) fn is_stable(&self, revision: RevisionNumber) -> bool {
+        let revision = self.state.revision(&self.service.key, revision);
+        revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
     }
 
     /// Whether none of the slot's replicas runs, except those that were given up with their node. A prepared replica

@@ -8,8 +8,8 @@
 //! it was available is restarted by its node. That can delay a rollout, which then fails only at the progress deadline.
 
 use model::{
-    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, Phase, RevisionNumber, RevisionStatus,
-    RolloutPhase, Timestamp,
+    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, Phase, RevisionNumber, RolloutPhase,
+    Timestamp,
 };
 use store::State;
 
@@ -91,16 +91,13 @@ fn missed_progress_deadline(draft: &Draft<'_>) -> Option<String> {
 ///
 /// A target that was stable itself is rolled back to the previous revision only. The cause of its failure is most
 /// likely not its template, but its environment or a larger number of replicas.
-fn rollback_target(draft: &Draft<'_>, state: &State) -> Option<RevisionNumber> {
+pub(crate) fn rollback_target(draft: &Draft<'_>, state: &State) -> Option<RevisionNumber> {
     let key = &draft.service.key;
-    let is_stable = |number| {
-        state.revision(key, number).is_some_and(|revision| revision.status == RevisionStatus::Stable)
-    };
     let is_usable = |number: &RevisionNumber| {
-        *number != draft.target && is_stable(*number) && state.may_run(key, *number)
+        *number != draft.target && draft.is_stable(*number) && state.may_run(key, *number)
     };
     let before = draft.rollout.from.filter(is_usable);
-    if before.is_some() || is_stable(draft.target) {
+    if before.is_some() || draft.is_stable(draft.target) {
         return before;
     }
     state.revisions(key).rev().map(|revision| revision.number).find(is_usable)

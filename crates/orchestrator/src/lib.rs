@@ -18,13 +18,14 @@
 //! Start reading at [`reconcile`]; then `slot_replica` (the knowledge about one replica), `draft` (the plan in
 //! progress), `rollout` (which outdated replica may stop, which new one may start), `eviction` (replicas that must
 //! leave their node), `refusals` (replicas that their node could not prepare), `startup` (services that the rollout
-//! waits for) and `failure` (when a revision has failed).
+//! waits for), `holding` (what runs meanwhile) and `failure` (when a revision has failed).
 
 mod counts;
 mod delete;
 mod draft;
 mod eviction;
 mod failure;
+mod holding;
 mod limits;
 mod refusals;
 mod rollout;

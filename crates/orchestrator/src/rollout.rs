@@ -11,7 +11,7 @@
 
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
-use crate::{draft::Draft, failure, slot_replica::SlotReplica};
+use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica};
 
 /// Restarts the progress deadline when another replica becomes available at the target. An available replica that was
 /// evicted restarts it as well: its replacement takes time, and the rollout is not at fault.
@@ -85,14 +85,15 @@ enum MayStop {
 }
 
 fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop {
-    if old.is_idle() {
+    if old.is_idle() && !holding::keeps(draft, old) {
         return MayStop::Now;
     }
     let is_covered = draft.slot(old.slot).iter().any(|other| other.id != old.id && draft.is_available(other));
     let is_replaceable = match draft.limits.order {
         UpdateOrder::StartFirst => is_covered,
         UpdateOrder::StopFirst => {
-            let can_follow = |new: SlotReplica<'_>| new.is_prepared() && draft.may_start();
+            let may_leave = draft.may_start() || old.eviction.is_lost();
+            let can_follow = |new: SlotReplica<'_>| new.is_prepared() && may_leave;
             is_covered || draft.successor(old.slot).is_some_and(can_follow)
         }
     };
@@ -178,7 +179,7 @@ fn outdated_slots(draft: &Draft<'_>) -> impl Iterator<Item = Slot> + use<> {
 pub(crate) fn finish(draft: &mut Draft<'_>) {
     let target = draft.target;
     let keeps_outdated = draft.replicas().any(|replica| replica.is_kept() && replica.revision != target);
-    if keeps_outdated || !draft.is_all_available_at_target() {
+    if keeps_outdated || !(draft.is_all_available_at_target() || is_back_where_it_began(draft)) {
         return;
     }
     match draft.rollout.phase.clone() {
@@ -190,4 +191,18 @@ pub(crate) fn finish(draft: &mut Draft<'_>) {
         RolloutPhase::Paused { reason, .. } => draft.rolled_back(reason),
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => {}
     }
+}
+
+/// Whether a rollback waits only for replicas that the rollout never replaced, and that run without being ready. The
+/// rollback cannot change that, so it would only report the failure later.
+fn is_back_where_it_began(draft: &Draft<'_>) -> bool {
+    let is_untouched = |replica: &SlotReplica<'_>| {
+        replica.created_at < draft.rollout.started_at
+            && replica.is_idle()
+            && !replica.is_being_prepared()
+            && !replica.has_failed()
+    };
+    let is_back = |replica: SlotReplica<'_>| draft.is_available(&replica) || is_untouched(&replica);
+    matches!(draft.rollout.phase, RolloutPhase::RollingBack { .. })
+        && draft.wanted_slots().all(|slot| draft.successor(slot).is_some_and(is_back))
 }

@@ -3,7 +3,7 @@
 
 use model::{Desired, IdSource, Millis, Phase, RolloutPhase, Slot, StopReason, Timestamp};
 
-use crate::{draft::Draft, failure, slot_replica::SlotReplica, startup};
+use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica, startup};
 
 /// The shortest time between the creation of a replica and its replacement after a failure. It limits how often a
 /// replica that fails at once is created. It can be shorter if the cluster's time was set since the creation, but
@@ -27,6 +27,11 @@ pub(crate) fn stop_surplus(draft: &mut Draft<'_>) {
 pub(crate) fn fill_vacant(draft: &mut Draft<'_>, ids: &mut IdSource) {
     for slot in draft.wanted_slots() {
         if !draft.outdated(slot).all(|old| old.eviction.is_lost()) {
+            continue;
+        }
+        let is_empty = draft.successor(slot).is_none_or(|new| new.desired == Desired::Prepared);
+        if let Some(previous) = holding::stand_in(draft).filter(|_| is_empty && draft.is_free(slot)) {
+            draft.create(slot, previous, Desired::Running, ids);
             continue;
         }
         match draft.successor(slot) {

@@ -5,7 +5,7 @@ use model::{Desired, Millis, OnFailure, RolloutPhase, Slot, Timestamp, WaitingOn
 use crate::{
     draft::Draft,
     eviction::{Awaited, Eviction},
-    failure,
+    failure, holding,
     rollout::{all_outdated, silent_too_long_from},
     scale::{REPLACE_FAILED_AFTER, replaced_from},
     slot_replica::SlotReplica,
@@ -92,7 +92,9 @@ pub(crate) fn wake_at(draft: &Draft<'_>) -> Option<Timestamp> {
     let silent = silent.iter().filter_map(silent_too_long_from);
     let kept = draft.replicas().filter(|replica| replica.is_kept());
     let evicted = kept.filter_map(|replica| replica.eviction.changes_at());
+    let held = if holding::is_held_back(draft) { all_outdated(draft) } else { Vec::new() };
     available
+        .chain(held.iter().filter_map(holding::replaced_from))
         .chain(replaced)
         .chain(silent)
         .chain(evicted)

@@ -1,0 +1,43 @@
+//! Keeps a service at its previous revision while its rollout waits for the services in `dependsOn`.
+//!
+//! A rollout normally replaces replicas that serve nothing at once, and fills vacant slots with the new revision. Both
+//! would start the new revision before its dependencies, for example before the migration of its database. So while it
+//! is held back, replicas of stable revisions stay even if they are not ready, and vacant slots get the revision that a
+//! rollback would return to.
+
+use model::{Desired, OnFailure, RevisionNumber, Timestamp};
+
+use crate::{draft::Draft, failure, scale::REPLACE_FAILED_AFTER, slot_replica::SlotReplica, startup};
+
+/// Whether no replica of the target may start, not even in a vacant slot. A revision that already serves is not held
+/// back: filling a slot that lost its replica takes precedence then.
+pub(crate) fn is_held_back(draft: &Draft<'_>) -> bool {
+    let is_new = || draft.rollout.from != Some(draft.target) || !draft.is_stable(draft.target);
+    !draft.may_start() && (startup::is_first_deploy(draft) || draft.rollout.available == 0 && is_new())
+}
+
+/// Returns the revision that fills vacant slots while the target is held back.
+///
+/// There is none for a service with volumes that never rolls back, because an earlier attempt may have changed its data
+/// in a way that the previous revision does not understand.
+pub(crate) fn stand_in(draft: &Draft<'_>) -> Option<RevisionNumber> {
+    let spec = &draft.service.spec;
+    let may_go_back = || spec.update.on_failure == OnFailure::Rollback || spec.template.volumes().is_empty();
+    (is_held_back(draft) && may_go_back()).then(|| failure::rollback_target(draft, draft.state))?
+}
+
+/// Whether an outdated replica stays although it serves nothing, because it may become ready again.
+pub(crate) fn keeps(draft: &Draft<'_>, old: &SlotReplica<'_>) -> bool {
+    is_held_back(draft)
+        && old.desired == Desired::Running
+        && old.revision != draft.target
+        && draft.is_stable(old.revision)
+        && !old.eviction.needs_replacement()
+        && !old.needs_other_node
+        && replaced_from(old).is_none_or(|from| draft.now < from)
+}
+
+/// Returns the time from which a kept replica is replaced. `None` unless it has failed for good.
+pub(crate) fn replaced_from(old: &SlotReplica<'_>) -> Option<Timestamp> {
+    old.has_failed().then(|| old.created_at + REPLACE_FAILED_AFTER)
+}
