@@ -165,11 +165,27 @@ fn services_follow_changes_of_their_configs_and_secrets() {
     // Nothing that is in use can be deleted on its own.
     let refused = cluster.wharf(&["delete", "config/app"]);
     assert!(refused.code == 1 && refused.stderr.contains("in use by service box"), "{refused:#?}");
-    cluster.ok(&["delete", "-f", cluster.folder().join("shop.yaml").to_str().expect("UTF-8")]);
-    assert_eq!(
-        cluster.ok(&["get", "configs", "-o", "name"]) + &cluster.ok(&["get", "secrets", "-o", "name"]),
-        ""
-    );
+    let deleted = cluster.ok(&["delete", "-f", cluster.folder().join("shop.yaml").to_str().expect("UTF-8")]);
+    assert_eq!(cluster.ok(&["get", "configs", "-o", "name"]), "");
+    // The manifest does not contain the password, so the cluster has its only copy.
+    assert!(deleted.contains("secret db is kept") && deleted.contains("`wharf secret rm db`"), "{deleted}");
+    cluster.ok(&["secret", "rm", "db"]);
+    cluster.end();
+}
+
+#[test]
+fn deleting_manifests_keeps_values_that_a_volume_may_need() {
+    let cluster = start();
+    let manifest = "apiVersion: wharf/v1\nkind: Secret\nmetadata: {name: db}\nvalue: placeholder\n---\n\
+        apiVersion: wharf/v1\nkind: Config\nmetadata: {name: app}\ndata: {mode: fast}\n---\n\
+        apiVersion: wharf/v1\nkind: Service\nmetadata: {name: box}\nspec:\n  image: box:1\n  \
+        command: [/bin/sleep, '1000']\n  stopGrace: 0s\n  update: {minReady: 0s}\n  \
+        mounts: [{target: /data, volume: data}]\n";
+    assert_eq!(cluster.apply("shop", manifest).code, 0);
+    assert_eq!(set_secret(&cluster, PASSWORD).code, 0);
+    let deleted = cluster.ok(&["delete", "-f", cluster.folder().join("shop.yaml").to_str().expect("UTF-8")]);
+    assert!(deleted.contains("secret db is kept") && deleted.contains("config app deleted"), "{deleted}");
+    assert_eq!(cluster.ok(&["secret", "get", "db"]), PASSWORD);
     cluster.end();
 }
 

@@ -1,13 +1,14 @@
 //! Status answers of servers, decoded into types of `model`.
 //!
 //! [`ClusterStatus::read`] is the only place that decodes them. It replaces node IDs in messages by node names, because
-//! users know nodes by their names.
+//! users know nodes by their names. It also replaces the template of a spec that was rolled back by the one that runs, so
+//! that no command shows or deploys a failed revision by accident.
 
 use std::collections::BTreeMap;
 
 use model::{
     AllowRule, Bytes, Event, EventKind, MilliCpu, Node, NodeId, NodeReadiness, Observed, Replica, Revision,
-    Service, ServiceKey, Timestamp, Usage,
+    RevisionNumber, Service, ServiceKey, Timestamp, Usage,
 };
 use proto::{DecodeError, allow_from_from_wire, v1};
 
@@ -31,7 +32,10 @@ pub struct ClusterStatus {
 
 #[derive(Clone, Debug)]
 pub struct ServiceView {
+    /// The service, with the template of [`Service::revision`] in its spec.
     pub service: Service,
+    /// The revision that a user declared last, if it was rolled back.
+    pub rolled_back: Option<RevisionNumber>,
     /// Oldest first.
     pub revisions: Vec<Revision>,
     /// Ordered by slot.
@@ -120,14 +124,30 @@ pub fn decoded<T>(result: Result<T, DecodeError>) -> Result<T, Failure> {
 }
 
 impl ServiceView {
+    pub fn revision(&self, number: RevisionNumber) -> Option<&Revision> {
+        self.revisions.iter().find(|revision| revision.number == number)
+    }
+
     fn read(found: v1::ServiceStatus, names: &NodeNames) -> Result<ServiceView, DecodeError> {
         let waiting = |waiting: v1::WaitingOnStatus| {
             let on = model::WaitingOn::try_from(waiting.waiting_on.unwrap_or_default())?;
             Ok(Waiting { on, text: names.put_into(&waiting.text) })
         };
+        let mut service: Service = found.service.unwrap_or_default().try_into()?;
+        let revisions: Vec<_> =
+            found.revisions.into_iter().map(Revision::try_from).collect::<Result<_, _>>()?;
+        let mut rolled_back = None;
+        if let Some(runs) = revisions.iter().find(|revision| revision.number == service.revision) {
+            if *runs.template != service.spec.template {
+                let declared = revisions.iter().find(|revision| *revision.template == service.spec.template);
+                rolled_back = declared.map(|revision| revision.number);
+            }
+            service.spec = service.spec.with_template((*runs.template).clone());
+        }
         Ok(ServiceView {
-            service: found.service.unwrap_or_default().try_into()?,
-            revisions: found.revisions.into_iter().map(Revision::try_from).collect::<Result<_, _>>()?,
+            service,
+            rolled_back,
+            revisions,
             replicas: found.replicas.into_iter().map(ReplicaView::read).collect::<Result<_, _>>()?,
             waiting_on: found.waiting_on.into_iter().map(waiting).collect::<Result<_, DecodeError>>()?,
             ready: found.ready,

@@ -44,6 +44,7 @@ mod ports;
 mod process_lock;
 mod query;
 mod retry;
+mod same_images;
 mod server_pool;
 mod services;
 mod subfolders;

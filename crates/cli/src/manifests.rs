@@ -9,12 +9,13 @@ use std::{
 };
 
 use manifest::{Inputs, Manifests, ReadFile, Source, Style, TargetNamespace};
-use model::{ImageRef, value_set::MAX_SET_BYTES};
+use model::value_set::MAX_SET_BYTES;
 
 use crate::{
     args::{Global, Images, OptionSource, Variables},
     exit::{Code, Failure},
     output::{report, text::count},
+    same_images,
 };
 use files::{File, Origin, collect};
 pub use files::{has_manifests, read_limited};
@@ -27,9 +28,15 @@ pub fn read(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result
     read_with(global, paths, variables, &read_value)
 }
 
-/// Reads manifests of which only the names of the objects are used. The files with values may be missing.
-pub fn read_names(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result<Manifests, Failure> {
-    read_with(global, paths, variables, &|_, _| Ok(Vec::new()))
+/// Reads manifests whose objects are to be deleted. The files with values may be missing, and count as empty then.
+pub fn read_for_deletion(
+    global: &Global,
+    paths: &[PathBuf],
+    variables: &Variables,
+) -> Result<Manifests, Failure> {
+    read_with(global, paths, variables, &|manifest, path| {
+        Ok(read_value(manifest, path).ok().filter(|value| value.len() <= MAX_SET_BYTES).unwrap_or_default())
+    })
 }
 
 fn read_with(
@@ -88,7 +95,7 @@ fn read_with(
     Ok(manifests)
 }
 
-/// Sets the images that the command line names.
+/// Sets the images that the command line names, in all containers with the image of the main one.
 pub fn replace_images(global: &Global, manifests: &mut Manifests, images: Images) -> Result<(), Failure> {
     for (service, image) in images.images {
         let key = service.key(&global.namespace);
@@ -98,7 +105,9 @@ pub fn replace_images(global: &Global, manifests: &mut Manifests, images: Images
             let help = (!names.is_empty()).then(|| format!("they contain: {}", names.join(", ")));
             return Err(help.into_iter().fold(failure, Failure::help));
         };
-        manifest.spec.template.main.image = ImageRef::named(image);
+        let template = &mut manifest.spec.template;
+        let followers = same_images::sharing(template, "main");
+        same_images::set_main(&key, template, &image, &followers);
     }
     Ok(())
 }

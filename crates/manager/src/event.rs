@@ -19,8 +19,8 @@ use crate::{
 
 pub use error::{ImageError, RequestError, ValueError, VolumeError};
 pub use request::{
-    Applied, AppliedNamespace, AppliedValueSet, Declaration, NamespaceDeclaration, NodeRequest, Reply,
-    Request, ValueSetDeclaration, VolumeRequest,
+    Amendment, Applied, AppliedNamespace, AppliedValueSet, Declaration, NamespaceDeclaration, NodeRequest,
+    Reply, Request, ValueSetDeclaration, VolumeRequest,
 };
 
 /// The number of a request. The caller chooses the numbers of requests, reads and sessions, and no process uses one

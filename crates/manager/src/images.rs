@@ -141,14 +141,12 @@ impl ImageResolver<'_> {
         &mut self,
         service: &ServiceKey,
         template: &mut ReplicaTemplate,
-        kept: Option<&ReplicaTemplate>,
+        kept: &[&ImageRef],
         registry: &BTreeMap<String, Digest>,
     ) -> Result<Vec<ImageError>, RequestError> {
         let mut errors = Vec::new();
         for container in template.containers_mut() {
-            let mut known =
-                kept.into_iter().flat_map(|template| template.containers().map(|known| &known.image));
-            if let Some(known) = known.find(|known| known.reference == container.image.reference) {
+            if let Some(&known) = kept.iter().find(|known| known.reference == container.image.reference) {
                 container.image = known.clone();
                 continue;
             }

@@ -24,6 +24,7 @@ mod images;
 mod namespaces;
 mod own_ports;
 mod requests;
+mod running;
 mod value_sets;
 
 mod log;
@@ -61,7 +62,7 @@ pub use clock::ClockMapping;
 pub use codec::{Codec, CodecError};
 pub use dependencies::DependencyError;
 pub use event::{
-    Applied, AppliedNamespace, AppliedValueSet, Declaration, Effect, Event, Hello, ImageError,
+    Amendment, Applied, AppliedNamespace, AppliedValueSet, Declaration, Effect, Event, Hello, ImageError,
     NamespaceDeclaration, NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId,
     ValueError, ValueSetDeclaration, VolumeError, VolumeRequest,
 };

@@ -4,8 +4,8 @@
 //! this server still leads: see `reads`.
 
 use model::{
-    ImagePolicy, Name, PushedImage, ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus,
-    RolloutPhase, Service, ServiceKey, ServiceSpec, Timestamp, ValueSetKey,
+    Name, PushedImage, ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus, RolloutPhase,
+    Service, ServiceKey, Timestamp, ValueSetKey,
 };
 use sha2::{Digest as _, Sha256};
 use store::{Apply, Command, PushChange, Rejected, State, Step};
@@ -16,6 +16,7 @@ use crate::{
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
+    running,
     value_sets::{DeclaredSets, Scope, exceeded_limit},
 };
 
@@ -181,18 +182,38 @@ impl<C: Codec> Manager<C> {
         let mut unresolved = Vec::new();
         let mut images = self.image_resolver(now);
         for declaration in declarations {
-            let Declaration { service, labels, annotations, mut spec, keep_replicas, registry, expects } =
-                declaration;
+            let Declaration {
+                service,
+                labels,
+                annotations,
+                mut spec,
+                keep_replicas,
+                amendment,
+                registry,
+                expects,
+            } = declaration;
             self.check_own_ports(&service, &spec.template)?;
             let state = self.proposed_state();
-            invalid_uses.extend(sets.resolve(state, &service, &mut spec.template, Scope::All));
             let existing = state.service(&service);
-            let kept = existing.filter(|_| spec.image_policy == ImagePolicy::Keep);
-            let kept = kept.map(|existing| &existing.spec.template);
-            unresolved.extend(images.resolve(&service, &mut spec.template, kept, &registry)?);
-            // The manifest does not contain the nonce of a requested restart; applying it again must not undo the
-            // restart.
-            spec.template.restart_nonce = existing.map_or(0, |existing| existing.spec.template.restart_nonce);
+            let runs = existing.and_then(|existing| state.revision(&service, existing.revision));
+            // The rollout of a failed revision is paused. A newer image or value may be its repair.
+            let amended = runs.filter(|runs| amendment.is_some() && running::failure(runs).is_none());
+            let scope = amended.map_or(Scope::All, |runs| {
+                running::keep_values(runs, &mut spec.template);
+                Scope::New
+            });
+            invalid_uses.extend(sets.resolve(state, &service, &mut spec.template, scope));
+            let amendment = amended.and(amendment.as_ref());
+            let kept = runs.map(|runs| running::kept_images(runs, spec.image_policy, amendment));
+            unresolved.extend(images.resolve(
+                &service,
+                &mut spec.template,
+                &kept.unwrap_or_default(),
+                &registry,
+            )?);
+            // The manifest does not contain the nonce of a requested restart; applying it again must neither undo the
+            // restart nor repeat one that was rolled back.
+            spec.template.restart_nonce = runs.map_or(0, |runs| runs.template.restart_nonce);
             // Resolved before the log, which always contains a number: servers of all builds apply the same.
             if let (true, Some(existing)) = (keep_replicas, existing) {
                 spec.replicas = existing.spec.replicas;
@@ -242,7 +263,7 @@ impl<C: Codec> Manager<C> {
             service: service.key.clone(),
             labels: service.labels.clone(),
             annotations: service.annotations.clone(),
-            spec: ServiceSpec { template, ..service.spec.clone() },
+            spec: service.spec.with_template(template),
             hash,
             expects: None,
             at: now,
@@ -295,5 +316,11 @@ fn applied(service: ServiceKey, command: &PreparedCommand) -> Applied {
     let generation = current.as_ref().map(|service| service.generation).unwrap_or_default();
     let rules = current.as_ref().and_then(|service| command.after.namespace_rules(service));
     let namespace_rules = rules.map(<[_]>::to_vec);
-    Applied { service, outcome: command.outcome.clone(), generation, previous, current, namespace_rules }
+    let (before, outcome) = (&command.before, command.outcome.clone());
+    let running =
+        previous.as_ref().map(|known| running::revisions(before, known, &outcome)).unwrap_or_default();
+    let is_rolled_out = previous.as_ref().is_some_and(|known| running::replaces_replicas(known, &outcome));
+    let target = current.as_ref().and_then(|current| before.revision(&service, current.revision));
+    let earlier_failure = target.filter(|_| is_rolled_out).and_then(|known| running::failure(known)).cloned();
+    Applied { service, outcome, generation, previous, running, earlier_failure, current, namespace_rules }
 }

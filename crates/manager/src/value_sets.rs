@@ -84,8 +84,7 @@ impl<C: Codec> Manager<C> {
             };
             // After a rollback, the running template is not the one that failed.
             let running = state.revision(key, service.revision).map(|revision| &*revision.template);
-            let current = running.filter(uses).or_else(|| Some(&service.spec.template).filter(uses));
-            let Some(current) = current else { continue };
+            let Some(current) = running.filter(uses) else { continue };
             let mut template = current.clone();
             errors.extend(sets.resolve(state, key, &mut template, Scope::Declared));
             if template != *current {
@@ -154,6 +153,8 @@ pub(crate) enum Scope {
     All,
     /// Only uses of the declared sets. The others keep their contents.
     Declared,
+    /// Uses of the declared sets, and uses without a content.
+    New,
 }
 
 /// The values that a use of a set accepts.
@@ -245,6 +246,7 @@ impl Resolver<'_> {
             let contents = self.state.value_sets();
             let content = match self.scope {
                 Scope::All => contents.current(&set),
+                Scope::New => used.content.map_or(contents.current(&set), |kept| contents.content(kept)),
                 Scope::Declared => contents.content(used.content?),
             };
             content.map(|content| (content.id, &content.values))

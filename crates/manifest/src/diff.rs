@@ -70,6 +70,7 @@ fn change(path: String, old: Option<String>, new: Option<String>) -> Change {
         "spec.update",
         "spec.placement",
         "spec.nodeLoss",
+        "spec.onDrain",
         "spec.dependsOn",
         "spec.imagePolicy",
         "spec.allowFrom",
@@ -218,16 +219,26 @@ fn shown(value: &Json) -> String {
     }
 }
 
-/// Appends the digests to images whose tag has moved, because their references are equal.
+/// Appends the digests to images whose tag has moved, or else their changed source, because their references are equal.
 fn show_moved_images(old: Declared<'_>, new: Declared<'_>, before: &mut Leaves, after: &mut Leaves) {
     let old_images = containers(old);
     for (path, container) in containers(new) {
         let Some((_, known)) = old_images.iter().find(|(known, _)| *known == path) else { continue };
         let (Some(was), Some(is)) = (&known.image.digest, &container.image.digest) else { continue };
-        if was != is && known.image.reference == container.image.reference {
-            let path = format!("{path}.image");
+        let path = format!("{path}.image");
+        if known.image.reference != container.image.reference {
+            continue;
+        }
+        if was != is {
             before.append(&path, &format!(" ({was})"));
             after.append(&path, &format!(" ({is})"));
+        } else if known.image.from_registry != container.image.from_registry {
+            let source = |of: &ContainerSpec| match of.image.from_registry {
+                true => " (from its registry)",
+                false => " (from the cluster)",
+            };
+            before.append(&path, source(known));
+            after.append(&path, source(container));
         }
     }
 }

@@ -128,6 +128,12 @@ impl ImageRef {
     pub fn named(reference: impl Into<String>) -> ImageRef {
         ImageRef { reference: reference.into(), digest: None, from_registry: false }
     }
+
+    /// Whether both references are the same name, however it is written: `app` is `docker.io/library/app:latest`.
+    pub fn has_same_name(&self, other: &ImageRef) -> bool {
+        let name = |image: &ImageRef| image.reference.parse::<reference::Reference>().ok();
+        self.reference == other.reference || name(self).is_some_and(|own| Some(own) == name(other))
+    }
 }
 
 /// The resource limits of a container. Memory and pids always have a limit; the default is 512 MiB and 512 processes.

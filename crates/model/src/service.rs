@@ -49,6 +49,17 @@ impl ServiceSpec {
         }
     }
 
+    /// Returns the spec with the template of another revision. If that one may run only once per slot, the update policy
+    /// becomes stop-first, as rollouts treat it anyway; no manifest can contain the other combination.
+    pub fn with_template(&self, template: ReplicaTemplate) -> ServiceSpec {
+        let mut update = self.update;
+        if template.runs_once() && update.order == UpdateOrder::StartFirst {
+            update.order = UpdateOrder::StopFirst;
+            (update.max_surge, update.max_unavailable) = (CountOrPercent::Count(0), CountOrPercent::Count(1));
+        }
+        ServiceSpec { template, update, ..self.clone() }
+    }
+
     /// Returns the feature level that all servers need before the spec can be stored. Nodes need that of the template.
     pub fn needs(&self) -> FeatureLevel {
         // The pattern names every field, so that a new one does not compile without a decision about its level.

@@ -169,6 +169,7 @@ impl World {
                 annotations: BTreeMap::from([(NOTE.to_owned(), annotation.clone())]),
                 spec: draft.spec,
                 keep_replicas: false,
+                amendment: None,
                 registry: Default::default(),
                 expects,
             });

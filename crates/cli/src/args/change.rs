@@ -44,7 +44,7 @@ pub struct Subfolders {
 /// Images that replace those in the manifests.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub struct Images {
-    /// Use this image for the main container of a service, instead of the one in the manifest (repeatable)
+    /// Use this image for the main container of a service, and for its other containers with the same image (repeatable)
     #[arg(long = "image", value_name = "SERVICE=IMAGE", value_parser = read_image)]
     pub images: Vec<(Target, String)>,
 }
@@ -116,7 +116,7 @@ pub struct Delete {
     names: Vec<String>,
     #[command(flatten)]
     pub selector: Selector,
-    /// Delete the objects in these manifests
+    /// Delete the objects in these manifests, but not volumes and values of which the cluster has the only copy
     #[arg(short, long = "file", alias = "filename", value_name = "FILE")]
     pub files: Vec<PathBuf>,
     #[command(flatten)]

@@ -24,6 +24,8 @@ pub enum Set {
   wharf set image web shop/web:1.2 --wait
   wharf set image web main=shop/web:1.2 proxy=envoy:1.31
 
+An image without a container is for the main container and for all others that have the same image.
+The change starts from the revision that runs, also after a rollback.
 The next `wharf apply` replaces the change, unless the manifest contains it too."
     )]
     Image {
@@ -39,6 +41,7 @@ The next `wharf apply` replaces the change, unless the manifest contains it too.
   wharf set env web MODE=fast LOG-      set a variable and remove another one
   wharf set env web --list              print the variables
 
+The change starts from the revision that runs, also after a rollback.
 The next `wharf apply` replaces the change, unless the manifest contains it too. Use secrets for passwords."
     )]
     Env {
@@ -104,7 +107,10 @@ impl Edit {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "The exit code is that of the rollout, as for `wharf apply --wait`.")]
+#[command(
+    after_help = "The exit code is that of a rollout that is in progress or paused, as for `wharf apply --wait`. A rollback that has \
+already ended is not a failure; `wharf rollout status` reports it."
+)]
 pub struct Wait {
     #[command(flatten)]
     pub services: SeveralServices,

@@ -68,10 +68,12 @@ pub fn service(manifest: &Manifest) -> Service {
 }
 
 fn revision(number: u64, status: RevisionStatus, of: &Service) -> Revision {
+    let mut template = of.spec.template.clone();
+    template.main.image.reference = format!("app:{number}");
     Revision {
         number: RevisionNumber(number),
         hash: RevisionHash([number as u8; 32]),
-        template: Arc::new(of.spec.template.clone()),
+        template: Arc::new(template),
         generation: Generation(number),
         created_at: at(number * 1_000),
         status,
@@ -198,6 +200,7 @@ pub fn view(service: Service) -> ServiceView {
         available: count_slots(&service, &replicas, is_ready),
         up_to_date: count_slots(&service, &replicas, |view| view.replica.revision == service.revision),
         replicas,
+        rolled_back: Some(service.rollout.to).filter(|declared| *declared != service.revision),
         service,
         namespace_allow_from: None,
         unprotected_nodes: Vec::new(),

@@ -158,9 +158,7 @@ fn plans_of_an_apply() {
             rollout: outcome == v1::apply_result::Outcome::Changed,
             previous: old.map(|old| v1::Service::from(&fixtures::service(old))),
             resolved: Some(v1::ServiceSpec::from(&new.spec)),
-            port_conflicts: Vec::new(),
-            blocking_firewalls: Vec::new(),
-            namespace_allow_from: None,
+            ..v1::ApplyResult::default()
         };
     use v1::apply_result::Outcome;
     let created = result(Outcome::Created, &before, None);
@@ -176,6 +174,31 @@ fn plans_of_an_apply() {
             text.push_str(&plan::plan(manifest, result, detail).expect("a plan"));
         }
         text.push_str(&format!("{}\n", plan::done(result).expect("a result")));
+    }
+    // The manifest `changed` has failed as revision 2.
+    let revision = |number, of: &Manifest| v1::Revision {
+        template: Some((&of.spec.template).into()),
+        ..v1::Revision::from(&fixtures::view(fixtures::service(of)).revisions[number])
+    };
+    let other = fixtures::manifest("  replicas: 5\n  env: {MODE: slow}\n");
+    let running = fixtures::manifest("  replicas: 5\n");
+    let after_rollback = |new| v1::ApplyResult {
+        running: vec![revision(0, &running)],
+        ..result(Outcome::Changed, new, Some(&changed))
+    };
+    let again =
+        v1::ApplyResult { earlier_failure: Some("web.1@2 exited 1".to_owned()), ..after_rollback(&changed) };
+    let given_up = v1::ApplyResult { revision: 1, rollout: false, ..after_rollback(&running) };
+    let both = vec![revision(0, &running), revision(1, &changed)];
+    let mixed = v1::ApplyResult { revision: 3, running: both, ..after_rollback(&other) };
+    for (what, manifest, result) in [
+        ("the failed manifest after a rollback", &changed, &again),
+        ("the running manifest after a rollback", &running, &given_up),
+        ("another manifest while two revisions run", &other, &mixed),
+    ] {
+        let differs = plan::has_changes(manifest, result).expect("a plan");
+        text.push_str(&format!("# {what}; differs: {differs}\n"));
+        text.push_str(&plan::plan(manifest, result, Detail::Fields).expect("a plan"));
     }
     check("plan", &text);
 }

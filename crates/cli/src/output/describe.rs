@@ -12,7 +12,9 @@ use proto::{v1, values_from_wire};
 
 use super::{
     clock::Clock,
-    display, policy,
+    display,
+    failed::Failed,
+    policy,
     tables::{self, Width},
 };
 use crate::{
@@ -63,6 +65,13 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
         }
     }
     rollout(&mut page, service, clock);
+    if let Some(failed) = Failed::of(found) {
+        page.heading("Failed");
+        page.line(format_args!("  {}", failed.summary()));
+        page.line(format_args!("  {}", failed.reason));
+        let changes = manifest::render_diff(&failed.changes(), &manifest::Style::COLOURS);
+        changes.lines().for_each(|line| page.line(format_args!("  {line}")));
+    }
     if !found.waiting_on.is_empty() {
         page.heading("Waiting on");
         found.waiting_on.iter().for_each(|waiting| page.line(format_args!("  {}", waiting.text)));

@@ -12,7 +12,7 @@ use model::{
 use proto::{v1, values_from_wire};
 use serde_json::{Value as Json, json};
 
-use super::{clock::utc, display, policy};
+use super::{clock::utc, display, failed::Failed, policy};
 use crate::{
     cluster_status::{EventView, NodeView, ReplicaView, ServiceView},
     namespaces::NamespaceView,
@@ -35,6 +35,7 @@ pub fn service(found: &ServiceView) -> Json {
         "version": service.version.0,
         "revision": service.revision.0,
         "rollout": rollout(service),
+        "failed": Failed::of(found).map(|failed| failed.json()),
         "ready": found.ready,
         "available": found.available,
         "upToDate": found.up_to_date,

@@ -7,8 +7,10 @@
 
 pub mod clock;
 pub mod columns;
+mod comparison;
 pub mod describe;
 pub mod display;
+pub mod failed;
 pub mod format;
 pub mod json;
 pub mod json_path;

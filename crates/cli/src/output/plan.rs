@@ -1,7 +1,7 @@
 //! The output of `wharf apply` and `wharf diff`: planned and completed changes.
 
-use manifest::{Change, Declared, DeclaredNamespace, Manifest, NamespaceManifest, Style};
-use model::{Namespace, Service, ServiceSpec, ValueSetKey, ValueSetKind};
+use manifest::{Change, DeclaredNamespace, Manifest, NamespaceManifest, Style};
+use model::{Namespace, Service, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind};
 use owo_colors::OwoColorize;
 use proto::{
     allow_from_from_wire,
@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 use similar::{ChangeTag, TextDiff};
 
 use super::{
+    comparison::{compare, listed},
     display, policy,
     text::{count, printable},
 };
@@ -47,23 +48,40 @@ pub fn plan(manifest: &Manifest, result: &v1::ApplyResult, detail: Detail) -> Re
             let all = if manifest.spec.replicas == 1 { "its replica" } else { "its replicas" };
             format!("service {name} {}: revision {revision} will replace {all}\n", "will be changed".yellow())
         }
+        Outcome::Changed if result.paused_revision.is_some() => {
+            format!(
+                "service {name} {}: the paused rollout of revision {revision} continues\n",
+                "will be changed".yellow()
+            )
+        }
         Outcome::Changed => {
             format!("service {name} {}, without a new revision\n", "will be changed".yellow())
         }
         Outcome::Unchanged => return Ok(format!("service {name} is unchanged (revision {revision})\n")),
         Outcome::Unspecified => format!("service {name}\n"),
     };
-    let changes = changes(manifest, result)?;
-    if result.outcome() == Outcome::Changed && changes.is_empty() {
-        return Ok(format!(
-            "service {name} is unchanged: the failed rollout of revision {revision} {}\n",
-            "will be retried".yellow()
-        ));
+    let comparisons = compare(Some(manifest), result)?;
+    if result.outcome() == Outcome::Changed && comparisons.is_empty() {
+        return Ok(without_changed_fields(name, result));
     }
-    for line in manifest::render_diff(&changes, &Style::COLOURS).lines() {
-        text.push_str(&format!("  {line}\n"));
-    }
+    text.push_str(&listed(&comparisons, result));
     Ok(text + &closed_ports(manifest, result)?)
+}
+
+/// Describes an apply that changes the rollout of a service, although the manifest equals what runs.
+fn without_changed_fields(name: &ServiceKey, result: &v1::ApplyResult) -> String {
+    let revision = result.revision;
+    if result.running.is_empty() || result.paused_revision == Some(revision) {
+        let retried = "will be retried".yellow();
+        format!("service {name} is unchanged: the failed rollout of revision {revision} {retried}\n")
+    } else if result.running.iter().any(|runs| runs.number == revision) {
+        format!(
+            "service {name} keeps revision {revision}, which runs; its last change {}\n",
+            "will be given up".yellow()
+        )
+    } else {
+        format!("service {name} {}: revision {revision} continues a restart\n", "will be changed".yellow())
+    }
 }
 
 /// Returns a note if the change closes published ports to callers outside of the cluster.
@@ -137,17 +155,11 @@ pub fn namespace_done(result: &v1::NamespaceResult) -> String {
 /// Describes the planned new revision of a service that uses a changed config or secret.
 pub fn affected(result: &v1::ApplyResult) -> Result<String, Failure> {
     let previous = decoded(Service::try_from(result.previous.clone().unwrap_or_default()))?;
-    let resolved = decoded(ServiceSpec::try_from(result.resolved.clone().unwrap_or_default()))?;
-    let new = Declared { spec: &resolved, ..Declared::from(&previous) };
     let all = if previous.spec.replicas == 1 { "its replica" } else { "its replicas" };
     let (name, revision) = (&previous.key, result.revision);
-    let mut text =
+    let text =
         format!("service {name} {}: revision {revision} will replace {all}\n", "will be changed".yellow());
-    let changes = manifest::diff(Some(Declared::from(&previous)), new);
-    for line in manifest::render_diff(&changes, &Style::COLOURS).lines() {
-        text.push_str(&format!("  {line}\n"));
-    }
-    Ok(text)
+    Ok(text + &listed(&compare(None, result)?, result))
 }
 
 /// Describes the planned change of a config or secret. The values of secrets are not known here.
@@ -209,18 +221,15 @@ fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
     decoded(result.set.clone().unwrap_or_default().try_into())
 }
 
-fn changes(manifest: &Manifest, result: &v1::ApplyResult) -> Result<Vec<Change>, Failure> {
-    let previous = decoded(result.previous.clone().map(Service::try_from).transpose())?;
-    let resolved = decoded(result.resolved.clone().map(ServiceSpec::try_from).transpose())?;
-    let Manifest { key, labels, annotations, spec, .. } = manifest;
-    let new = Declared { key, labels, annotations, spec: resolved.as_ref().unwrap_or(spec) };
-    Ok(manifest::diff(previous.as_ref().map(Declared::from), new))
-}
-
 /// The planned change of a service. There is no manifest if only its configs or secrets change.
 pub fn service_json(manifest: Option<&Manifest>, result: &v1::ApplyResult) -> Result<Json, Failure> {
-    let key = decoded(model::ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
-    let changes = manifest.map(|manifest| changes(manifest, result)).transpose()?.unwrap_or_default();
+    let key = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
+    let mut changes = Vec::new();
+    for change in compare(manifest, result)?.into_iter().flat_map(|comparison| comparison.changes) {
+        if !changes.contains(&change) {
+            changes.push(change);
+        }
+    }
     Ok(json!({
         "kind": "Service",
         "metadata": { "name": key.name.to_string(), "namespace": key.namespace.to_string() },
@@ -242,7 +251,7 @@ pub fn value_set_json(result: &v1::ValueSetResult) -> Result<Json, Failure> {
     }))
 }
 
-fn change_json(change: Change) -> Json {
+pub(super) fn change_json(change: Change) -> Json {
     json!({ "path": change.path, "old": change.old, "new": change.new })
 }
 
@@ -256,7 +265,7 @@ fn outcome(outcome: Outcome) -> &'static str {
 
 /// Describes the completed change of one service.
 pub fn done(result: &v1::ApplyResult) -> Result<String, Failure> {
-    let key = decoded(model::ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
+    let key = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
     let revision = result.revision;
     Ok(match result.outcome() {
         Outcome::Created => format!("service {key} {} (revision {revision})", "created".green()),
@@ -275,9 +284,9 @@ fn summary(spec: &ServiceSpec) -> String {
     format!("{replicas} of {}{ports}", spec.template.main.image.reference)
 }
 
-/// Whether the manifest differs from the service. Retrying a failed rollout is not a difference.
+/// Whether the manifest differs from what runs.
 pub fn has_changes(manifest: &Manifest, result: &v1::ApplyResult) -> Result<bool, Failure> {
-    Ok(differs(result) && (result.previous.is_none() || !changes(manifest, result)?.is_empty()))
+    Ok(differs(result) && (result.previous.is_none() || !compare(Some(manifest), result)?.is_empty()))
 }
 
 pub fn differs(result: &v1::ApplyResult) -> bool {

@@ -3,12 +3,14 @@
 use std::fmt::Display;
 
 use manifest::{Manifest, Manifests, NamespaceManifest, ValueSetManifest};
-use model::{Generation, Service, ServiceKey, ServiceSpec, Version};
+use model::{Generation, RevisionNumber, Service, ServiceKey, ServiceSpec, Version};
 use owo_colors::OwoColorize;
 use proto::{
     allow_from_to_wire,
     reason::reason,
-    v1::{self, Reason, apply_result::Outcome, value_set_declaration::Values},
+    v1::{
+        self, Reason, apply_result::Outcome, service_declaration::Amendment, value_set_declaration::Values,
+    },
     values_to_wire,
 };
 use serde_json::Value as Json;
@@ -43,17 +45,22 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     wait::if_requested(client, targets, &args.waiting).await
 }
 
-/// A service as it was read, to refuse a change of it if another user has changed it since.
+/// A service as it was read for a change of single fields. The change is refused if another user has changed the service
+/// since, or if it was rolled back.
 #[derive(Clone, Debug)]
 pub struct Expected {
     key: ServiceKey,
     generation: Generation,
+    revision: RevisionNumber,
     version: Version,
+    /// The images that are resolved again. The others keep their digests.
+    pub new_images: Vec<String>,
 }
 
 impl From<&Service> for Expected {
     fn from(service: &Service) -> Expected {
-        Expected { key: service.key.clone(), generation: service.generation, version: service.version }
+        let Service { generation, revision, version, .. } = *service;
+        Expected { key: service.key.clone(), generation, revision, version, new_images: Vec::new() }
     }
 }
 
@@ -61,7 +68,8 @@ impl Expected {
     /// Whether only the progress of a rollout has changed the service since. Then its new version is expected from now on.
     async fn follow(&mut self, client: &mut Client) -> Result<bool, Failure> {
         let now = query::service(client, &self.key).await?.service;
-        let has_progressed = now.generation == self.generation && now.version != self.version;
+        let is_same = now.generation == self.generation && now.revision == self.revision;
+        let has_progressed = is_same && now.version != self.version;
         self.version = now.version;
         Ok(has_progressed)
     }
@@ -221,6 +229,7 @@ async fn declare(
     expected: &mut Option<Expected>,
 ) -> Result<v1::ApplyResponse, Failure> {
     let Manifests { services, value_sets, namespaces, .. } = manifests;
+    let amendment = expected.as_ref().map(|service| Amendment { new_images: service.new_images.clone() });
     let service = |manifest: &Manifest| v1::ServiceDeclaration {
         service: Some(v1::ServiceKey::from(&manifest.key)),
         labels: manifest.labels.clone().into_iter().collect(),
@@ -228,13 +237,7 @@ async fn declare(
         spec: Some(v1::ServiceSpec::from(&manifest.spec)),
         expects_version: None,
         keep_replicas: !manifest.has_replicas,
-    };
-    let value_set = |manifest: &ValueSetManifest| v1::ValueSetDeclaration {
-        set: Some((&manifest.key).into()),
-        labels: manifest.labels.clone(),
-        annotations: manifest.annotations.clone(),
-        values: manifest.values.as_ref().map(|values| Values { values: values_to_wire(values) }),
-        merge: false,
+        amendment: amendment.clone(),
     };
     let namespace = |manifest: &NamespaceManifest| v1::NamespaceDeclaration {
         name: manifest.name.to_string(),
@@ -248,7 +251,7 @@ async fn declare(
         services: services.iter().map(service).collect(),
         dry_run: is_dry,
         brief: !is_dry,
-        value_sets: value_sets.iter().map(value_set).collect(),
+        value_sets: value_sets.iter().map(value_set_declaration).collect(),
         namespaces: namespaces.iter().map(namespace).collect(),
     };
     let response = loop {
@@ -269,6 +272,16 @@ async fn declare(
     check_support(response.value_sets.len() == value_sets.len(), VALUE_SETS)?;
     check_support(response.namespaces.len() == namespaces.len(), NETWORK_POLICIES)?;
     Ok(response)
+}
+
+pub fn value_set_declaration(manifest: &ValueSetManifest) -> v1::ValueSetDeclaration {
+    v1::ValueSetDeclaration {
+        set: Some((&manifest.key).into()),
+        labels: manifest.labels.clone(),
+        annotations: manifest.annotations.clone(),
+        values: manifest.values.as_ref().map(|values| Values { values: values_to_wire(values) }),
+        merge: false,
+    }
 }
 
 pub const VALUE_SETS: &str = "configs and secrets";

@@ -1,5 +1,7 @@
 //! `wharf delete`: deletes services, configs, secrets and namespaces, and by default waits until the services are gone.
 
+mod only_copies;
+
 use std::collections::BTreeSet;
 
 use manifest::Manifests;
@@ -22,7 +24,7 @@ use crate::{
 
 pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     let files = subfolders::expand(args.files.clone(), args.subfolders)?;
-    let manifests = manifests::read_names(global, &files, &args.variables)?;
+    let manifests = manifests::read_for_deletion(global, &files, &args.variables)?;
     let words = args.names()?;
     let names = with_kind(words).iter().map(|name| name.parse()).collect::<Result<Vec<_>, String>>();
     let names = names.map_err(Failure::new)?;
@@ -43,8 +45,9 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     if args.ignore_not_found {
         objects.retain_existing(client).await?;
     }
-    let Objects { services, value_sets, namespaces } = objects;
+    let Objects { services, value_sets, namespaces, kept } = objects;
     if services.is_empty() && value_sets.is_empty() && namespaces.is_empty() {
+        kept.iter().for_each(say);
         say("there is nothing to delete");
         return Ok(Code::Done);
     }
@@ -57,6 +60,7 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
         return Err(query::explain_refusal(client, &services, status).await);
     }
     value_sets.iter().for_each(|set| say(format_args!("{set} deleted")));
+    kept.iter().for_each(say);
     namespaces.iter().for_each(|name| say(format_args!("namespace {name} deleted")));
     if !args.waits() {
         for key in &services {
@@ -73,6 +77,8 @@ struct Objects {
     services: Vec<ServiceKey>,
     value_sets: Vec<ValueSetKey>,
     namespaces: Vec<Name>,
+    /// The configs and secrets of the manifests that remain.
+    kept: Vec<only_copies::Kept>,
 }
 
 impl Objects {
@@ -145,13 +151,22 @@ async fn objects(
         }
     }
     services.extend(manifests.services.into_iter().map(|manifest| manifest.key));
-    value_sets.extend(manifests.value_sets.into_iter().map(|manifest| manifest.key));
+    let mut kept = Vec::new();
+    for manifest in manifests.value_sets {
+        // A set that the command line names is deleted in any case.
+        if !value_sets.contains(&manifest.key) {
+            match only_copies::kept(client, &manifest).await? {
+                Some(set) => kept.push(set),
+                None => value_sets.push(manifest.key),
+            }
+        }
+    }
     namespaces.extend(manifests.namespaces.into_iter().map(|manifest| manifest.name));
     let (mut seen, mut seen_sets, mut seen_names) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     services.retain(|key| seen.insert(key.clone()));
     value_sets.retain(|key| seen_sets.insert(key.clone()));
     namespaces.retain(|name| seen_names.insert(name.clone()));
-    Ok(Objects { services, value_sets, namespaces })
+    Ok(Objects { services, value_sets, namespaces, kept })
 }
 
 fn service(global: &Global, target: &Target) -> Result<ServiceKey, Failure> {

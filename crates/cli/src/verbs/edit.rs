@@ -10,13 +10,14 @@ use tempfile::NamedTempFile;
 use super::{
     apply::{self, Expected},
     describe::is_service,
+    modify,
 };
 use crate::{
     args::{self, Global},
     connect::Client,
     exit::{Code, Failure},
     namespaces,
-    output::{json, say},
+    output::{eprint, json, say},
     query,
     target::ObjectTarget,
     value_sets::{self, Named},
@@ -82,8 +83,9 @@ async fn read(
         }
     };
     query::settle(client, [&mut target]).await;
-    let service = query::service(client, &target.key(&global.namespace)).await?.service;
-    Ok((manifest::to_yaml(&service, Form::Short), Some((&service).into())))
+    let found = query::service(client, &target.key(&global.namespace)).await?;
+    eprint(&modify::starting_point(&found));
+    Ok((manifest::to_yaml(&found.service, Form::Short), Some((&found.service).into())))
 }
 
 /// Opens the editor until the text is valid. Returns `None` if it is unchanged or empty.

@@ -1,15 +1,19 @@
 //! `wharf set` and `wharf rollout resume`: apply a changed copy of a service, as if its manifest had been changed.
+//!
+//! The copy is of the revision that runs, with its digests and values: a change after a rollback does not deploy the
+//! failed revision again.
 
 use manifest::{Manifest, Manifests};
 use model::{ContainerSpec, EnvValue, ImageRef, RolloutPhase, Service, ServiceSpec};
 
-use super::apply;
+use super::apply::{self, Expected};
 use crate::{
     args::{Global, Set, Waiting},
+    cluster_status::ServiceView,
     connect::Client,
     exit::{Code, Failure},
-    output::{print, text::lines},
-    query,
+    output::{eprint, failed, print, text::lines},
+    query, same_images,
     target::Target,
     wait,
 };
@@ -21,21 +25,28 @@ pub async fn run(client: &mut Client, global: &Global, set: Set) -> Result<Code,
             if images.is_empty() {
                 return Err(Failure::new("the image is missing").help("wharf set image web shop/web:1.2"));
             }
-            let service = read(client, global, target).await?;
-            change(client, &service, &waiting, |spec| set_images(spec, &service, &images)).await
+            let found = read(client, global, target).await?;
+            let service = &found.service;
+            let images: Vec<NewImage<'_>> = images.iter().map(|text| NewImage::read(text)).collect();
+            let mut expected = Expected::from(service);
+            expected.new_images = images.iter().map(|new| new.image.to_owned()).collect();
+            eprint(&starting_point(&found));
+            change(client, service, expected, &waiting, |spec| set_images(spec, service, &images)).await
         }
         Set::Env { changes, container, list, waiting } => {
             let (target, variables) = changes.read()?;
-            let service = read(client, global, target).await?;
+            let found = read(client, global, target).await?;
+            let service = &found.service;
             let container = container.as_deref().unwrap_or("main");
             if list || variables.is_empty() {
                 let mut spec = service.spec.clone();
-                let found = find(&mut spec, &service, container)?;
+                let found = find(&mut spec, service, container)?;
                 print(&lines(found.env.iter().map(|(name, value)| format!("{name}={}", shown(value)))))?;
                 return Ok(Code::Done);
             }
-            change(client, &service, &waiting, |spec| set_env(find(spec, &service, container)?, &variables))
-                .await
+            eprint(&starting_point(&found));
+            let set = |spec: &mut ServiceSpec| set_env(find(spec, service, container)?, &variables);
+            change(client, service, service.into(), &waiting, set).await
         }
     }
 }
@@ -47,33 +58,47 @@ pub async fn resume(
     target: Target,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let service = read(client, global, target).await?;
+    let service = read(client, global, target).await?.service;
     if !matches!(service.rollout.phase, RolloutPhase::Paused { .. }) {
         let failure = Failure::new(format!("the rollout of service {} is not paused", service.key));
         return Err(failure.help(format!("see `wharf rollout status {}`", service.key)));
     }
-    change(client, &service, waiting, |_| Ok(())).await
+    change(client, &service, (&service).into(), waiting, |_| Ok(())).await
 }
 
-async fn read(client: &mut Client, global: &Global, mut target: Target) -> Result<Service, Failure> {
+async fn read(client: &mut Client, global: &Global, mut target: Target) -> Result<ServiceView, Failure> {
     query::settle(client, [&mut target]).await;
-    Ok(query::service(client, &target.key(&global.namespace)).await?.service)
+    query::service(client, &target.key(&global.namespace)).await
+}
+
+/// A note about the revision that a change starts from, if the last rollout has not reached its target.
+pub fn starting_point(found: &ServiceView) -> String {
+    let Service { key, revision, rollout, .. } = &found.service;
+    let notice = failed::notice(found);
+    if notice.is_empty() && !matches!(rollout.phase, RolloutPhase::Paused { .. }) {
+        return notice;
+    }
+    format!("{notice}{key}: this change starts from revision {revision}\n")
 }
 
 /// Returns the manifest of a service, as `wharf get services -o yaml` prints it.
-pub fn manifest_of(service: &Service) -> Result<Manifest, Failure> {
-    let text = manifest::to_yaml(service, manifest::Form::Short);
-    let parsed = manifest::parse("<service>", &text).ok().and_then(|mut parsed| parsed.services.pop());
-    parsed.ok_or_else(|| {
-        let failure =
-            Failure::new(format!("service {} has fields that this version does not know", service.key));
-        failure.help("use the same version of client and server: see `wharf version`")
-    })
+fn manifest_of(service: &Service) -> Result<Manifest, Failure> {
+    let key = &service.key;
+    let failure =
+        || Failure::new(format!("service {key} cannot be written as a manifest; nothing was changed"));
+    match manifest::parse("<service>", &manifest::to_yaml(service, manifest::Form::Short)) {
+        Ok(mut parsed) => parsed.services.pop().ok_or_else(failure),
+        // A rollback keeps the settings outside of the template. They can name a port that only the failed revision has.
+        Err(errors) => Err(failure()
+            .because(&errors.problems()[0].message)
+            .help(format!("correct it with `wharf edit {key}`, or apply its manifest"))),
+    }
 }
 
 async fn change(
     client: &mut Client,
     service: &Service,
+    expected: Expected,
     waiting: &Waiting,
     change: impl FnOnce(&mut ServiceSpec) -> Result<(), Failure>,
 ) -> Result<Code, Failure> {
@@ -81,7 +106,7 @@ async fn change(
     change(&mut manifest.spec)?;
     check(&manifest)?;
     let manifests = Manifests { services: vec![manifest], ..Manifests::default() };
-    let targets = apply::apply(client, manifests, Some(service.into())).await?;
+    let targets = apply::apply(client, manifests, Some(expected)).await?;
     wait::if_requested(client, targets, waiting).await
 }
 
@@ -94,12 +119,40 @@ fn check(changed: &Manifest) -> Result<(), Failure> {
     Err(problem.help.iter().fold(failure, Failure::help))
 }
 
-/// Sets images, each given as `IMAGE` for the main container or as `CONTAINER=IMAGE`.
-fn set_images(spec: &mut ServiceSpec, of: &Service, images: &[String]) -> Result<(), Failure> {
-    for image in images {
-        let (container, image) = image.split_once('=').unwrap_or(("main", image));
+/// An argument of `set image`: `IMAGE` or `CONTAINER=IMAGE`.
+struct NewImage<'a> {
+    container: Option<&'a str>,
+    image: &'a str,
+}
+
+impl NewImage<'_> {
+    fn read(text: &str) -> NewImage<'_> {
+        match text.split_once('=') {
+            Some((container, image)) => NewImage { container: Some(container), image },
+            None => NewImage { container: None, image: text },
+        }
+    }
+}
+
+/// Sets images. One without a container is for the main container and all unnamed ones with the same image.
+fn set_images(spec: &mut ServiceSpec, of: &Service, images: &[NewImage<'_>]) -> Result<(), Failure> {
+    let is_named = |name: &str| images.iter().any(|new| new.container.unwrap_or("main") == name);
+    let has_followers = images.iter().any(|new| new.container.is_none());
+    let followers = same_images::sharing(&of.spec.template, "main");
+    for &NewImage { container, image } in images {
         manifest::check_image(image).map_err(Failure::new)?;
-        find(spec, of, container)?.image = ImageRef::named(image);
+        let mut others = same_images::sharing(&of.spec.template, container.unwrap_or("main"));
+        others.retain(|name| !is_named(name.as_str()));
+        let Some(container) = container else {
+            same_images::set_main(&of.key, &mut spec.template, image, &others);
+            continue;
+        };
+        others.retain(|name| !(has_followers && followers.contains(name)));
+        let new = ImageRef::named(image);
+        let old = std::mem::replace(&mut find(spec, of, container)?.image, new.clone());
+        if !others.is_empty() && !old.has_same_name(&new) {
+            same_images::warn_of_kept(&of.key, &others, &old.reference, image);
+        }
     }
     Ok(())
 }

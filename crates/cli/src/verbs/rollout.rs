@@ -1,6 +1,6 @@
 //! `wharf rollout`: shows, undoes, restarts, pauses and resumes rollouts.
 
-use model::{Revision, ServiceKey};
+use model::{Revision, RolloutPhase, Service, ServiceKey};
 use proto::v1;
 
 use super::modify;
@@ -9,7 +9,7 @@ use crate::{
     cluster_status::ServiceView,
     connect::{Client, Consistency},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, format::List, json, notices, print, say, tables, text::lines},
+    output::{clock::Clock, eprint, failed, format::List, json, notices, print, say, tables, text::lines},
     query,
     target::Target,
     wait::{self, WaitTarget},
@@ -76,22 +76,31 @@ pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) 
             Err(status) => return Err(query::explain_refusal(client, &[service], status).await),
         };
         say(format_args!("restarting service {service} as revision {}", answer.revision));
+        eprint(&failed::pause_ended(&service, answer.paused_revision));
         targets.push(WaitTarget::runs(service, answer.generation, answer.revision));
     }
     wait::if_requested(client, targets, &args.waiting).await
 }
 
-/// `wharf wait`: waits for the last rollouts of services, or for their deletion.
+/// `wharf wait`: waits until services are available, or deleted.
 pub async fn wait_for(client: &mut Client, global: &Global, args: args::Wait) -> Result<Code, Failure> {
     let mut targets = Vec::new();
     for target in args.services.targets()? {
         let service = key(client, global, target).await;
         targets.push(match args.condition {
             args::Condition::Deleted => WaitTarget::Gone { service },
-            args::Condition::Available => last_rollout(&query::service(client, &service).await?),
+            args::Condition::Available => available(&query::service(client, &service).await?),
         });
     }
     wait::interruptible(client, targets, args.timeout).await
+}
+
+/// A rollback that ended before the wait began is not its result: the service is to be available as it is now.
+fn available(found: &ServiceView) -> WaitTarget {
+    let Service { key, rollout, .. } = &found.service;
+    let RolloutPhase::RolledBack { back_to, .. } = rollout.phase else { return last_rollout(found) };
+    eprint(&failed::notice(found));
+    WaitTarget::Runs { service: key.clone(), generation: rollout.generation, revision: back_to }
 }
 
 fn last_rollout(found: &ServiceView) -> WaitTarget {

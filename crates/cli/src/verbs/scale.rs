@@ -6,7 +6,7 @@ use crate::{
     args::{self, Global},
     connect::connect,
     exit::{Code, Failure},
-    output::{say, text::count},
+    output::{eprint, failed, say, text::count},
     query,
     wait::{self, WaitTarget},
 };
@@ -27,6 +27,7 @@ pub async fn run(global: &Global, args: args::Scale) -> Result<Code, Failure> {
         }
         previous => say(format_args!("service {service} scaled from {previous} to {replicas}")),
     }
+    eprint(&failed::pause_ended(&service, answer.paused_revision));
     let target = WaitTarget::runs(service, answer.generation, answer.revision);
     wait::if_requested(client, vec![target], &args.waiting).await
 }

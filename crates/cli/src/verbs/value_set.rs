@@ -18,7 +18,7 @@ use crate::{
     exit::{Code, Failure},
     hidden_input,
     manifests::read_limited,
-    output::{plan, print, print_raw, say},
+    output::{eprint, failed, plan, print, print_raw, say},
     target::Target,
     value_sets, wait,
 };
@@ -87,8 +87,13 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     let response = client.apply(request).await?.into_inner();
     apply::check_support(response.value_sets.len() == 1, apply::VALUE_SETS)?;
     response.value_sets.iter().try_for_each(|result| plan::value_set_done(result).map(say))?;
-    response.affected.iter().try_for_each(|result| plan::done(result).map(say))?;
-    let targets = response.affected.into_iter().map(apply::target).collect::<Result<_, _>>()?;
+    let mut targets = Vec::new();
+    for result in response.affected {
+        say(plan::done(&result)?);
+        let (paused, target) = (result.paused_revision, apply::target(result)?);
+        eprint(&failed::pause_ended(target.service(), paused));
+        targets.push(target);
+    }
     wait::if_requested(client, targets, &args.waiting).await
 }
 

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    EventKind, Exit, ExitCause, Name, ReplicaId, RolloutPhase, ServiceKey, Timestamp, waiting::roughly,
+    EventKind, Exit, ExitCause, Name, ReplicaId, RevisionNumber, RolloutPhase, ServiceKey, Timestamp,
+    waiting::roughly,
 };
 
 use super::WaitTarget;
@@ -26,6 +27,7 @@ const MAX_REPORTED_EXITS: usize = 10;
 pub struct ExitReporter {
     told: BTreeSet<(ReplicaId, Name, Timestamp)>,
     services: BTreeMap<ServiceKey, Reported>,
+    awaited: BTreeMap<ServiceKey, RevisionNumber>,
     /// The time of the first status, by the server's clock.
     began: Option<Timestamp>,
 }
@@ -87,7 +89,7 @@ impl ExitReporter {
             if !has_failed || found.service.deleting_since.is_some() || self.services.contains_key(key) {
                 continue;
             }
-            let to = rollout.to;
+            let to = self.awaited.get(key).copied().unwrap_or(rollout.to);
             if let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(to)).await
                 && !lines.is_empty()
             {
@@ -98,13 +100,16 @@ impl ExitReporter {
 
     fn find_new(&mut self, target: &WaitTarget, answer: &ClusterStatus) -> Vec<NewExit> {
         let began = *self.began.get_or_insert(answer.now);
-        let WaitTarget::Runs { service, generation, .. } = target else { return Vec::new() };
+        let WaitTarget::Runs { service, generation, revision } = target else { return Vec::new() };
         let Some(found) = answer.service(service) else { return Vec::new() };
         let rollout = &found.service.rollout;
         if rollout.generation < *generation {
             return Vec::new();
         }
+        self.awaited.insert(service.clone(), *revision);
         let since = match rollout.phase {
+            // The wait is for the revision that runs after a rollback, not for the one that failed.
+            _ if rollout.to != *revision => began,
             // The service was scaled, for example. Earlier exits are not related to that.
             RolloutPhase::Completed { .. } => began,
             RolloutPhase::Progressing
@@ -117,7 +122,7 @@ impl ExitReporter {
         for event in of_service.filter(|event| event.at >= since) {
             if let Some(EventKind::ContainerExited { replica, slot, container, exit, stop: None, .. }) =
                 &event.kind
-                && is_of_target(found, *replica)
+                && is_of_target(found, *replica, *revision)
                 && self.told.insert((*replica, container.clone(), exit.at))
             {
                 let replica_name = format!("{service}.{slot}");
@@ -135,10 +140,10 @@ impl ExitReporter {
     }
 }
 
-/// Whether the replica belongs to the revision that is rolled out. That is assumed for replicas that were removed.
-fn is_of_target(found: &ServiceView, replica: ReplicaId) -> bool {
+/// Whether the replica belongs to the awaited revision. That is assumed for replicas that were removed.
+fn is_of_target(found: &ServiceView, replica: ReplicaId, target: RevisionNumber) -> bool {
     let known = found.replicas.iter().find(|known| known.replica.id == replica);
-    known.is_none_or(|known| known.replica.revision == found.service.rollout.to)
+    known.is_none_or(|known| known.replica.revision == target)
 }
 
 fn describe(exit: &Exit) -> String {

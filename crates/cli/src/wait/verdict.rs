@@ -2,7 +2,7 @@
 //!
 //! Pure: the decision depends only on the given status. Start at [`evaluate`].
 
-use model::{RolloutPhase, Service, Unplaceable, WaitingOn};
+use model::{RevisionNumber, RolloutPhase, Service, Unplaceable, WaitingOn};
 
 use super::{WaitTarget, leftovers};
 use crate::{
@@ -34,6 +34,8 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             if service.deleting_since.is_some() {
                 return Verdict::Ended(Code::Superseded, "is being deleted".to_owned());
             }
+            // The target is the revision that a rollback returns to. So the failure is of another change.
+            let is_way_back = service.revision == *revision && rollout.to != *revision;
             if rollout.generation > *generation && rollout.to != *revision {
                 let text = format!("was superseded by another change (revision {})", rollout.to);
                 return Verdict::Ended(Code::Superseded, text);
@@ -44,6 +46,9 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             }
             match rollout_result(service) {
                 Some((Code::Done, text)) => evaluate_completed(found, nodes, text),
+                Some((Code::RolledBack, _)) if is_way_back => {
+                    evaluate_completed(found, nodes, runs(service, *revision))
+                }
                 Some((code, text)) => Verdict::Ended(code, text),
                 None => open(found),
             }
@@ -101,10 +106,7 @@ pub fn rollout_result(service: &Service) -> Option<(Code, String)> {
     let rollout = &service.rollout;
     match &rollout.phase {
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
-        RolloutPhase::Completed { .. } => {
-            let replicas = count(service.spec.replicas, "replica");
-            Some((Code::Done, format!("runs revision {} with {replicas}", rollout.to)))
-        }
+        RolloutPhase::Completed { .. } => Some((Code::Done, runs(service, rollout.to))),
         RolloutPhase::RolledBack { back_to, reason, .. } => {
             let text = format!("revision {} failed: {reason}; rolled back to revision {back_to}", rollout.to);
             Some((Code::RolledBack, text))
@@ -114,6 +116,10 @@ pub fn rollout_result(service: &Service) -> Option<(Code, String)> {
             Some((Code::FailedAndPaused, text))
         }
     }
+}
+
+fn runs(service: &Service, revision: RevisionNumber) -> String {
+    format!("runs revision {revision} with {}", count(service.spec.replicas, "replica"))
 }
 
 /// Returns the progress of a service and the first condition that it waits for.

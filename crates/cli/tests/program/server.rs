@@ -28,6 +28,8 @@ pub struct Script {
     pub events: Vec<v1::Event>,
     /// The generations that services get before the next applies, each with a new version.
     pub changes: Vec<u64>,
+    /// The services of the last apply.
+    pub applied: Vec<v1::ServiceDeclaration>,
 }
 
 /// A running server, until [`Fake::stop`].
@@ -89,6 +91,10 @@ impl Fake {
     pub fn break_watches(&self) {
         self.script.lock().expect("the script").breaks += 1;
         let _ = self.changed.send(());
+    }
+
+    pub fn last_applied(&self) -> v1::ServiceDeclaration {
+        self.script.lock().expect("the script").applied.last().expect("an applied service").clone()
     }
 
     /// The number of watches that have received a status.
@@ -222,6 +228,7 @@ impl v1::control_server::Control for Control {
         self.may_change()?;
         let request = request.into_inner();
         self.check_versions(&request)?;
+        self.script.lock().expect("the script").applied.clone_from(&request.services);
         let result = |declared: v1::ServiceDeclaration| v1::ApplyResult {
             service: declared.service,
             outcome: v1::apply_result::Outcome::Created.into(),
@@ -230,9 +237,7 @@ impl v1::control_server::Control for Control {
             rollout: true,
             previous: None,
             resolved: declared.spec,
-            namespace_allow_from: None,
-            port_conflicts: Vec::new(),
-            blocking_firewalls: Vec::new(),
+            ..v1::ApplyResult::default()
         };
         let results = request.services.into_iter().map(result).collect();
         Ok(Response::new(v1::ApplyResponse { results, ..Default::default() }))
@@ -245,7 +250,12 @@ impl v1::control_server::Control for Control {
 
     async fn scale(&self, _: Request<v1::ScaleRequest>) -> Answer<v1::ScaleResponse> {
         self.may_change()?;
-        Ok(Response::new(v1::ScaleResponse { generation: 2, revision: 2, previous_replicas: 1 }))
+        Ok(Response::new(v1::ScaleResponse {
+            generation: 2,
+            revision: 2,
+            previous_replicas: 1,
+            paused_revision: None,
+        }))
     }
 
     async fn undo(&self, _: Request<v1::UndoRequest>) -> Answer<v1::UndoResponse> {
@@ -255,7 +265,7 @@ impl v1::control_server::Control for Control {
 
     async fn restart(&self, _: Request<v1::RestartRequest>) -> Answer<v1::RestartResponse> {
         self.may_change()?;
-        Ok(Response::new(v1::RestartResponse { generation: 2, revision: 2 }))
+        Ok(Response::new(v1::RestartResponse { generation: 2, revision: 2, paused_revision: None }))
     }
 
     async fn pause(&self, _: Request<v1::PauseRequest>) -> Answer<v1::PauseResponse> {

@@ -6,8 +6,9 @@ use std::{
 };
 
 use model::{
-    AllowRule, Content, Digest, Generation, Millis, Name, Namespace, NodeId, ReplicaRange, RevisionNumber,
-    Service, ServiceKey, ServiceSpec, ValueSet, ValueSetKey, Values, Version, VolumeCopy, VolumeKey,
+    AllowRule, Content, Digest, Generation, Millis, Name, Namespace, NodeId, ReplicaRange, Revision,
+    RevisionNumber, Service, ServiceKey, ServiceSpec, ValueSet, ValueSetKey, Values, Version, VolumeCopy,
+    VolumeKey,
 };
 use store::{Outcome, PushChange, TrustChange};
 
@@ -108,10 +109,20 @@ pub struct Declaration {
     pub spec: ServiceSpec,
     /// Keeps the number of replicas of an existing service; `spec.replicas` then applies to a new one only.
     pub keep_replicas: bool,
+    /// Set if `spec` is a changed copy of the one that runs, and not a manifest.
+    pub amendment: Option<Amendment>,
     /// Digests from registries, by image name, for images that the cluster does not have.
     pub registry: BTreeMap<String, Digest>,
     /// The version that the service must have, for compare-and-set.
     pub expects: Option<Version>,
+}
+
+/// A change of single fields. The images, configs and secrets that the service already uses keep their digests and
+/// values, because newer ones may be the reason why the service was rolled back.
+#[derive(Clone, Debug, Default)]
+pub struct Amendment {
+    /// References that are resolved again in any case.
+    pub new_images: BTreeSet<String>,
 }
 
 /// A config or secret as declared in a manifest.
@@ -173,6 +184,10 @@ pub struct Applied {
     pub generation: Generation,
     /// The service before the request, to show the difference.
     pub previous: Option<Arc<Service>>,
+    /// The revisions that the change starts from, oldest first. After a rollback, the spec of `previous` is none of them.
+    pub running: Vec<Arc<Revision>>,
+    /// The reason why the revision failed, if the request tries it again.
+    pub earlier_failure: Option<String>,
     /// The service after the request; `None` if it was deleted.
     pub current: Option<Arc<Service>>,
     /// The rules of the namespace after the request, if they apply to the service.

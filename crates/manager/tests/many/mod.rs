@@ -272,6 +272,7 @@ fn declaration(number: u32, replicas: u32) -> Declaration {
             ..ServiceSpec::new(template)
         },
         keep_replicas: false,
+        amendment: None,
         registry: Default::default(),
         expects: None,
     }

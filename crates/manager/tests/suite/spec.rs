@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::Declaration;
+use manager::{Amendment, Declaration};
 use model::{
     AllowRule, Bytes, ContainerSpec, EnvValue, ImageRef, Millis, Name, OnFailure, OnPartition, Port,
     Protocol, ReplicaTemplate, ServiceKey, ServiceSpec, SessionAffinity, Source, TextPart, TextTemplate,
@@ -27,6 +27,7 @@ pub(crate) fn declaration(name: &str) -> Declaration {
             ..ServiceSpec::new(template)
         },
         keep_replicas: false,
+        amendment: None,
         registry: Default::default(),
         expects: None,
     }
@@ -62,6 +63,8 @@ pub(crate) fn set(declaration: &mut Declaration, field: &str) -> Option<()> {
         }
         "replicas" if value == "kept" => declaration.keep_replicas = true,
         "replicas" => declaration.spec.replicas = value.parse().ok()?,
+        // The value is an image that is resolved again, if any.
+        "amends" => declaration.amendment = Some(Amendment { new_images: [value.to_owned()].into() }),
         "ready" => {
             let seconds = value.strip_suffix('s')?.parse().ok()?;
             declaration.spec.update.min_ready = Millis::from_secs(seconds);

@@ -102,6 +102,10 @@ fn diffs_contain_moved_tags_if_both_digests_are_known() {
     let [change] = changes.as_slice() else { panic!("{changes:?}") };
     assert_eq!((change.path.as_str(), change.restarts), ("spec.image", true));
     assert_eq!(change.new.as_deref(), Some(format!("web:1 ({})", digest('b')).as_str()));
+    let mut pulled = old.clone();
+    pulled.spec.template.main.image.from_registry = true;
+    let changes = manifest::diff(Some((&old).into()), &pulled);
+    assert_eq!(changes[0].new.as_deref(), Some("web:1 (from its registry)"), "it is a new revision too");
     // An image without a digest counts as unchanged.
     assert_eq!(manifest::diff(Some((&old).into()), &manifest), []);
 }

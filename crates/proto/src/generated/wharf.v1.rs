@@ -3363,6 +3363,19 @@ pub struct ServiceDeclaration {
     /// servers use the number in `spec`.
     #[prost(bool, tag = "6")]
     pub keep_replicas: bool,
+    /// Present if the spec is a changed copy of the one that runs. Images, configs and secrets that it already uses then
+    /// keep their digests and values, unless that revision has failed. Older servers resolve them again.
+    #[prost(message, optional, tag = "7")]
+    pub amendment: ::core::option::Option<service_declaration::Amendment>,
+}
+/// Nested message and enum types in `ServiceDeclaration`.
+pub mod service_declaration {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Amendment {
+        /// References that are resolved again in any case.
+        #[prost(string, repeated, tag = "1")]
+        pub new_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ApplyRequest {
@@ -3517,6 +3530,16 @@ pub struct ApplyResult {
     /// The rules of the service's namespace, if they apply to the service.
     #[prost(message, optional, tag = "11")]
     pub namespace_allow_from: ::core::option::Option<AllowFrom>,
+    /// The revisions that run before the apply, oldest first. Empty if that is only the spec of `previous`, and in brief
+    /// responses.
+    #[prost(message, repeated, tag = "12")]
+    pub running: ::prost::alloc::vec::Vec<Revision>,
+    /// The reason why `revision` failed, if the apply tries it again.
+    #[prost(string, optional, tag = "13")]
+    pub earlier_failure: ::core::option::Option<::prost::alloc::string::String>,
+    /// The target of a paused rollout, if the change ends the pause.
+    #[prost(uint64, optional, tag = "14")]
+    pub paused_revision: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -3620,6 +3643,9 @@ pub struct ScaleResponse {
     pub revision: u64,
     #[prost(uint32, tag = "3")]
     pub previous_replicas: u32,
+    /// The target of a paused rollout, if the change ends the pause.
+    #[prost(uint64, optional, tag = "4")]
+    pub paused_revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UndoRequest {
@@ -3647,6 +3673,9 @@ pub struct RestartResponse {
     pub generation: u64,
     #[prost(uint64, tag = "2")]
     pub revision: u64,
+    /// The target of a paused rollout, if the change ends the pause.
+    #[prost(uint64, optional, tag = "3")]
+    pub paused_revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {

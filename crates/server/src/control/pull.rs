@@ -72,6 +72,7 @@ impl Control {
             annotations: BTreeMap::new(),
             spec: declared.spec,
             keep_replicas: false,
+            amendment: None,
             registry: Default::default(),
             expects: None,
         };

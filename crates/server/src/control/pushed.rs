@@ -32,7 +32,6 @@ impl ImageServices {
         let mut users = ImageServices::default();
         let is_seen = |key: &ServiceKey| namespaces.is_none_or(|names| names.contains(&key.namespace));
         for service in state.services().filter(|service| is_seen(&service.key)) {
-            add(&mut users.current, &service.key, &service.spec.template);
             for revision in state.revisions(&service.key) {
                 let is_current = revision.number == service.revision;
                 let of = if is_current { &mut users.current } else { &mut users.kept };
@@ -211,8 +210,9 @@ impl RemovalCheck {
         let using: BTreeSet<&ServiceKey> =
             digests.into_iter().filter_map(|digest| users.current.get(digest)).flatten().collect();
         let names_it = |key: &&&ServiceKey| {
-            let service = state.service(key);
-            let mut containers = service.into_iter().flat_map(|service| service.spec.template.containers());
+            // After a rollback, the spec names images that do not run.
+            let runs = state.service(key).and_then(|service| state.revision(key, service.revision));
+            let mut containers = runs.into_iter().flat_map(|revision| revision.template.containers());
             containers.any(|container| is_meant(&key.namespace, &container.image.reference))
         };
         let using: Vec<&ServiceKey> = using.iter().filter(names_it).copied().collect();

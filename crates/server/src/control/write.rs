@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use manager::{
-    Applied, Declaration, NamespaceDeclaration, Reply, Request, RequestError, ValueSetDeclaration,
+    Amendment, Applied, Declaration, NamespaceDeclaration, Reply, Request, RequestError, ValueSetDeclaration,
 };
-use model::{Name, RevisionNumber, Service, ServiceKey, Version};
+use model::{Name, Revision, RevisionNumber, RolloutPhase, Service, ServiceKey, Version};
 use proto::{allow_from_to_wire, v1};
 use store::Outcome;
 use tonic::Status;
@@ -123,6 +123,7 @@ impl Control {
         Ok(v1::ScaleResponse {
             generation: applied.generation.0,
             revision: revision(&applied),
+            paused_revision: paused_revision(&applied),
             previous_replicas: applied.previous.map_or(0, |service| service.spec.replicas),
         })
     }
@@ -144,7 +145,11 @@ impl Control {
     ) -> Result<v1::RestartResponse, Status> {
         let service = read_key(asked.into_inner().service)?;
         let applied = self.request_one(Request::Restart { service }).await?;
-        Ok(v1::RestartResponse { generation: applied.generation.0, revision: revision(&applied) })
+        Ok(v1::RestartResponse {
+            generation: applied.generation.0,
+            revision: revision(&applied),
+            paused_revision: paused_revision(&applied),
+        })
     }
 
     pub(super) async fn do_pause(
@@ -182,6 +187,9 @@ fn read_declaration(declared: v1::ServiceDeclaration) -> Result<Declaration, Sta
         annotations: declared.annotations.into_iter().collect(),
         spec,
         keep_replicas: declared.keep_replicas,
+        amendment: declared
+            .amendment
+            .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),
         registry: Default::default(),
         expects: declared.expects_version.map(Version),
     };
@@ -207,7 +215,15 @@ fn apply_result(applied: Applied, answer: Answer) -> v1::ApplyResult {
         Outcome::Deleted | Outcome::Done => (Wire::Unspecified, false),
     };
     let full = |service: &Option<Arc<Service>>| service.clone().filter(|_| answer == Answer::Full);
+    let is_declared = |runs: &Arc<Revision>| {
+        applied.previous.as_ref().is_some_and(|known| known.spec.template == *runs.template)
+    };
+    let is_omitted = answer == Answer::Brief || applied.running.iter().all(is_declared);
+    let running = if is_omitted { &[] } else { applied.running.as_slice() };
     v1::ApplyResult {
+        running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
+        earlier_failure: applied.earlier_failure.clone(),
+        paused_revision: paused_revision(&applied),
         service: Some(v1::ServiceKey::from(&applied.service)),
         outcome: outcome.into(),
         generation: applied.generation.0,
@@ -228,4 +244,11 @@ fn revision(applied: &Applied) -> u64 {
         | Outcome::Unchanged { revision } => revision.0,
         Outcome::Deleted | Outcome::Done => 0,
     }
+}
+
+/// Returns the target of a paused rollout that the change sets going again. A paused rollback has none.
+fn paused_revision(applied: &Applied) -> Option<u64> {
+    let before = applied.previous.as_ref().filter(|_| matches!(applied.outcome, Outcome::Changed { .. }))?;
+    let is_paused = matches!(before.rollout.phase, RolloutPhase::Paused { .. });
+    (is_paused && before.revision == before.rollout.to).then_some(before.revision.0)
 }

@@ -205,6 +205,7 @@ pub(crate) fn declaration(name: &str, spec: &str) -> v1::ServiceDeclaration {
         spec: Some((&manifest.spec).into()),
         expects_version: None,
         keep_replicas: !manifest.has_replicas,
+        amendment: None,
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     cluster_status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
     connect::Client,
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, format::List, json, live::Live, notices, print},
+    output::{clock::Clock, eprint, failed, format::List, json, live::Live, notices, print},
     query::{self, StatusQuery},
     target::Target,
     watch::StatusWatch,
@@ -58,6 +58,9 @@ pub async fn run(
             listing.nodes(&answer).into_iter().filter_map(|node| Some((node, node.isolated.as_ref()?)));
         isolated
             .for_each(|(node, reason)| eprint(&format!("{} has a network problem: {reason}\n", node.name())));
+    }
+    if matches!(listing.kind, Kind::All | Kind::Services) && listing.options.prints_tables() {
+        listing.services(&answer).for_each(|found| eprint(&failed::notice(found)));
     }
     if text.is_empty() && !listing.options.output().is_data() {
         eprint(listing.nothing());

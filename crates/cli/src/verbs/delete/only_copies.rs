@@ -1,0 +1,66 @@
+//! The configs and secrets that `wharf delete -f` keeps, because the cluster has the only copy of their values.
+//!
+//! Volumes outlive their services, and their data may be useless without a password or a key.
+
+use manifest::ValueSetManifest;
+use model::{Name, ValueSetKey};
+use proto::{
+    reason::reason,
+    v1::{self, Reason},
+};
+
+use crate::{connect::Client, exit::Failure, value_sets, verbs::apply};
+
+/// A config or secret of the manifests that is not deleted.
+pub(super) struct Kept {
+    key: ValueSetKey,
+    why: &'static str,
+}
+
+impl std::fmt::Display for Kept {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Kept { key, why } = self;
+        let (kind, name) = (key.kind.as_str(), key.qualified_name());
+        write!(f, "{key} is kept, because {why}; delete it with `wharf {kind} rm {name}`")
+    }
+}
+
+/// Returns `None` if the set can be deleted with its manifest, or does not exist.
+pub(super) async fn kept(client: &mut Client, manifest: &ValueSetManifest) -> Result<Option<Kept>, Failure> {
+    let key = manifest.key.clone();
+    if value_sets::find(client, &key).await?.is_none() {
+        return Ok(None);
+    }
+    if manifest.values.is_none() {
+        return Ok(Some(Kept { key, why: "its values are not in the manifest" }));
+    }
+    // Without volumes, other values are most likely those of an earlier version of the manifest.
+    let is_kept = has_volumes(client, &key.namespace).await? && has_other_values(client, manifest).await?;
+    let why = "it has other values than the manifest, which the data in volumes may need";
+    Ok(is_kept.then_some(Kept { key, why }))
+}
+
+async fn has_volumes(client: &mut Client, namespace: &Name) -> Result<bool, Failure> {
+    let request = v1::ListVolumesRequest { namespace: Some(namespace.to_string()) };
+    match client.list_volumes(request).await {
+        Ok(answer) => Ok(!answer.into_inner().volumes.is_empty()),
+        // The server is of a version without volumes.
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(false),
+        Err(status) => Err(status.into()),
+    }
+}
+
+/// Whether applying the manifest would replace or remove a value. A dry run tells this without reading a secret.
+async fn has_other_values(client: &mut Client, manifest: &ValueSetManifest) -> Result<bool, Failure> {
+    let value_sets = vec![apply::value_set_declaration(manifest)];
+    let request = v1::ApplyRequest { value_sets, dry_run: true, brief: true, ..Default::default() };
+    match client.apply(request).await {
+        Ok(answer) => {
+            let mut changes = answer.get_ref().value_sets.iter().flat_map(|result| &result.changes);
+            Ok(changes.any(|change| change.was_present))
+        }
+        // A service uses a value that the manifest lacks.
+        Err(status) if reason(&status) == Some(Reason::Invalid) => Ok(true),
+        Err(status) => Err(status.into()),
+    }
+}
