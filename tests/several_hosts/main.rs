@@ -2,6 +2,7 @@
 
 mod affinity;
 mod applications;
+mod copies;
 mod deploys;
 mod disk;
 mod faults;

@@ -186,6 +186,11 @@ impl Cluster {
         self.replicas(name).iter().filter_map(pid).collect()
     }
 
+    /// Returns the process id of `wharf dev`.
+    pub fn dev(&self) -> i32 {
+        self.dev.as_ref().expect("wharf dev runs").id() as i32
+    }
+
     /// Returns the process ids of this cluster's `server` or `agent` daemons, without their child processes.
     pub fn daemons(&self, what: &str) -> Vec<i32> {
         let data = self.data().join(what);

@@ -100,7 +100,8 @@ pub async fn run(
         identity.store_subnet(subnet)?;
     }
     let answered_hosts = config.answered_hosts_path();
-    let recover = move || recover(Arc::clone(&config), subnet, runtime.clone());
+    let id = node.id;
+    let recover = move || recover(Arc::clone(&config), id, subnet, runtime.clone());
     let Some(recovered) = retry_on_full_disk(shutdown.as_mut(), recover).await? else { return Ok(()) };
     let RecoveredState { host, ledger, directory, lease, leased_until, replicas } = recovered;
     let launcher = host.runtime.watch_launcher().map_err(Error::Launcher)?;

@@ -50,6 +50,9 @@ pub struct Config {
     pub version: String,
 }
 
+const LEDGER: &str = "ledger.redb";
+const DIRECTORY: &str = "directory";
+
 /// The address of the control plane; see `session/endpoints.rs`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerAddress {
@@ -66,7 +69,7 @@ impl Config {
     pub const FIRST_HOST_ID: u32 = 1_000_000;
 
     pub(crate) fn ledger_path(&self) -> PathBuf {
-        self.data_dir.join("ledger.redb")
+        self.data_dir.join(LEDGER)
     }
 
     /// The directory with the host's key, its certificate and the CA certificates of the cluster; see `trust::folder`.
@@ -85,7 +88,7 @@ impl Config {
 
     /// The last known directory of nodes and endpoints.
     pub(crate) fn directory_path(&self) -> PathBuf {
-        self.data_dir.join("directory")
+        self.data_dir.join(DIRECTORY)
     }
 
     /// The image store. It can be opened by one process at a time, so images must be added before the agent starts.
@@ -106,6 +109,17 @@ impl Config {
     /// The marks by which the agent notices that the disk of a volume is not mounted.
     pub(crate) fn volume_marks_dir(&self) -> PathBuf {
         self.data_dir.join("volume-marks")
+    }
+
+    /// Returns the file with the newest copy of each volume that this node has heard of.
+    pub(crate) fn volume_history_path(&self) -> PathBuf {
+        self.data_dir.join("volume-history")
+    }
+
+    /// Returns the files that tie a data directory to one node of a cluster, except its certificate. Without them, the
+    /// host can join as a new node, with its volumes and images.
+    pub fn node_files(data_dir: &Path) -> [PathBuf; 3] {
+        [LEDGER, DIRECTORY, identity::FILE].map(|name| data_dir.join(name))
     }
 
     pub(crate) fn logs_dir(&self) -> PathBuf {

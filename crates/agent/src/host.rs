@@ -61,6 +61,7 @@ use crate::{
         settled_time::SettledTime,
         value_store::{ValueStore, ValueStoreError},
     },
+    volumes::Inventory,
 };
 
 pub(crate) use copy_locks::CopyLock;
@@ -90,6 +91,7 @@ pub(crate) struct Host {
     pub(crate) freezes: Arc<freezes::Freezes>,
     /// The work for volumes, as the leader ordered it last.
     pub(crate) volume_orders: Arc<watch::Sender<VolumeOrders>>,
+    pub(crate) volume_inventory: Arc<Inventory>,
     pub(crate) puller: Arc<Puller>,
     /// The node id and the connection to the current session's server, while there is one.
     pub(crate) uplink: Arc<watch::Sender<Option<(NodeId, Channel)>>>,
@@ -181,6 +183,7 @@ impl Host {
     /// Opens the image store and the network. `subnet` has the addresses of the node's replicas.
     pub(crate) fn open(
         config: Arc<Config>,
+        node: NodeId,
         subnet: Subnet,
         runtime: Runtime,
         clock: Clock,
@@ -213,6 +216,7 @@ impl Host {
         let (network, state) = (Arc::new(network), Arc::new(Mutex::new(state)));
         let puller = Arc::new(Puller::new(config.registries.clone()));
         Ok(Host {
+            volume_inventory: Arc::new(Inventory::open(config.volume_history_path(), node)),
             config,
             subnet,
             runtime,

@@ -242,6 +242,7 @@ impl Session {
         &mut self,
     ) -> Result<(Channel, mpsc::Sender<v1::AgentMessage>, Streaming<v1::ServerMessage>), SessionEnd> {
         let channel = dial(self.endpoints.next(), DIAL_TIMEOUTS).await.map_err(SessionEnd::Dial)?;
+        let volumes = crate::volumes::list(&self.host).await.unwrap_or_default();
         let observed = self.collect_observed().await?;
         let tls = self.endpoints.tls().filter(|_| self.host.can_encrypt());
         self.tunnel_key = tls.map(|tls| tls.tunnel_key.subscribe());
@@ -255,6 +256,7 @@ impl Session {
             level: FeatureLevel::NEWEST,
             sent_at: Some(self.host.clock.now()),
             tunnel_key,
+            volumes,
         };
         let (outbound, messages) = mpsc::channel(QUEUED_MESSAGES);
         // The queue is empty, so this cannot fail.
@@ -411,8 +413,11 @@ impl Session {
                 Ok(())
             }
             Some(Message::Volumes(orders)) => {
+                let orders = VolumeOrders::try_from(orders)?;
+                // This is durable before the assignments that follow can start a replica.
+                self.host.volume_inventory.learn(&orders.current);
                 // The answer is a report, also if nothing has changed.
-                self.host.volume_orders.send_replace(VolumeOrders::try_from(orders)?);
+                self.host.volume_orders.send_replace(orders);
                 Ok(())
             }
             Some(Message::Heard(reply)) => {

@@ -59,6 +59,7 @@ pub(crate) fn load_node(config: &Config, seed: u64) -> Result<NodeSetup, Error> 
 /// Opens ledger, clock, network and lease, and lists the containers on this host.
 pub(crate) fn recover(
     config: Arc<Config>,
+    node: NodeId,
     subnet: Subnet,
     runtime: runtime::Runtime,
 ) -> Result<RecoveredState, Error> {
@@ -68,7 +69,7 @@ pub(crate) fn recover(
     let path = config.clock_path();
     host::make_dir(&config.run_dir)?;
     let clock = Clock::open(&path, latest).map_err(|source| Error::Clock { path, source })?;
-    let host = Host::open(Arc::clone(&config), subnet, runtime, clock)?;
+    let host = Host::open(Arc::clone(&config), node, subnet, runtime, clock)?;
     let path = config.lease_path();
     let (lease, leased_until) =
         LeaseFile::open(&path, clock).map_err(|source| Error::Lease { path, source })?;

@@ -1,19 +1,20 @@
 //! The work that the leader orders for volumes: copying them from other nodes, and deleting copies that are not needed.
 //!
 //! Each incoming copy has a thread of its own (`incoming`), which reads the source through `remote` or directly.
-//! `serve` answers the other nodes. The crate `volumes` does the work on directories.
+//! `serve` answers the other nodes, and `inventory` lists the copies for the leader. The crate `volumes` does the work on directories.
 
 mod incoming;
+mod inventory;
 mod remote;
 pub(crate) mod serve;
 mod wire;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use model::{CopyId, IncomingCopy, NodeId, VolumeOrders, VolumeReport};
+use model::{CopyId, IncomingCopy, NodeId, VolumeInventory, VolumeOrders, VolumeReport};
 use tokio::{
     sync::{Notify, watch},
-    task::spawn_blocking,
+    task::{JoinSet, spawn_blocking},
     time::timeout,
 };
 
@@ -24,9 +25,12 @@ use crate::{
     session::HostTls,
 };
 use incoming::Incoming;
+pub(crate) use inventory::Inventory;
 
 /// The interval of reports while copies are in progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval in which the directories are listed otherwise. Restores and administrators change them without orders.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Everything that a copy needs to reach other nodes.
 #[derive(Clone, Debug)]
@@ -54,32 +58,58 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
     let mut orders = host.volume_orders.subscribe();
     let mut copies: BTreeMap<CopyId, Incoming> = BTreeMap::new();
     let progressed = Arc::new(Notify::new());
-    let (mut unwanted, mut removed) = (Vec::new(), Vec::new());
+    let (mut unwanted, mut removed): (Vec<CopyId>, Vec<CopyId>) = Default::default();
+    // Deleting a large copy takes long, and must not delay the last pass of another one.
+    let mut removal: JoinSet<Vec<CopyId>> = JoinSet::new();
+    let mut reported = None;
     loop {
         // A replica that is stopping can still use a copy that has to be deleted.
         let is_idle = copies.is_empty() && unwanted.is_empty();
-        let wait = if is_idle { Duration::MAX } else { REPORT_INTERVAL };
-        let is_ordered = tokio::select! {
-            changed = orders.changed() => match changed {
-                Ok(()) => true,
-                Err(_) => return,
-            },
-            _ = timeout(wait, progressed.notified()) => false,
+        let wait = if is_idle { IDLE_INTERVAL } else { REPORT_INTERVAL };
+        let mut has_just_tried = false;
+        tokio::select! {
+            changed = orders.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let ordered: VolumeOrders = orders.borrow_and_update().clone();
+                follow(&host, &peers, &progressed, &mut copies, ordered.incoming).await;
+                // The orders may be those of a new session, which has not received the last report.
+                (unwanted, removed, reported) = (ordered.unwanted, Vec::new(), None);
+            }
+            Some(gone) = removal.join_next() => {
+                let gone = gone.unwrap_or_default();
+                removed.extend(unwanted.extract_if(.., |id| gone.contains(id)));
+                has_just_tried = gone.is_empty();
+            }
+            _ = timeout(wait, progressed.notified()) => {}
         };
-        if is_ordered {
-            let ordered: VolumeOrders = orders.borrow_and_update().clone();
-            follow(&host, &peers, &progressed, &mut copies, ordered.incoming).await;
-            (unwanted, removed) = (ordered.unwanted, Vec::new());
+        if removal.is_empty() && !unwanted.is_empty() && !has_just_tried {
+            let (host, unwanted) = (host.clone(), unwanted.clone());
+            removal.spawn_blocking(move || remove(&host, unwanted));
         }
-        let gone = remove(&host, unwanted.clone()).await;
-        unwanted.retain(|id| !gone.contains(id));
-        removed.extend(gone);
+        let inventory = list(&host).await.filter(|listed| reported.as_ref() != Some(listed));
+        if inventory.is_some() {
+            reported.clone_from(&inventory);
+        } else if is_idle && copies.is_empty() {
+            continue;
+        }
         let incoming = copies.iter().map(|(id, copy)| (*id, copy.progress())).collect();
-        let report = VolumeReport { incoming, removed: removed.clone() };
+        let report = VolumeReport { incoming, removed: removed.clone(), inventory };
         if events.send(LoopEvent::VolumesReported(report)).is_err() {
             return;
         }
     }
+}
+
+/// Returns the inventory of this node. Saves its history if that failed before.
+pub(crate) async fn list(host: &Host) -> Option<VolumeInventory> {
+    let host = host.clone();
+    let listed = spawn_blocking(move || {
+        host.volume_inventory.learn(&BTreeMap::new());
+        host.volume_inventory.list(&host)
+    });
+    listed.await.ok()
 }
 
 /// Starts, updates and ends copies, so that they are those that the leader wants.
@@ -108,20 +138,18 @@ async fn follow(
 }
 
 /// Deletes copies. Returns those that this node does not have any more.
-async fn remove(host: &Host, unwanted: Vec<CopyId>) -> Vec<CopyId> {
-    if unwanted.is_empty() {
-        return unwanted;
-    }
-    let host = host.clone();
-    let removed = spawn_blocking(move || {
-        let is_gone = |id: &CopyId| match host.remove_copy(*id) {
-            Ok(is_gone) => is_gone,
+fn remove(host: &Host, unwanted: Vec<CopyId>) -> Vec<CopyId> {
+    let (mut gone, mut problems) = (Vec::new(), BTreeMap::new());
+    for id in unwanted {
+        match host.remove_copy(id) {
+            Ok(true) => gone.push(id),
+            Ok(false) => {}
             Err(error) => {
                 tracing::warn!(copy = %id, error = chain(&error), "cannot delete the copy of a volume yet");
-                false
+                problems.insert(id, chain(&error));
             }
-        };
-        unwanted.into_iter().filter(is_gone).collect()
-    });
-    removed.await.unwrap_or_default()
+        }
+    }
+    host.volume_inventory.set_removal_problems(problems);
+    gone
 }

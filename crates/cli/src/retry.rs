@@ -50,7 +50,7 @@ const REPORT_WAITS_AFTER: Duration = Duration::from_secs(1);
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The methods with a single request message.
-const SINGLE_REQUEST_METHODS: [(&str, Idempotency); 43] = [
+const SINGLE_REQUEST_METHODS: [(&str, Idempotency); 44] = [
     ("/wharf.v1.Control/Apply", Idempotent),
     ("/wharf.v1.Control/Delete", NotIdempotent),
     ("/wharf.v1.Control/Scale", Idempotent),
@@ -69,6 +69,7 @@ const SINGLE_REQUEST_METHODS: [(&str, Idempotency); 43] = [
     ("/wharf.v1.Control/Measure", Idempotent),
     ("/wharf.v1.Control/ListVolumes", Idempotent),
     ("/wharf.v1.Control/MoveVolume", NotIdempotent),
+    ("/wharf.v1.Control/ChangeVolume", NotIdempotent),
     ("/wharf.v1.Control/RemoveVolume", NotIdempotent),
     ("/wharf.v1.Control/BackupVolume", NotIdempotent),
     ("/wharf.v1.Control/GetVersion", Idempotent),

@@ -7,7 +7,8 @@
 //!
 //! The times are also shown to people. So the leader sets the cluster's time to its wall clock at a moment when no
 //! deadline in the state is running, under the old time or the new, and converts all times that it keeps itself
-//! ([`Manager::align_clock`]).
+//! ([`Manager::align_clock`]). The deadlines of volumes run for a day, which is too long to wait, so a command shifts them
+//! along with the time.
 //!
 //! A restarted server does not know how long ago the last log entry was written, and continues from when it read the
 //! entry. To bound that error, the leader writes the time into the log every minute while any deadline is running
@@ -17,7 +18,7 @@
 //! Certificates and tokens expire by the wall clock of each host instead, because hosts agree on that time beforehand.
 
 use model::{Millis, Timestamp};
-use store::Command;
+use store::{Command, VolumeChange};
 
 use crate::{Codec, Manager, proposals::Origin};
 
@@ -72,6 +73,11 @@ impl Clock {
         self.learn(self.now());
     }
 
+    /// Takes back a correction whose command may never be committed. If it is, its log entry sets the time again.
+    pub(crate) fn revert(&mut self, from: Timestamp, to: Timestamp) {
+        self.learn(shifted(self.now(), to, from));
+    }
+
     /// Returns the time of day if the cluster's time differs from it noticeably.
     fn correction(&self) -> Option<Timestamp> {
         let (wall, now) = (self.wall.unwrap_or(self.local), self.now());
@@ -92,6 +98,13 @@ impl<C: Codec> Manager<C> {
         let counts_down = |at| self.state.counts_down(at) || self.proposed_state().counts_down(at);
         if !self.leader.leads() || counts_down(now) || counts_down(right) {
             return;
+        }
+        if self.proposed_state().volumes().have_deadlines() {
+            let shift = Command::Volumes { change: VolumeChange::ShiftTime { from: now }, at: right };
+            // This also fails until all servers support the command. The next tick tries again.
+            if self.propose_command(shift, Origin::Alignment { from: now, to: right }).is_err() {
+                return;
+            }
         }
         tracing::info!(from = now.0, to = right.0, "the cluster's time is set to this server's clock");
         let to = |at| shifted(at, now, right);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use consensus::{Delivery, MemberId, PeerMessage, Persist, Snapshot, SnapshotMeta};
 use model::{
     DirectoryUpdate, Dispatch, FeatureLevel, HeartbeatReply, NodeImage, NodeInfo, Observed, Timestamp,
-    TunnelKey, Usage, VolumeOrders, VolumeReport,
+    TunnelKey, Usage, VolumeInventory, VolumeOrders, VolumeReport,
 };
 use store::State;
 
@@ -184,6 +184,7 @@ pub struct Hello {
     pub level: FeatureLevel,
     /// The key with which the node encrypts packets to others. `None` if it cannot encrypt.
     pub tunnel_key: Option<TunnelKey>,
+    pub volumes: VolumeInventory,
 }
 
 /// The changes on a node since its last message. Entries about replicas of other nodes are ignored.

@@ -70,6 +70,7 @@ use versioned::Versioned;
 
 pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
 pub use view::View;
+pub use volumes::explain_conflict;
 
 /// Settings of one server.
 #[derive(Clone, Debug)]
@@ -231,6 +232,8 @@ impl<C: Codec> Manager<C> {
                 self.retry_placement();
                 self.align_clock();
                 self.record_time();
+                // The time may just have been set.
+                let now = self.clock.now();
                 self.replicate_image_names(now);
                 self.check_volumes(now);
                 self.tick_membership();

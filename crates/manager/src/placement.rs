@@ -4,11 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Desired, EventKind, ReplicaId, ServiceKey, Timestamp, WaitingOn};
+use model::{
+    Desired, EventKind, Replica, ReplicaId, ServiceKey, Timestamp, TransferPurpose, Unplaceable, WaitingOn,
+};
 use scheduler::Decision;
 use store::{Changes, Command, State};
 
-use crate::{Codec, Manager, proposals::Origin};
+use crate::{Codec, Manager, proposals::Origin, volumes::slot_conflict};
 
 /// The leader's knowledge about replicas without a node.
 #[derive(Debug, Default)]
@@ -67,18 +69,19 @@ impl<C: Codec> Manager<C> {
             self.set_exhausted(BTreeMap::new());
             return self.set_unplaceable(BTreeMap::new());
         }
-        let (pending, nodes) = scheduler::views(&self.state, &self.observed);
         let (mut placements, mut exhausted) = (Vec::new(), BTreeMap::new());
         let mut unplaceable: BTreeMap<ServiceKey, Vec<WaitingOn>> = BTreeMap::new();
-        for decision in scheduler::place(&pending, &nodes) {
+        for decision in self.decide(now) {
             match decision {
                 Decision::Placed { replica, node } => {
                     placements.push(store::ReplicaPlacement { replica, node })
                 }
                 Decision::Unplaceable { replica, reason } => {
-                    exhausted.insert(replica, reason.clone());
-                    if let Some(replica) = self.state.replica(replica) {
-                        let waiting = WaitingOn::Placement { slot: replica.slot, reason };
+                    let Some(replica) = self.state.replica(replica) else { continue };
+                    if reason.volume_conflict.is_none() {
+                        exhausted.insert(replica.id, reason.clone());
+                    }
+                    if let Some(waiting) = self.explain_unplaceable(replica, reason) {
                         unplaceable.entry(replica.service.clone()).or_default().push(waiting);
                     }
                 }
@@ -97,6 +100,52 @@ impl<C: Codec> Manager<C> {
                 self.leader.placement.retry_at_tick = true;
             }
         }
+    }
+
+    /// Runs the scheduler for the replicas whose volumes allow a placement.
+    fn decide(&self, now: Timestamp) -> Vec<Decision> {
+        let (pending, mut nodes) = scheduler::views(&self.state, &self.observed);
+        let (mut decisions, mut usual, mut returning) = (Vec::new(), Vec::new(), Vec::new());
+        for pending in pending {
+            let Some(replica) = self.state.replica(pending.replica) else { continue };
+            // It would start with an incomplete copy. The planner replaces it by a prepared one.
+            if replica.desired == Desired::Running
+                && self.state.volumes().is_switching(&replica.service, replica.slot)
+            {
+                continue;
+            }
+            let with_data = pending.volumes.first().and_then(|(node, _)| self.state.node(*node));
+            if let Some(reason) = slot_conflict(self.reported_copies(), replica) {
+                decisions.push(Decision::Unplaceable { replica: replica.id, reason });
+            } else if with_data.is_some_and(|node| self.state.may_return_to(replica, node, now)) {
+                returning.push(pending);
+            } else {
+                usual.push(pending);
+            }
+        }
+        decisions.extend(scheduler::place(&usual, &nodes));
+        if !returning.is_empty() {
+            // Their nodes are closed to all others, so none of the decisions above has used their resources.
+            nodes.iter_mut().for_each(|node| node.open = true);
+            decisions.extend(scheduler::place(&returning, &nodes));
+        }
+        decisions
+    }
+
+    /// Returns what a replica without a node waits for. `None` if the planner names that already.
+    fn explain_unplaceable(&self, replica: &Replica, reason: Unplaceable) -> Option<WaitingOn> {
+        let slot = replica.slot;
+        let transfer = self.state.volumes().transfer(&replica.service, slot);
+        if transfer
+            .is_some_and(|transfer| transfer.purpose == TransferPurpose::Move && !transfer.has_failed())
+        {
+            return None;
+        }
+        let pending_move = (reason.cordoned > 0).then(|| self.pending_move(replica)).flatten();
+        Some(
+            pending_move
+                .map_or(WaitingOn::Placement { slot, reason }, |state| WaitingOn::Transfer { slot, state }),
+        )
     }
 
     /// Records an event for each service that has become unplaceable. A new leader finds the events of earlier leaders
@@ -159,6 +208,6 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-fn is_unplaced(replica: &model::Replica) -> bool {
+fn is_unplaced(replica: &Replica) -> bool {
     replica.node.is_none() && replica.desired != Desired::Stopped
 }

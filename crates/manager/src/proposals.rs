@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{ProposeError, Proposed};
-use model::{FeatureLevel, ServiceKey, Version};
+use model::{FeatureLevel, ServiceKey, Timestamp, Version};
 use store::{Changes, Command, Outcome, State};
 
 use crate::{Codec, Effect, Manager, MemberError, Reply, RequestError, RequestId};
@@ -42,6 +42,8 @@ pub(crate) enum Origin {
     Plan(ServiceKey),
     /// The scheduler, which places nothing else until then.
     Placement,
+    /// The cluster's time was set, in the expectation that the command shifts the deadlines of volumes.
+    Alignment { from: Timestamp, to: Timestamp },
     /// Nothing waits for the outcome.
     Internal,
 }
@@ -180,7 +182,7 @@ impl<C: Codec> Manager<C> {
             Origin::Members(id) => self.effects.push(Effect::MembersReply { id, result: Ok(()) }),
             Origin::Plan(service) => self.plan_applied(service),
             Origin::Placement => self.placement_applied(),
-            Origin::Internal => {}
+            Origin::Alignment { .. } | Origin::Internal => {}
         }
     }
 
@@ -194,6 +196,7 @@ impl<C: Codec> Manager<C> {
             Origin::Members(id) => {
                 self.effects.push(Effect::MembersReply { id, result: Err(MemberError::LeadershipLost) });
             }
+            Origin::Alignment { from, to } => self.clock.revert(from, to),
             Origin::Plan(_) | Origin::Placement | Origin::Internal => {}
         }
     }

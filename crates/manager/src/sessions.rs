@@ -22,7 +22,7 @@ use store::{Command, NodeStatus};
 use crate::{Codec, Effect, Hello, Manager, RequestError, SessionId, clock::AgentClock, proposals::Origin};
 
 const REMOVED: &str = "this node was removed from the cluster, and nothing of it runs any more; to let it join again as a \
-                       new node, stop the agent, remove its data folder and use `wharf join`";
+                       new node, stop the agent and use `wharf join --again`, which keeps its volumes";
 
 pub(crate) const NOT_LEADER: &str = "this server does not lead the cluster";
 
@@ -100,6 +100,7 @@ impl<C: Codec> Manager<C> {
         observed.set_level(node, hello.level);
         observed.set_tunnel_key(node, hello.tunnel_key);
         self.update_images(node, hello.images);
+        self.update_inventory(node, hello.volumes);
         self.forget_unreported(node, &hello.observed);
         self.observe(node, hello.observed, clock);
         self.node_connected(now, node);

@@ -1,55 +1,54 @@
-//! Volumes: the next phase of each transfer, the orders for the nodes, and the removal of copies.
+//! Volumes: the orders for the nodes, their reports, and the removal of copies.
 //!
-//! A transfer begins with `Copying`: its node copies the data while the replica runs. Once only recent changes are
-//! missing, the leader changes the phase to `Switching`. Then the planner prepares a successor and stops the replica
-//! (`orchestrator::eviction`). When all replicas have ended, the node copies the last changes, the transfer ends, and the
-//! successor starts. If anything fails before that, the service continues with the copies that it has.
+//! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
 
+mod conflicts;
 mod requests;
+mod transfers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use model::{
-    CopyId, CopyState, Desired, FeatureLevel, IncomingCopy, KeptCopy, Name, NodeId, OnDrain, Replica,
-    ServiceKey, Slot, Timestamp, Transfer, TransferPhase, TransferPurpose, VolumeCopy, VolumeOrders,
-    VolumeReport,
+    CopyId, CurrentCopy, FeatureLevel, IncomingCopy, KeptCopy, NodeId, Timestamp, TransferPurpose, Volume,
+    VolumeCopy, VolumeInventory, VolumeOrders, VolumeReport,
 };
-use store::{Command, Observations, State, VolumeChange};
+use store::{Command, ReportedCopies, VolumeChange};
+
+pub use conflicts::explain_conflict;
+pub(crate) use conflicts::slot_conflict;
 
 use crate::{Codec, Manager, SessionId, proposals::Origin};
-
-/// The pause before the volumes of a draining node are moved again after a failure.
-const RETRY_MOVE_AFTER: model::Millis = model::Millis::from_secs(60);
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn volumes_reported(&mut self, now: Timestamp, session: SessionId, report: VolumeReport) {
         let Some(node) = self.sessions.heard(session, now) else { return };
-        let ordered = volume_orders(&self.state, &self.observed, node).unwanted;
-        let removed: Vec<CopyId> = report.removed.into_iter().filter(|id| ordered.contains(id)).collect();
+        let is_ordered =
+            |id: &CopyId| self.proposed_state().volumes().is_unwanted(VolumeCopy { id: *id, node });
+        let removed: Vec<CopyId> = report.removed.into_iter().filter(is_ordered).collect();
         if !removed.is_empty() {
             self.change_volumes(now, VolumeChange::Forget { copies: removed });
+        }
+        if let Some(inventory) = report.inventory {
+            self.update_inventory(node, inventory);
         }
         self.observed.change().set_copies(node, report.incoming);
         self.leader.are_volumes_dirty = true;
     }
 
-    /// Proposes the next phase of every transfer that is ready for it. Returns whether there was anything to check.
-    pub(crate) fn advance_volumes(&mut self, now: Timestamp) -> bool {
-        if !std::mem::take(&mut self.leader.are_volumes_dirty) {
-            return false;
+    /// Replaces the list of a node's copies, and has replicas with outdated data stopped.
+    pub(crate) fn update_inventory(&mut self, node: NodeId, inventory: VolumeInventory) {
+        if self.observed.inventory(node) == Some(&inventory) {
+            return;
         }
-        let state = self.proposed_state().clone();
-        let transfers = state.volumes().transfers().filter(|transfer| !transfer.has_failed());
-        for transfer in transfers {
-            if let Some(change) = next_change(&state, &self.observed, transfer, now) {
-                self.change_volumes(now, change);
-            }
-            // Whether the last pass can begin depends on reports, which do not change the state.
-            let sources = state.volumes().sources(transfer).map(|volume| volume.current.node);
-            let nodes: BTreeSet<NodeId> = sources.chain([transfer.to]).collect();
-            nodes.into_iter().for_each(|node| self.sessions.mark_dirty(node));
-        }
-        true
+        let remembered: Vec<_> = inventory.history.0.keys().cloned().collect();
+        self.observed.change().set_inventory(node, inventory);
+        let copies = self.reported_copies();
+        let outdated = remembered.iter().filter(|volume| copies.newer(volume).is_some());
+        let users = outdated.filter_map(|volume| self.state.volume_user(&volume.namespace, &volume.name));
+        self.mark_dirty(users.cloned().collect::<Vec<_>>());
+        self.sessions.mark_dirty(node);
+        self.request_placement();
+        self.leader.are_volumes_dirty = true;
     }
 
     /// Removes copies that were kept long enough, and moves volumes away from draining nodes.
@@ -63,43 +62,27 @@ impl<C: Codec> Manager<C> {
         let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
         let is_over = |kept: &&KeptCopy| kept.until <= now && !is_down(kept.copy.node);
         let copies: Vec<VolumeCopy> = kept.filter(is_over).map(|kept| kept.copy).collect();
-        let moves = self.moves_from_draining_nodes(now);
+        let nodes: BTreeSet<NodeId> = state.volumes().unwanted().map(|copy| copy.node).collect();
+        let rescued: Vec<CopyId> =
+            nodes.into_iter().flat_map(|node| newer_unwanted(self.proposed_copies(), node)).collect();
         if !copies.is_empty() {
             self.change_volumes(now, VolumeChange::Discard { copies });
         }
-        for (service, slot) in moves {
-            match self.new_transfer(now, &service, slot, TransferPurpose::Move, None) {
-                Ok(transfer) => self.change_volumes(now, VolumeChange::Start(transfer)),
-                Err(error) => tracing::debug!(%service, %slot, %error, "its volumes cannot be moved yet"),
-            }
+        if !rescued.is_empty() {
+            self.change_volumes(now, VolumeChange::Forget { copies: rescued });
         }
+        self.move_from_draining_nodes(now);
         self.leader.are_volumes_dirty = true;
     }
 
-    /// Returns the slots of services with `onDrain: move` whose volumes are on a node that is drained.
-    fn moves_from_draining_nodes(&self, now: Timestamp) -> Vec<(ServiceKey, Slot)> {
-        let state = self.proposed_state();
-        let draining =
-            state.nodes().filter(|node| matches!(node.scheduling, model::Scheduling::Draining { .. }));
-        let draining: BTreeSet<NodeId> = draining.map(|node| node.info.id).collect();
-        if draining.is_empty() {
-            return Vec::new();
-        }
-        let services = state.services().filter(|service| service.spec.on_drain == OnDrain::Move);
-        let slots = services.flat_map(|service| {
-            (1..=service.wanted()).filter_map(Slot::new).map(|slot| (service.key.clone(), slot))
-        });
-        let must_move = |(service, slot): &(ServiceKey, Slot)| {
-            let is_there =
-                self.slot_volumes(service, *slot).values().any(|copy| draining.contains(&copy.node));
-            let is_possible = match state.volumes().transfer(service, *slot).map(|transfer| &transfer.phase) {
-                None => true,
-                Some(TransferPhase::Failed { at, .. }) => *at + RETRY_MOVE_AFTER <= now,
-                Some(TransferPhase::Copying | TransferPhase::Switching { .. }) => false,
-            };
-            is_there && is_possible
-        };
-        slots.filter(must_move).collect()
+    /// Compares the reports of nodes with the applied state.
+    pub(crate) fn reported_copies(&self) -> ReportedCopies<'_> {
+        ReportedCopies { state: &self.state, observed: &self.observed }
+    }
+
+    /// Compares the reports of nodes with the state after all proposals.
+    fn proposed_copies(&self) -> ReportedCopies<'_> {
+        ReportedCopies { state: self.proposed_state(), observed: &self.observed }
     }
 
     fn change_volumes(&mut self, now: Timestamp, change: VolumeChange) {
@@ -109,100 +92,29 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-/// Returns the change that a transfer is ready for.
-fn next_change(
-    state: &State,
-    observed: &Observations,
-    transfer: &Transfer,
-    now: Timestamp,
-) -> Option<VolumeChange> {
-    let (service, slot) = (transfer.service.clone(), transfer.slot);
-    if let Some(reason) = failure(state, observed, transfer, now) {
-        return Some(VolumeChange::Fail { service, slot, reason });
-    }
-    let have = |wanted: CopyState| {
-        let state_of = |id: &CopyId| observed.copy(transfer.to, *id).map(|progress| progress.state);
-        transfer.copies.values().all(|id| state_of(id).is_some_and(|state| state >= wanted))
-    };
-    match transfer.phase {
-        TransferPhase::Copying => {
-            let is_over = state.service(&service).is_some_and(|service| service.rollout.phase.is_over());
-            (is_over && have(CopyState::NearlyComplete)).then_some(VolumeChange::Switch { service, slot })
-        }
-        TransferPhase::Switching { .. } => {
-            let is_complete = transfer.purpose == TransferPurpose::Restore || have(CopyState::Complete);
-            (is_complete && is_released(state, observed, transfer))
-                .then_some(VolumeChange::Finish { service, slot })
-        }
-        TransferPhase::Failed { .. } => None,
-    }
-}
-
-/// Returns the reason why a transfer cannot succeed any more.
-fn failure(state: &State, observed: &Observations, transfer: &Transfer, now: Timestamp) -> Option<String> {
-    let service = state.service(&transfer.service).filter(|service| service.deleting_since.is_none());
-    let Some(service) = service else { return Some("the service was deleted".to_owned()) };
-    let namespace = &service.key.namespace;
-    let is_left = |name: &&Name| state.volume_user(namespace, name) != Some(&service.key);
-    if let Some(name) = transfer.copies.keys().find(is_left) {
-        return Some(format!("the service does not use volume {name} any more"));
-    }
-    let sources = state.volumes().sources(transfer).filter(|_| transfer.purpose != TransferPurpose::Restore);
-    let nodes = [transfer.to].into_iter().chain(sources.map(|volume| volume.current.node));
-    for node in nodes {
-        match state.node(node) {
-            None => return Some("one of its nodes was removed".to_owned()),
-            Some(node) if node.down_since.is_some() => {
-                return Some(format!("node {} is down", node.info.name));
-            }
-            Some(_) => {}
-        }
-    }
-    if transfer.purpose == TransferPurpose::Move {
-        // A replica needs all its volumes on one node.
-        let revision = state.revision(&service.key, service.revision)?;
-        let all = state.volumes().next_copies(&service.key, transfer.slot, &revision.template);
-        let left = |(name, copy): &(Name, VolumeCopy)| {
-            !transfer.copies.contains_key(name) && copy.node != transfer.to
-        };
-        if let Some((name, _)) = all.into_iter().find(left) {
-            return Some(format!("the service uses volume {name} as well by now; move them again"));
-        }
-    }
-    let TransferPhase::Switching { since } = transfer.phase else { return None };
-    (now.since(since) > Transfer::MAX_SWITCH).then(|| {
-        let problem =
-            transfer.copies.values().find_map(|id| observed.copy(transfer.to, *id)?.problem.clone());
-        let problem = problem
-            .unwrap_or_else(|| "the replica did not stop, or its successor is not prepared".to_owned());
-        format!("the last changes were not copied within {}: {problem}", Transfer::MAX_SWITCH)
-    })
-}
-
-/// Whether no replica of the slot uses the present copies any more.
-///
-/// A replica on a node that is down counts only for a restore: whoever restores a backup gives up the data there.
-fn is_released(state: &State, observed: &Observations, transfer: &Transfer) -> bool {
-    let is_given_up = |replica: &Replica| {
-        let node = replica.node.and_then(|node| state.node(node));
-        transfer.purpose == TransferPurpose::Restore && node.is_none_or(|node| node.down_since.is_some())
-    };
-    let has_ended = |replica: &Replica| observed.replica(replica.id).is_some_and(|seen| seen.has_ended());
-    let replicas = state.replicas_of(&transfer.service).filter(|replica| replica.slot == transfer.slot);
-    let mut running = replicas.filter(|replica| replica.desired != Desired::Prepared);
-    running.all(|replica| replica.node.is_none() || has_ended(replica) || is_given_up(replica))
+/// Returns the copies on a node that the state wants deleted, although they have the newest data. A cluster backup can
+/// contain a transfer that fails after the restore, and that had succeeded before.
+fn newer_unwanted(copies: ReportedCopies<'_>, node: NodeId) -> Vec<CopyId> {
+    let held = copies.observed.inventory(node).into_iter().flat_map(|inventory| &inventory.copies);
+    let held = held.flat_map(|(volume, held)| held.iter().map(move |held| (volume, held.id)));
+    let unwanted = held.filter(|(_, id)| copies.state.volumes().is_unwanted(VolumeCopy { id: *id, node }));
+    unwanted.filter(|(volume, id)| copies.newer(volume) == Some(*id)).map(|(_, id)| id).collect()
 }
 
 /// Returns everything that a node has to do for volumes.
-pub(crate) fn volume_orders(state: &State, observed: &Observations, node: NodeId) -> VolumeOrders {
+pub(crate) fn volume_orders(copies: ReportedCopies<'_>, node: NodeId) -> VolumeOrders {
+    let ReportedCopies { state, observed } = copies;
     let volumes = state.volumes();
     let mut orders = VolumeOrders::default();
-    orders.unwanted.extend(volumes.unwanted().filter(|copy| copy.node == node).map(|copy| copy.id));
+    let newer = newer_unwanted(copies, node);
+    let unwanted = volumes.unwanted().filter(|copy| copy.node == node && !newer.contains(&copy.id));
+    orders.unwanted.extend(unwanted.map(|copy| copy.id));
     for transfer in volumes.transfers().filter(|transfer| !transfer.has_failed()) {
-        if transfer.purpose == TransferPurpose::Restore {
+        if transfer.purpose == TransferPurpose::Restore || transfers::has_outdated_source(copies, transfer) {
             continue;
         }
-        let is_final = transfer.is_switching() && is_released(state, observed, transfer);
+        let is_final =
+            transfer.is_switching() && transfers::is_released(copies, &transfer.key, transfer.purpose);
         for (name, id) in &transfer.copies {
             let Some(volume) = volumes.get(&transfer.volume(name)) else { continue };
             let from = volume.current;
@@ -213,21 +125,17 @@ pub(crate) fn volume_orders(state: &State, observed: &Observations, node: NodeId
             }
         }
     }
+    let level = observed.node(node).map(|report| report.level).unwrap_or_default();
+    if level.min(state.level()) >= FeatureLevel::COPY_REPORTS {
+        let is_reported = |volume: &Volume| {
+            observed.inventory(node).is_some_and(|inventory| inventory.copies.contains_key(&volume.key))
+        };
+        let held = volumes
+            .iter()
+            .filter(|volume| volume.copies().any(|copy| copy.node == node) || is_reported(volume));
+        orders.current.extend(held.map(|volume| {
+            (volume.key.clone(), CurrentCopy { generation: volume.generation, id: volume.current.id })
+        }));
+    }
     orders
-}
-
-impl<C: Codec> Manager<C> {
-    /// Returns the copies of all volumes that the replicas of a slot use.
-    fn slot_volumes(&self, service: &ServiceKey, slot: Slot) -> BTreeMap<model::Name, VolumeCopy> {
-        let state = self.proposed_state();
-        let running = state.service(service).and_then(|known| state.revision(service, known.revision));
-        running
-            .map(|revision| state.volumes().next_copies(service, slot, &revision.template))
-            .unwrap_or_default()
-    }
-
-    /// Whether the agent of a node can copy volumes.
-    fn supports_volumes(&self, node: NodeId) -> bool {
-        self.observed.node(node).is_some_and(|report| report.level >= FeatureLevel::VOLUMES)
-    }
 }

@@ -18,6 +18,9 @@ impl Event {
     /// Returns the feature level that servers need to store the event completely.
     pub fn needs(&self) -> FeatureLevel {
         match &self.kind {
+            EventKind::ReplicaUnplaceable { reason, .. } if reason.volume_conflict.is_some() => {
+                FeatureLevel::COPY_REPORTS
+            }
             EventKind::ReplicaUnplaceable { reason, .. } if !reason.volumes.is_empty() => {
                 FeatureLevel::VOLUMES
             }

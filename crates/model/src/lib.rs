@@ -34,6 +34,7 @@ pub mod token;
 pub mod trust;
 pub mod value_set;
 pub mod volume;
+pub mod volume_inventory;
 pub mod waiting;
 
 pub use assignment::{Assignment, Dispatch};
@@ -75,7 +76,8 @@ pub use value_set::{
     ValueSetKind, Values,
 };
 pub use volume::{
-    CopyProgress, CopyState, IncomingCopy, KeptCopy, OnDrain, Transfer, TransferPhase, TransferPurpose,
-    Volume, VolumeCopy, VolumeKey, VolumeOrders, VolumeReport,
+    CopyProgress, CopyState, IncomingCopy, KeptCopy, OnDrain, Transfer, TransferKey, TransferPhase,
+    TransferPurpose, Volume, VolumeCopy, VolumeKey, VolumeOrders, VolumeReport,
 };
+pub use volume_inventory::{CopyHistory, CurrentCopy, HeldCopy, VolumeGeneration, VolumeInventory};
 pub use waiting::{BoundVolume, Unplaceable, WaitingOn};

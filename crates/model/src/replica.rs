@@ -87,7 +87,7 @@ impl fmt::Display for StopReason {
                 write!(f, "node {node} does not have the labels that the service asks for")
             }
             StopReason::Surplus => f.write_str("another replica has its slot"),
-            StopReason::VolumesCopied => f.write_str("its volumes are being copied"),
+            StopReason::VolumesCopied => f.write_str("its volumes are being copied or replaced"),
         }
     }
 }

@@ -10,7 +10,10 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{CopyId, Millis, Name, NodeId, ServiceKey, Slot, Timestamp, id::qualified};
+use crate::{
+    CopyId, CurrentCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp, VolumeGeneration,
+    VolumeInventory, id::qualified,
+};
 
 /// The unique name of a volume in the cluster, such as `shop/db-data.1`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,6 +25,19 @@ pub struct VolumeKey {
 }
 
 impl VolumeKey {
+    /// Returns the key of a volume that the replicas in a slot of a service mount.
+    pub fn of_slot(service: &ServiceKey, slot: Slot, name: &Name) -> VolumeKey {
+        VolumeKey { namespace: service.namespace.clone(), name: name.clone(), slot }
+    }
+
+    /// Reads the result of [`VolumeKey::directory`]. `None` for any other name.
+    pub fn of_directory(directory: &str) -> Option<(VolumeKey, CopyId)> {
+        let [namespace, name, slot, copy] = directory.split('.').collect::<Vec<_>>()[..] else { return None };
+        let (namespace, name) = (Name::new(namespace).ok()?, Name::new(name).ok()?);
+        let key = VolumeKey { namespace, name, slot: Slot::new(slot.parse().ok()?)? };
+        Some((key, copy.parse().ok()?)).filter(|(key, copy)| key.directory(*copy) == directory)
+    }
+
     /// Returns the name of a copy's directory in the folder of volumes on its node.
     pub fn directory(&self, copy: CopyId) -> String {
         format!("{}.{}.{}.{copy}", self.namespace, self.name, self.slot)
@@ -53,6 +69,8 @@ pub struct Volume {
     pub key: VolumeKey,
     /// The copy that replicas use.
     pub current: VolumeCopy,
+    /// Grows whenever another copy becomes the current one.
+    pub generation: VolumeGeneration,
     /// Earlier copies and snapshots, which are removed later.
     pub kept: Vec<KeptCopy>,
     pub created_at: Timestamp,
@@ -62,10 +80,9 @@ impl Volume {
     /// How long the earlier copy is kept after a move or a restore, and at most a snapshot for a backup.
     pub const KEPT_FOR: Millis = Millis::from_secs(24 * 3_600);
 
-    /// Changes to another copy, and keeps the present one for a while.
-    pub fn replace_current(&mut self, copy: VolumeCopy, at: Timestamp) {
-        let before = std::mem::replace(&mut self.current, copy);
-        self.keep(before, at);
+    /// Iterates over the current copy and the kept ones.
+    pub fn copies(&self) -> impl Iterator<Item = VolumeCopy> {
+        [self.current].into_iter().chain(self.kept.iter().map(|kept| kept.copy))
     }
 
     /// Keeps a copy that replicas do not use for [`Volume::KEPT_FOR`].
@@ -81,11 +98,35 @@ pub struct KeptCopy {
     pub until: Timestamp,
 }
 
-/// The copying of all volumes of one slot to new directories on one node.
+/// The subject of a transfer. Each has at most one at a time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TransferKey {
+    /// The volumes of one slot of a service.
+    Slot { service: ServiceKey, slot: Slot },
+    /// A volume that no service mounts.
+    Unused(VolumeKey),
+}
+
+impl TransferKey {
+    pub fn service(&self) -> Option<&ServiceKey> {
+        match self {
+            TransferKey::Slot { service, .. } => Some(service),
+            TransferKey::Unused(_) => None,
+        }
+    }
+
+    pub fn slot(&self) -> Slot {
+        match self {
+            TransferKey::Slot { slot, .. } => *slot,
+            TransferKey::Unused(volume) => volume.slot,
+        }
+    }
+}
+
+/// The copying of volumes to new directories on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    pub service: ServiceKey,
-    pub slot: Slot,
+    pub key: TransferKey,
     pub purpose: TransferPurpose,
     pub to: NodeId,
     /// The new copies by the names of their volumes.
@@ -121,7 +162,15 @@ impl Transfer {
 
     /// Returns the key of one of the volumes.
     pub fn volume(&self, name: &Name) -> VolumeKey {
-        VolumeKey { namespace: self.service.namespace.clone(), name: name.clone(), slot: self.slot }
+        match &self.key {
+            TransferKey::Slot { service, slot } => VolumeKey::of_slot(service, *slot, name),
+            TransferKey::Unused(volume) => VolumeKey { name: name.clone(), ..volume.clone() },
+        }
+    }
+
+    /// Whether the transfer makes a copy of a volume.
+    pub fn includes(&self, volume: &VolumeKey) -> bool {
+        self.copies.contains_key(&volume.name) && self.volume(&volume.name) == *volume
     }
 
     /// Iterates over the volumes with their new copies.
@@ -169,11 +218,13 @@ pub struct VolumeOrders {
     pub outgoing: Vec<(CopyId, NodeId)>,
     /// The copies that this node deletes.
     pub unwanted: Vec<CopyId>,
+    /// The current copies of the volumes of which this node has any copy, for its [`crate::CopyHistory`].
+    pub current: BTreeMap<VolumeKey, CurrentCopy>,
 }
 
 impl VolumeOrders {
     pub fn is_empty(&self) -> bool {
-        self.incoming.is_empty() && self.outgoing.is_empty() && self.unwanted.is_empty()
+        *self == VolumeOrders::default()
     }
 }
 
@@ -193,6 +244,8 @@ pub struct VolumeReport {
     pub incoming: BTreeMap<CopyId, CopyProgress>,
     /// Copies in [`VolumeOrders::unwanted`] that the node does not have any more.
     pub removed: Vec<CopyId>,
+    /// `None` if it has not changed.
+    pub inventory: Option<VolumeInventory>,
 }
 
 /// The progress of a copy.

@@ -29,6 +29,8 @@ pub enum WaitingOn {
     NodeReturn { slot: Slot, node: NodeId, until: Timestamp },
     /// The node is down. The replica may still run there until its lease has ended.
     Lease { slot: Slot, node: NodeId, until: Timestamp },
+    /// The volumes of the slot move to another node, or are about to. `state` continues "its volumes".
+    Transfer { slot: Slot, state: String },
 }
 
 impl fmt::Display for WaitingOn {
@@ -62,6 +64,7 @@ impl fmt::Display for WaitingOn {
             WaitingOn::Lease { slot, node, .. } => {
                 write!(f, "slot {slot}: node {node} is down; waiting until its replica's lease is over")
             }
+            WaitingOn::Transfer { slot, state } => write!(f, "slot {slot}: its volumes {state}"),
             WaitingOn::Decision { reason } => {
                 write!(
                     f,
@@ -86,6 +89,8 @@ pub struct BoundVolume {
 pub struct Unplaceable {
     /// The volumes of the replica that have data. Only their node can take it, and the numbers concern this node.
     pub volumes: Vec<BoundVolume>,
+    /// Why it is uncertain which data the replica has to use, with advice. The numbers do not matter then.
+    pub volume_conflict: Option<String>,
     pub nodes: u32,
     pub not_ready: u32,
     /// Cordoned or being drained.
@@ -113,6 +118,9 @@ pub struct Unplaceable {
 impl fmt::Display for Unplaceable {
     /// `2 of 3 nodes lack label disk=ssd, 1 has too little memory (wants 512Mi, most free is 23.0Gi)`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(conflict) = &self.volume_conflict {
+            return f.write_str(conflict);
+        }
         if let Some(first) = self.volumes.first() {
             return self.explain_volumes(first, f);
         }
@@ -152,13 +160,16 @@ impl Unplaceable {
                 "was removed from the cluster; `wharf volume restore {volume}` brings back a backup"
             );
         }
-        let reasons = self.reasons();
-        let texts: Vec<&str> = reasons.iter().map(|(_, one, _)| one.as_str()).collect();
-        f.write_str(&texts.join(" and "))?;
+        f.write_str(&self.of_one_node())?;
         match self.cordoned {
             0 => Ok(()),
             _ => write!(f, "; `wharf volume move {volume}` moves it to another node"),
         }
+    }
+
+    /// Returns the reasons as a text that continues the name of a node, such as `lacks label disk=ssd`.
+    pub fn of_one_node(&self) -> String {
+        self.reasons().into_iter().map(|(_, one, _)| one).collect::<Vec<_>>().join(" and ")
     }
 
     /// Returns the number of nodes for each reason, with its text in singular and plural.

@@ -17,9 +17,9 @@
 
 use model::{
     CopyId, Desired, Millis, Name, NodeId, OnPartition, Replica, RolloutPhase, Scheduling, Service, Settings,
-    StopReason, Timestamp,
+    StopReason, Timestamp, VolumeKey,
 };
-use store::{Observations, State};
+use store::{Observations, ReportedCopies, State};
 
 use crate::{draft::Draft, slot_replica::SlotReplica};
 
@@ -41,6 +41,9 @@ pub(crate) enum Eviction {
     /// The last changes of its volumes are to be copied, or the slot uses other copies now. The replica stops once its
     /// successor is prepared.
     VolumesCopied,
+    /// The replica has a copy of a volume that another one has replaced. It stops at once, because everything that it
+    /// writes would be lost.
+    WrongCopy,
 }
 
 /// The event that a pending eviction gives time for.
@@ -62,6 +65,9 @@ impl Eviction {
             replica.node.is_some_and(|node| state.node(node).is_some_and(|node| node.down_since.is_some()));
         // A successor that was prepared for copies that never became complete must not start, also on a lost node.
         let is_movable = !is_lost || replica.desired == Desired::Prepared;
+        if is_movable && has_wrong_copy(state, observations, replica) {
+            return Eviction::WrongCopy;
+        }
         if is_movable && must_release_volumes(state, service, replica) {
             return Eviction::VolumesCopied;
         }
@@ -100,7 +106,8 @@ impl Eviction {
             | Eviction::Misplaced { .. }
             | Eviction::NodeLost { .. }
             | Eviction::LeaseExpired { .. }
-            | Eviction::VolumesCopied => true,
+            | Eviction::VolumesCopied
+            | Eviction::WrongCopy => true,
             Eviction::NotNeeded | Eviction::Pending { .. } => false,
         }
     }
@@ -113,7 +120,8 @@ impl Eviction {
             | Eviction::Pending { .. }
             | Eviction::Drained { .. }
             | Eviction::Misplaced { .. }
-            | Eviction::VolumesCopied => false,
+            | Eviction::VolumesCopied
+            | Eviction::WrongCopy => false,
         }
     }
 
@@ -126,7 +134,8 @@ impl Eviction {
             | Eviction::Misplaced { .. }
             | Eviction::NodeLost { .. }
             | Eviction::LeaseExpired { .. }
-            | Eviction::VolumesCopied => None,
+            | Eviction::VolumesCopied
+            | Eviction::WrongCopy => None,
         }
     }
 
@@ -138,10 +147,20 @@ impl Eviction {
             Eviction::NodeLost { node } | Eviction::LeaseExpired { node } => {
                 Some(StopReason::NodeDown { node })
             }
-            Eviction::VolumesCopied => Some(StopReason::VolumesCopied),
+            Eviction::VolumesCopied | Eviction::WrongCopy => Some(StopReason::VolumesCopied),
             Eviction::NotNeeded | Eviction::Pending { .. } => None,
         }
     }
+}
+
+/// Whether a newer copy of one of the replica's volumes exists, or a user has adopted another copy while it runs.
+fn has_wrong_copy(state: &State, observed: &Observations, replica: &Replica) -> bool {
+    let is_replaced = |(name, id): (&Name, &CopyId)| {
+        let volume = state.volumes().get(&VolumeKey::of_slot(&replica.service, replica.slot, name));
+        volume.is_some_and(|volume| volume.current.id != *id)
+    };
+    replica.desired == Desired::Running && replica.volumes.iter().any(is_replaced)
+        || ReportedCopies { state, observed }.is_outdated(replica)
 }
 
 /// Whether a replica must end because of a transfer: it runs while the last changes are to be copied, or it has other
@@ -192,7 +211,7 @@ pub(crate) fn stop_overdue(draft: &mut Draft<'_>) {
 
 fn is_overdue(replica: &SlotReplica<'_>, now: Timestamp) -> bool {
     match replica.eviction {
-        Eviction::LeaseExpired { .. } => true,
+        Eviction::LeaseExpired { .. } | Eviction::WrongCopy => true,
         Eviction::Drained { deadline, .. } => deadline.is_some_and(|deadline| deadline <= now),
         Eviction::NodeLost { .. }
         | Eviction::Misplaced { .. }

@@ -32,10 +32,18 @@ pub(crate) fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
         Dependencies::Awaited { .. } | Dependencies::Failed { .. } | Dependencies::Ready { .. } => {}
     }
     for slot in draft.wanted_slots() {
+        waiting.extend(on_transfer(draft, slot));
         waiting.extend(draft.successor(slot).and_then(|new| on_successor(draft, slot, &new)));
     }
     waiting.extend(draft.replicas().filter(|replica| !replica.is_kept()).map(on_stopping));
     waiting
+}
+
+fn on_transfer(draft: &Draft<'_>, slot: Slot) -> Option<WaitingOn> {
+    let transfer = draft.state.volumes().transfer(&draft.service.key, slot)?;
+    let node = &draft.state.node(transfer.to)?.info.name;
+    let state = format!("are being copied to node {node}");
+    (!transfer.has_failed()).then_some(WaitingOn::Transfer { slot, state })
 }
 
 fn on_successor(draft: &Draft<'_>, slot: Slot, new: &SlotReplica<'_>) -> Option<WaitingOn> {

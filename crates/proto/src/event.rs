@@ -180,6 +180,7 @@ impl From<&Unplaceable> for v1::Unplaceable {
             too_old: reason.too_old,
             no_image: reason.no_image,
             no_address: reason.no_address,
+            volume_conflict: reason.volume_conflict.clone(),
             refused: reason.refused.clone(),
             volumes: reason.volumes.iter().map(volume).collect(),
         }
@@ -205,6 +206,7 @@ impl TryFrom<v1::Unplaceable> for Unplaceable {
             too_old: wire.too_old,
             no_image: wire.no_image,
             no_address: wire.no_address,
+            volume_conflict: wire.volume_conflict,
             refused: wire.refused,
         })
     }

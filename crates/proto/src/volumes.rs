@@ -1,21 +1,21 @@
-//! Conversions of volumes, of their transfers, and of the messages about them between servers and nodes.
+//! Conversions of volumes and of their transfers. `messages` has those between servers and nodes.
+
+mod messages;
 
 use std::collections::BTreeMap;
 
 use model::{
-    CopyId, CopyProgress, CopyState, IncomingCopy, KeptCopy, Name, NodeId, OnDrain, ServiceKey, Slot,
-    Timestamp, Transfer, TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeKey, VolumeOrders,
-    VolumeReport,
+    CopyId, KeptCopy, Name, NodeId, OnDrain, ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase,
+    TransferPurpose, Volume, VolumeCopy, VolumeGeneration, VolumeKey,
 };
 use store::VolumeChange;
+
+pub use messages::progress_to_wire;
 
 use crate::{
     error::{DecodeError, Within},
     field,
-    v1::{
-        self, volume_change as change, volume_orders as orders, volume_report as report,
-        volume_transfer as transfer,
-    },
+    v1::{self, volume_change as change, volume_transfer as transfer},
 };
 
 impl From<OnDrain> for v1::OnDrain {
@@ -88,6 +88,7 @@ impl From<&Volume> for v1::Volume {
         v1::Volume {
             key: Some((&volume.key).into()),
             current: Some((&volume.current).into()),
+            generation: volume.generation.0,
             kept: volume.kept.iter().map(kept).collect(),
             created_at_unix_ms: volume.created_at.0,
         }
@@ -107,6 +108,7 @@ impl TryFrom<v1::Volume> for Volume {
         Ok(Volume {
             key: field::required(wire.key, "key")?,
             current: field::kind(wire.current, "current")?.into(),
+            generation: VolumeGeneration(wire.generation),
             kept: field::list(wire.kept, "kept")?,
             created_at: Timestamp(wire.created_at_unix_ms),
         })
@@ -129,9 +131,11 @@ impl From<&Transfer> for v1::VolumeTransfer {
                 transfer::Phase::Failed(transfer::Failed { reason: reason.clone(), at_unix_ms: at.0 })
             }
         };
+        let change::ServiceSlot { service, slot, is_unused } = (&of.key).into();
         v1::VolumeTransfer {
-            service: Some((&of.service).into()),
-            slot: of.slot.get(),
+            service,
+            slot,
+            is_unused,
             purpose: purpose.into(),
             to: of.to.0,
             copies: copies_to_wire(&of.copies),
@@ -159,9 +163,9 @@ impl TryFrom<v1::VolumeTransfer> for Transfer {
                 TransferPhase::Failed { reason: phase.reason, at: Timestamp(phase.at_unix_ms) }
             }
         };
+        let key = change::ServiceSlot { service: wire.service, slot: wire.slot, is_unused: wire.is_unused };
         Ok(Transfer {
-            service: field::required(wire.service, "service")?,
-            slot: field::slot(wire.slot)?,
+            key: key.try_into()?,
             purpose,
             to: NodeId(wire.to),
             copies: copies_from_wire(wire.copies)?,
@@ -171,12 +175,32 @@ impl TryFrom<v1::VolumeTransfer> for Transfer {
     }
 }
 
-fn slot_to_wire(service: &ServiceKey, slot: Slot) -> change::ServiceSlot {
-    change::ServiceSlot { service: Some(service.into()), slot: slot.get() }
+impl From<&TransferKey> for change::ServiceSlot {
+    fn from(key: &TransferKey) -> Self {
+        let service = match key {
+            TransferKey::Slot { service, .. } => service.clone(),
+            TransferKey::Unused(volume) => {
+                ServiceKey { namespace: volume.namespace.clone(), name: volume.name.clone() }
+            }
+        };
+        change::ServiceSlot {
+            service: Some((&service).into()),
+            slot: key.slot().get(),
+            is_unused: key.service().is_none(),
+        }
+    }
 }
 
-fn slot_from_wire(wire: change::ServiceSlot) -> Result<(ServiceKey, Slot), DecodeError> {
-    Ok((field::required(wire.service, "service")?, field::slot(wire.slot)?))
+impl TryFrom<change::ServiceSlot> for TransferKey {
+    type Error = DecodeError;
+    fn try_from(wire: change::ServiceSlot) -> Result<Self, DecodeError> {
+        let (service, slot): (ServiceKey, _) =
+            (field::required(wire.service, "service")?, field::slot(wire.slot)?);
+        Ok(match wire.is_unused {
+            true => TransferKey::Unused(VolumeKey::of_slot(&service, slot, &service.name)),
+            false => TransferKey::Slot { service, slot },
+        })
+    }
 }
 
 /// Converts a change with its time.
@@ -185,10 +209,10 @@ pub(crate) fn change_to_wire(of: &VolumeChange, at: Timestamp) -> v1::VolumeChan
     let ids = |ids: &[CopyId]| change::CopyIds { ids: ids.iter().map(|id| id.0).collect() };
     let kind = match of {
         VolumeChange::Start(transfer) => Kind::Start(transfer.into()),
-        VolumeChange::Switch { service, slot } => Kind::Switch(slot_to_wire(service, *slot)),
-        VolumeChange::Finish { service, slot } => Kind::Finish(slot_to_wire(service, *slot)),
-        VolumeChange::Fail { service, slot, reason } => {
-            Kind::Fail(change::Fail { slot: Some(slot_to_wire(service, *slot)), reason: reason.clone() })
+        VolumeChange::Switch(key) => Kind::Switch(key.into()),
+        VolumeChange::Finish(key) => Kind::Finish(key.into()),
+        VolumeChange::Fail { transfer, reason } => {
+            Kind::Fail(change::Fail { slot: Some(transfer.into()), reason: reason.clone() })
         }
         VolumeChange::Restore { volume, copy } => {
             Kind::Restore(change::Restore { volume: Some(volume.into()), copy: Some(copy.into()) })
@@ -198,6 +222,12 @@ pub(crate) fn change_to_wire(of: &VolumeChange, at: Timestamp) -> v1::VolumeChan
             Kind::Discard(change::Copies { copies: copies.iter().map(Into::into).collect() })
         }
         VolumeChange::Forget { copies } => Kind::Forget(ids(copies)),
+        VolumeChange::Adopt { volume, copy, above } => Kind::Adopt(change::Adopt {
+            volume: Some(volume.into()),
+            copy: Some(copy.into()),
+            above: above.0,
+        }),
+        VolumeChange::ShiftTime { from } => Kind::ShiftTimeFromUnixMs(from.0),
     };
     v1::VolumeChange { kind: Some(kind), at_unix_ms: at.0 }
 }
@@ -207,17 +237,10 @@ pub(crate) fn change_from_wire(wire: v1::VolumeChange) -> Result<(VolumeChange, 
     let ids = |wire: change::CopyIds| wire.ids.into_iter().map(CopyId).collect();
     let change = match field::kind(wire.kind, "kind")? {
         Kind::Start(transfer) => VolumeChange::Start(transfer.try_into().within("start")?),
-        Kind::Switch(of) => {
-            let (service, slot) = slot_from_wire(of).within("switch")?;
-            VolumeChange::Switch { service, slot }
-        }
-        Kind::Finish(of) => {
-            let (service, slot) = slot_from_wire(of).within("finish")?;
-            VolumeChange::Finish { service, slot }
-        }
+        Kind::Switch(key) => VolumeChange::Switch(key.try_into().within("switch")?),
+        Kind::Finish(key) => VolumeChange::Finish(key.try_into().within("finish")?),
         Kind::Fail(fail) => {
-            let (service, slot) = slot_from_wire(field::kind(fail.slot, "fail.slot")?).within("fail")?;
-            VolumeChange::Fail { service, slot, reason: fail.reason }
+            VolumeChange::Fail { transfer: field::required(fail.slot, "fail.slot")?, reason: fail.reason }
         }
         Kind::Restore(restore) => VolumeChange::Restore {
             volume: field::required(restore.volume, "restore.volume")?,
@@ -228,106 +251,12 @@ pub(crate) fn change_from_wire(wire: v1::VolumeChange) -> Result<(VolumeChange, 
             VolumeChange::Discard { copies: wire.copies.into_iter().map(Into::into).collect() }
         }
         Kind::Forget(copies) => VolumeChange::Forget { copies: ids(copies) },
+        Kind::Adopt(adopt) => VolumeChange::Adopt {
+            volume: field::required(adopt.volume, "adopt.volume")?,
+            copy: field::kind(adopt.copy, "adopt.copy")?.into(),
+            above: VolumeGeneration(adopt.above),
+        },
+        Kind::ShiftTimeFromUnixMs(from) => VolumeChange::ShiftTime { from: Timestamp(from) },
     };
     Ok((change, Timestamp(wire.at_unix_ms)))
-}
-
-impl From<&VolumeOrders> for v1::VolumeOrders {
-    fn from(of: &VolumeOrders) -> Self {
-        let incoming = |copy: &IncomingCopy| orders::Incoming {
-            id: copy.id.0,
-            volume: Some((&copy.volume).into()),
-            from: Some((&copy.from).into()),
-            is_final: copy.is_final,
-        };
-        v1::VolumeOrders {
-            incoming: of.incoming.iter().map(incoming).collect(),
-            outgoing: of
-                .outgoing
-                .iter()
-                .map(|(copy, node)| orders::Outgoing { copy: copy.0, node: node.0 })
-                .collect(),
-            unwanted: of.unwanted.iter().map(|id| id.0).collect(),
-        }
-    }
-}
-
-impl TryFrom<orders::Incoming> for IncomingCopy {
-    type Error = DecodeError;
-    fn try_from(wire: orders::Incoming) -> Result<Self, DecodeError> {
-        Ok(IncomingCopy {
-            id: CopyId(wire.id),
-            volume: field::required(wire.volume, "volume")?,
-            from: field::kind(wire.from, "from")?.into(),
-            is_final: wire.is_final,
-        })
-    }
-}
-
-impl TryFrom<v1::VolumeOrders> for VolumeOrders {
-    type Error = DecodeError;
-    fn try_from(wire: v1::VolumeOrders) -> Result<Self, DecodeError> {
-        Ok(VolumeOrders {
-            incoming: field::list(wire.incoming, "incoming")?,
-            outgoing: wire.outgoing.into_iter().map(|one| (CopyId(one.copy), NodeId(one.node))).collect(),
-            unwanted: wire.unwanted.into_iter().map(CopyId).collect(),
-        })
-    }
-}
-
-impl From<&VolumeReport> for v1::VolumeReport {
-    fn from(of: &VolumeReport) -> Self {
-        v1::VolumeReport {
-            incoming: of.incoming.iter().map(|(id, progress)| progress_to_wire(*id, progress)).collect(),
-            removed: of.removed.iter().map(|id| id.0).collect(),
-        }
-    }
-}
-
-/// Converts the progress of one copy.
-pub fn progress_to_wire(id: CopyId, progress: &CopyProgress) -> report::Progress {
-    let state = match progress.state {
-        CopyState::Copying => report::State::Copying,
-        CopyState::NearlyComplete => report::State::NearlyComplete,
-        CopyState::Complete => report::State::Complete,
-    };
-    report::Progress {
-        id: id.0,
-        state: state.into(),
-        total_bytes: progress.total_bytes,
-        copied_bytes: progress.copied_bytes,
-        problem: progress.problem.clone(),
-        has_failed: progress.has_failed,
-    }
-}
-
-impl TryFrom<report::Progress> for CopyProgress {
-    type Error = DecodeError;
-    fn try_from(wire: report::Progress) -> Result<Self, DecodeError> {
-        let state = match wire.state() {
-            report::State::Copying => CopyState::Copying,
-            report::State::NearlyComplete => CopyState::NearlyComplete,
-            report::State::Complete => CopyState::Complete,
-            report::State::Unspecified => return field::kind(None, "state"),
-        };
-        Ok(CopyProgress {
-            state,
-            total_bytes: wire.total_bytes,
-            copied_bytes: wire.copied_bytes,
-            problem: wire.problem,
-            has_failed: wire.has_failed,
-        })
-    }
-}
-
-impl TryFrom<v1::VolumeReport> for VolumeReport {
-    type Error = DecodeError;
-    fn try_from(wire: v1::VolumeReport) -> Result<Self, DecodeError> {
-        let progress = |wire: report::Progress| Ok((CopyId(wire.id), wire.try_into()?));
-        let incoming: Result<_, DecodeError> = wire.incoming.into_iter().map(progress).collect();
-        Ok(VolumeReport {
-            incoming: incoming.within("incoming")?,
-            removed: wire.removed.into_iter().map(CopyId).collect(),
-        })
-    }
 }

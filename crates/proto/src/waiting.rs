@@ -43,7 +43,9 @@ impl From<&WaitingOn> for v1::WaitingOn {
             }
             WaitingOn::Decision { reason } => Kind::Decision(wire::Decision { reason: reason.clone() }),
             // Clients of the first format version refuse an answer that contains an unknown kind.
-            WaitingOn::Dependency { .. } => Kind::Decision(wire::Decision { reason: waiting.to_string() }),
+            WaitingOn::Dependency { .. } | WaitingOn::Transfer { .. } => {
+                Kind::Decision(wire::Decision { reason: waiting.to_string() })
+            }
         };
         v1::WaitingOn { kind: Some(kind) }
     }

@@ -30,7 +30,7 @@ use model::{
 use filter::Filtered;
 pub use ineligible::Ineligible;
 use score::{Score, SpreadCounter};
-pub use views::{demand, place_elsewhere, views};
+pub use views::{demand, place_elsewhere, unfit, views};
 
 /// An amount of cpu and memory: requested by a replica, or free on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

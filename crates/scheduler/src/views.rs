@@ -11,7 +11,7 @@ use std::{
 
 use model::{
     BoundVolume, Desired, FeatureLevel, MilliCpu, Name, Node, NodeId, PlacementRules, Replica, ReplicaId,
-    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, VolumeCopy,
+    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, Unplaceable, VolumeCopy,
 };
 use store::{Observations, State};
 
@@ -78,13 +78,32 @@ pub fn place_elsewhere(
     crate::place(&[pending], &nodes).pop()
 }
 
+/// Returns the reason why a node could not take the replica of a slot if the node had its data. `None` if it could, or
+/// has a replica of the slot already.
+pub fn unfit(
+    state: &State,
+    observed: &Observations,
+    key: &ServiceKey,
+    slot: Slot,
+    node: NodeId,
+) -> Option<Unplaceable> {
+    let mut kept = state.replicas_of(key).filter(|replica| replica.desired != Desired::Stopped);
+    if kept.any(|replica| replica.slot == slot && replica.node == Some(node)) {
+        return None;
+    }
+    let others = state.nodes().map(|other| other.info.id).filter(|other| *other != node).collect();
+    match place_elsewhere(state, observed, key, slot, &others)? {
+        Decision::Placed { .. } => None,
+        Decision::Unplaceable { reason, .. } => Some(reason),
+    }
+}
+
 /// Returns the volumes of a replica that have data, with their nodes.
 fn volumes(state: &State, replica: &Replica) -> Vec<(NodeId, BoundVolume)> {
     let Some(revision) = state.revision(&replica.service, replica.revision) else { return Vec::new() };
     let copies = state.volumes().next_copies(&replica.service, replica.slot, &revision.template);
     let place = |(name, copy): (Name, VolumeCopy)| {
-        let node = state.node(copy.node).map(|node| node.info.name.to_string());
-        let node = node.unwrap_or_else(|| copy.node.to_string());
+        let node = state.node_name(copy.node);
         (copy.node, BoundVolume { volume: format!("{name}.{}", replica.slot), node })
     };
     copies.into_iter().map(place).collect()

@@ -166,6 +166,7 @@ async fn open_session(channel: &Channel) -> Result<impl Sized + use<>, Failure> 
     };
     let images = vec![model::NodeImage::named("hello:latest", format!("sha256:{:064x}", 1).parse()?)];
     let hello = Hello {
+        volumes: Default::default(),
         protocol_version: proto::PROTOCOL_VERSION,
         node,
         observed: Vec::new(),

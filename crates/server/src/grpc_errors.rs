@@ -67,9 +67,9 @@ fn rejection(rejected: &Rejected) -> Reason {
         Rejected::NamespaceInUse { .. } => Reason::NamespaceInUse,
         Rejected::ValueSetInUse { .. } => Reason::ValuesInUse,
         Rejected::NoVolume(_) => Reason::NotFound,
-        Rejected::VolumeInUse { .. }
-        | Rejected::VolumeTaken { .. }
-        | Rejected::VolumesTransferring { .. } => Reason::VolumeInUse,
+        Rejected::VolumeInUse { .. } | Rejected::VolumeTaken { .. } | Rejected::VolumesTransferring(_) => {
+            Reason::VolumeInUse
+        }
         Rejected::Conflict { .. }
         | Rejected::Stale { .. }
         | Rejected::TokenChanged(_)

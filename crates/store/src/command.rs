@@ -113,7 +113,7 @@ impl Command {
             Command::PutValueSet(_) | Command::DeleteValueSet { .. } => FeatureLevel::VALUE_SETS,
             Command::PutNamespace(put) => AllowRule::all_need(put.allow_from.as_deref().unwrap_or_default()),
             Command::DeleteNamespace { .. } => FeatureLevel::NETWORK_POLICY,
-            Command::Volumes { .. } => FeatureLevel::VOLUMES,
+            Command::Volumes { change, .. } => change.needs(),
         }
     }
 }

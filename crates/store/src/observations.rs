@@ -11,7 +11,7 @@ use std::{
 use imbl::OrdMap;
 use model::{
     CopyId, CopyProgress, Digest, FeatureLevel, NodeId, Observed, ReplicaId, Timestamp, TunnelKey,
-    UnreachableReason, Usage,
+    UnreachableReason, Usage, VolumeInventory,
 };
 
 use crate::{ImageLocations, Refusals};
@@ -24,6 +24,8 @@ pub struct Observations {
     refusals: Refusals,
     /// The progress of the copies of volumes that each node makes.
     copies: OrdMap<NodeId, Arc<BTreeMap<CopyId, CopyProgress>>>,
+    /// The copies of volumes on each node that has opened a session with this leader.
+    inventories: OrdMap<NodeId, Arc<VolumeInventory>>,
 }
 
 /// The current status of a node, and what its agent reported last.
@@ -121,6 +123,19 @@ impl Observations {
         self.copies.insert(node, Arc::new(copies));
     }
 
+    /// Returns the copies of volumes on a node. `None` if it has not reported to this leader.
+    pub fn inventory(&self, node: NodeId) -> Option<&VolumeInventory> {
+        self.inventories.get(&node).map(|inventory| &**inventory)
+    }
+
+    pub fn inventories(&self) -> impl Iterator<Item = (NodeId, &VolumeInventory)> {
+        self.inventories.iter().map(|(node, inventory)| (*node, &**inventory))
+    }
+
+    pub fn set_inventory(&mut self, node: NodeId, inventory: VolumeInventory) {
+        self.inventories.insert(node, Arc::new(inventory));
+    }
+
     pub fn refusals(&self) -> &Refusals {
         &self.refusals
     }
@@ -189,6 +204,7 @@ impl Observations {
     /// Removes a node. Returns the image names whose set of digests changed.
     pub fn forget_node(&mut self, id: NodeId) -> BTreeSet<String> {
         self.copies.remove(&id);
+        self.inventories.remove(&id);
         let Some(report) = self.nodes.remove(&id) else { return BTreeSet::new() };
         self.image_locations.replace(id, &report.images, &OrdMap::new())
     }

@@ -157,6 +157,11 @@ impl State {
         self.nodes.get(&id)
     }
 
+    /// Returns the name of a node, or its id if it was removed.
+    pub fn node_name(&self, id: NodeId) -> String {
+        self.node(id).map_or_else(|| id.to_string(), |node| node.info.name.to_string())
+    }
+
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
@@ -262,7 +267,7 @@ impl State {
         value_sets.into_iter().for_each(|set| state.value_sets.put(set, None));
         state.namespaces =
             namespaces.map(|namespace| (namespace.name.clone(), Arc::new(namespace))).collect();
-        let transfer = |transfer: Transfer| ((transfer.service.clone(), transfer.slot), Arc::new(transfer));
+        let transfer = |transfer: Transfer| (transfer.key.clone(), Arc::new(transfer));
         state.volumes = Volumes {
             all: volumes.into_iter().map(|volume| (volume.key.clone(), Arc::new(volume))).collect(),
             transfers: transfers.into_iter().map(transfer).collect(),

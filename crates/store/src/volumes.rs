@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 use model::{
-    CopyId, Name, NodeId, ReplicaTemplate, RolloutPhase, Service, ServiceKey, Slot, Transfer, Volume,
-    VolumeCopy, VolumeKey,
+    CopyId, Desired, FeatureLevel, Name, Node, NodeId, OnDrain, Replica, ReplicaTemplate, RolloutPhase,
+    Scheduling, Service, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume,
+    VolumeCopy, VolumeGeneration, VolumeKey,
 };
 
 use crate::State;
@@ -13,8 +14,8 @@ use crate::State;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Volumes {
     pub(crate) all: OrdMap<VolumeKey, Arc<Volume>>,
-    /// At most one for each slot of a service. A failed one stays until the next.
-    pub(crate) transfers: OrdMap<(ServiceKey, Slot), Arc<Transfer>>,
+    /// A failed one stays until the next.
+    pub(crate) transfers: OrdMap<TransferKey, Arc<Transfer>>,
     /// Copies that their nodes have to delete.
     pub(crate) unwanted: OrdMap<CopyId, NodeId>,
 }
@@ -25,19 +26,42 @@ pub enum VolumeChange {
     /// Starts to copy the volumes of a slot.
     Start(Transfer),
     /// Stops the replica of the slot, so that the last changes can be copied.
-    Switch { service: ServiceKey, slot: Slot },
+    Switch(TransferKey),
     /// Ends a transfer whose copies are complete.
-    Finish { service: ServiceKey, slot: Slot },
+    Finish(TransferKey),
     /// Ends a transfer without success. The service continues with its present copies.
-    Fail { service: ServiceKey, slot: Slot, reason: String },
+    Fail { transfer: TransferKey, reason: String },
     /// Uses a copy that a node has restored from a backup. The volume is created if it does not exist.
     Restore { volume: VolumeKey, copy: VolumeCopy },
     /// Removes a volume that no service uses, with all its copies.
     Remove { volume: VolumeKey },
     /// Has nodes delete copies that no replica uses.
     Discard { copies: Vec<VolumeCopy> },
-    /// Forgets copies that their nodes have deleted.
+    /// Forgets copies that their nodes have deleted, or must not delete any more.
     Forget { copies: Vec<CopyId> },
+    /// Makes an existing copy the current one, in a generation after `above`. The volume is created if it does not exist.
+    Adopt { volume: VolumeKey, copy: VolumeCopy, above: VolumeGeneration },
+    /// The cluster's time is set from `from` to the time of this command. Deadlines keep their distance.
+    ShiftTime { from: Timestamp },
+}
+
+impl VolumeChange {
+    pub(crate) fn needs(&self) -> FeatureLevel {
+        match self {
+            VolumeChange::Start(Transfer { key, .. })
+            | VolumeChange::Switch(key)
+            | VolumeChange::Finish(key)
+            | VolumeChange::Fail { transfer: key, .. } => match key {
+                TransferKey::Slot { .. } => FeatureLevel::VOLUMES,
+                TransferKey::Unused(_) => FeatureLevel::COPY_REPORTS,
+            },
+            VolumeChange::Restore { .. }
+            | VolumeChange::Remove { .. }
+            | VolumeChange::Discard { .. }
+            | VolumeChange::Forget { .. } => FeatureLevel::VOLUMES,
+            VolumeChange::Adopt { .. } | VolumeChange::ShiftTime { .. } => FeatureLevel::COPY_REPORTS,
+        }
+    }
 }
 
 impl Volumes {
@@ -52,7 +76,35 @@ impl Volumes {
 
     pub fn transfer(&self, service: &ServiceKey, slot: Slot) -> Option<&Arc<Transfer>> {
         // Most clusters have no transfer, and the planner asks for each replica.
-        if self.transfers.is_empty() { None } else { self.transfers.get(&(service.clone(), slot)) }
+        if self.transfers.is_empty() {
+            return None;
+        }
+        self.transfers.get(&TransferKey::Slot { service: service.clone(), slot })
+    }
+
+    /// Returns the transfer that makes a new copy of a volume, or else the last one that failed.
+    pub fn transfer_of(&self, volume: &VolumeKey) -> Option<&Arc<Transfer>> {
+        let including = self.transfers().filter(|transfer| transfer.includes(volume));
+        including.max_by_key(|transfer| (!transfer.has_failed(), transfer.started_at))
+    }
+
+    /// Whether a copy is the current or a kept one of its volume, is being made, or is being deleted.
+    pub fn knows(&self, volume: &VolumeKey, copy: VolumeCopy) -> bool {
+        let is_incoming = |transfer: &Arc<Transfer>| {
+            !transfer.has_failed() && transfer.new_copies().any(|(_, new)| new == copy)
+        };
+        self.get(volume).is_some_and(|volume| volume.copies().any(|known| known == copy))
+            || self.transfer_of(volume).is_some_and(is_incoming)
+            || self.is_unwanted(copy)
+    }
+
+    pub fn is_unwanted(&self, copy: VolumeCopy) -> bool {
+        self.unwanted.get(&copy.id) == Some(&copy.node)
+    }
+
+    /// Whether there are times that [`VolumeChange::ShiftTime`] changes.
+    pub fn have_deadlines(&self) -> bool {
+        !self.transfers.is_empty() || self.iter().any(|volume| !volume.kept.is_empty())
     }
 
     pub fn transfers(&self) -> impl Iterator<Item = &Arc<Transfer>> {
@@ -82,8 +134,7 @@ impl Volumes {
         {
             return Some(VolumeCopy { id: *id, node: to });
         }
-        let (namespace, name) = (service.namespace.clone(), name.clone());
-        self.get(&VolumeKey { namespace, name, slot }).map(|volume| volume.current)
+        self.get(&VolumeKey::of_slot(service, slot, name)).map(|volume| volume.current)
     }
 
     /// Returns the next copies of all volumes in a template that have data.
@@ -119,6 +170,38 @@ impl State {
         let is_wanted = self.service(user).is_some_and(|service| key.slot.get() <= service.wanted());
         let is_there = is_wanted || self.replicas_of(user).any(|replica| replica.slot == key.slot);
         is_there.then_some(user)
+    }
+
+    /// Returns the service whose target revision mounts a volume, even if it has no replica in that slot.
+    pub fn mounting_service(&self, key: &VolumeKey) -> Option<&Arc<Service>> {
+        let service = self.service(self.volume_user(&key.namespace, &key.name)?)?;
+        let mounts = self.revision(&service.key, service.revision)?.template.volumes().contains(&key.name);
+        Some(service).filter(|service| mounts && service.deleting_since.is_none())
+    }
+
+    /// Whether the leader moves a volume by itself, because its node is drained.
+    pub fn is_moved_by_drain(&self, volume: &Volume) -> bool {
+        let node = self.node(volume.current.node);
+        node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }))
+            && self
+                .mounting_service(&volume.key)
+                .is_some_and(|service| service.spec.on_drain == OnDrain::Move)
+    }
+
+    /// Whether a replica may start on a node with its data although the node is cordoned or drained: its predecessor was
+    /// stopped for a transfer that then failed.
+    pub fn may_return_to(&self, replica: &Replica, node: &Node, now: Timestamp) -> bool {
+        let Some(transfer) = self.volumes.transfer(&replica.service, replica.slot) else { return false };
+        let TransferPhase::Failed { at: failed_at, .. } = transfer.phase else { return false };
+        let takes_it_back = match node.scheduling {
+            Scheduling::Open => false,
+            Scheduling::Cordoned { since, .. } => since <= failed_at,
+            Scheduling::Draining { deadline, .. } => deadline.is_none_or(|deadline| now < deadline),
+        };
+        self.level >= FeatureLevel::COPY_REPORTS
+            && replica.desired == Desired::Running
+            && takes_it_back
+            && self.volumes.sources(transfer).any(|volume| volume.current.node == node.info.id)
     }
 
     fn uses_volume(&self, service: &Service, volume: &Name) -> bool {

@@ -40,8 +40,8 @@ pub enum IdentityError {
     )]
     OtherCluster { ours: ClusterId, theirs: ClusterId, path: PathBuf },
     #[error(
-        "{} has the node id {ours}, but the certificate is for node {certified}; start the agent with an empty data \
-         directory, or join the cluster again with this one", path.display()
+        "{} has the node id {ours}, but the certificate is for node {certified}; join the cluster with \
+         `wharf join --again`, which keeps the volumes", path.display()
     )]
     OtherNode { ours: NodeId, certified: NodeId, path: PathBuf },
     #[error("cannot use the identity file {}", path.display())]

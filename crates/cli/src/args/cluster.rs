@@ -195,6 +195,9 @@ pub struct Join {
     /// Data folder, also given as --data to `wharf server` or `wharf agent`
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Join as a new node with the data folder of a removed one. Its volumes and images are kept
+    #[arg(long)]
+    pub again: bool,
     #[command(flatten)]
     pub address: ServerAddress,
 }

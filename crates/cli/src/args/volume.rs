@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use model::CopyId;
 
 use super::{ListOptions, OutputFormat};
 use crate::{completion, target::Target};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Volume {
-    /// List volumes with their nodes
+    /// List volumes with their nodes, and copies that the cluster does not know
     Ls {
         /// List those of all namespaces
         #[arg(short = 'A', long)]
@@ -40,6 +41,25 @@ pub enum Volume {
         /// Wait until the data is on the new node
         #[arg(short, long)]
         wait: bool,
+    },
+    /// End a move or a restore; the service continues with its present data
+    Cancel {
+        /// Name, such as db-data, db-data.2 or shop/db-data
+        #[arg(add = completion::volumes())]
+        name: Target,
+    },
+    /// Use a copy that the cluster does not know, or return to an earlier one
+    #[command(
+        after_help = "Nodes have unknown copies after `wharf cluster restore` and `wharf join --again`. A running replica stops, \
+                            and starts with the adopted copy. The copy that it had is kept for a day."
+    )]
+    Adopt {
+        /// Name, such as db-data, db-data.2 or shop/db-data
+        #[arg(add = completion::volumes())]
+        name: Target,
+        /// Id of the copy, from `wharf volume describe`. By default, the newest unknown one
+        #[arg(long, value_name = "ID", value_parser = copy_id)]
+        copy: Option<CopyId>,
     },
     /// Write a backup to a file
     #[command(
@@ -82,5 +102,15 @@ pub enum Volume {
         /// Names, such as db-data, db-data.2 or shop/db-data
         #[arg(required = true, value_name = "NAME", add = completion::volumes())]
         names: Vec<Target>,
+        /// Delete only this earlier or unknown copy, even if a service uses the volume
+        #[arg(long, value_name = "ID", value_parser = copy_id)]
+        copy: Option<CopyId>,
     },
+}
+
+/// Reads the id of a copy, or the name of its directory, which ends with the id.
+fn copy_id(text: &str) -> Result<CopyId, String> {
+    let id = text.rsplit('.').next().unwrap_or(text);
+    id.parse()
+        .map_err(|_| "an id has 13 letters and digits; `wharf volume describe` lists the copies".to_owned())
 }

@@ -8,6 +8,7 @@ use std::{
 use model::Scheduling;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::volume::{self, Listing, Shown};
 use crate::{
     cluster_status::{ClusterStatus, NodeView},
     connect::Client,
@@ -47,22 +48,28 @@ async fn follow(client: &mut Client, nodes: &[String], timeout: Duration) -> Res
     let mut watching = StatusWatch::after_change(client, &StatusQuery::all());
     let mut progress = Progress::new();
     let mut open: BTreeSet<&String> = nodes.iter().collect();
-    let mut worst = Code::Done;
+    let (mut worst, mut last, mut checked) = (Code::Done, None, Instant::now());
     while !open.is_empty() {
         let pause = deadline.saturating_duration_since(Instant::now()).min(Progress::TICK);
-        let Ok(answer) = tokio::time::timeout(pause, watching.next()).await else {
-            progress.tick();
-            if Instant::now() < deadline {
+        match tokio::time::timeout(pause, watching.next()).await {
+            Ok(answer) => last = Some(answer?),
+            Err(_) if Instant::now() >= deadline => {
+                for node in std::mem::take(&mut open) {
+                    progress.end(node, false, "not drained within the timeout; the drain continues");
+                }
+                return Ok(Code::DeadlinePassed);
+            }
+            // The status does not change while the volumes of a stopped service move.
+            Err(_) if checked.elapsed() >= volume::POLL_INTERVAL => {}
+            Err(_) => {
+                progress.tick();
                 continue;
             }
-            for node in std::mem::take(&mut open) {
-                progress.end(node, false, "not drained within the timeout; the drain continues");
-            }
-            return Ok(Code::DeadlinePassed);
-        };
-        let answer = answer?;
+        }
+        let Some(answer) = &last else { continue };
+        checked = Instant::now();
         for node in open.clone() {
-            match node_progress(&answer, node) {
+            match node_progress(client, answer, node).await? {
                 NodeProgress::Open(step) => progress.show(node, &step),
                 NodeProgress::Ended(code, text) => {
                     open.remove(node);
@@ -75,14 +82,18 @@ async fn follow(client: &mut Client, nodes: &[String], timeout: Duration) -> Res
     Ok(worst)
 }
 
-fn node_progress(answer: &ClusterStatus, named: &str) -> NodeProgress {
+async fn node_progress(
+    client: &mut Client,
+    answer: &ClusterStatus,
+    named: &str,
+) -> Result<NodeProgress, Failure> {
     let is_meant = |node: &&NodeView| node.name() == named || node.node.info.id.to_string() == named;
     let Some(node) = answer.nodes.iter().find(is_meant) else {
-        return NodeProgress::Ended(Code::Superseded, "was removed in the meantime".to_owned());
+        return Ok(NodeProgress::Ended(Code::Superseded, "was removed in the meantime".to_owned()));
     };
-    match node.node.scheduling {
+    Ok(match node.node.scheduling {
         Scheduling::Draining { .. } if node.replicas == 0 => {
-            NodeProgress::Ended(Code::Done, "is drained".to_owned())
+            volumes_left(&volume::list_again(client, None).await?, node)
         }
         Scheduling::Draining { .. } => {
             let headline = format!("{} left", count(node.replicas, "replica"));
@@ -91,7 +102,33 @@ fn node_progress(answer: &ClusterStatus, named: &str) -> NodeProgress {
         Scheduling::Open | Scheduling::Cordoned { .. } => {
             NodeProgress::Ended(Code::Superseded, "was uncordoned, which cancelled the drain".to_owned())
         }
+    })
+}
+
+/// Waits for the volumes that the drain moves from a node without replicas, and then names those that stay.
+fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
+    let there = listing.volumes.iter().filter(|shown| shown.volume.current.node == node.node.info.id);
+    // The data on a node that is down cannot be read.
+    let is_up = node.node.down_since.is_none();
+    let (moving, staying): (Vec<&Shown>, Vec<&Shown>) =
+        there.partition(|shown| shown.is_moved_by_drain && is_up);
+    if let Some(first) = moving.first() {
+        let state = first
+            .transfer
+            .as_ref()
+            .map_or_else(|| "waiting for a node to take it".to_owned(), |_| first.state());
+        let headline = format!("{} left", count(moving.len() as u64, "volume"));
+        return NodeProgress::Open(Step { headline, detail: Some(format!("{}: {state}", first.volume.key)) });
     }
+    let names: Vec<String> = staying.iter().map(|shown| shown.volume.key.to_string()).collect();
+    let text = match names.first() {
+        None => "is drained".to_owned(),
+        Some(first) => format!(
+            "is drained, but still has the data of {}; `wharf volume move {first}` moves a volume",
+            names.join(", ")
+        ),
+    };
+    NodeProgress::Ended(Code::Done, text)
 }
 
 /// Returns the first condition that a service with a replica on the node waits for.

@@ -1,5 +1,7 @@
 //! `wharf cluster init` and `wharf join`: make this host a member or a node of a cluster.
 
+mod again;
+
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
@@ -23,6 +25,7 @@ use trust::{
     token::join::JoinTokenText,
 };
 
+use self::again::Replacement;
 use crate::{
     args, connect,
     exit::{Code, Failure},
@@ -100,7 +103,7 @@ async fn join_itself(global: &args::Global, listen: SocketAddr) -> Result<(), Fa
     let ip = if listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen.ip() };
     let addresses = vec![SocketAddr::new(ip, listen.port()).to_string()];
     let address = args::ServerAddress { advertise: None, listen, name: None };
-    join(args::Join { token, addresses, data: None, address }).await.map(drop)
+    join(args::Join { token, addresses, data: None, again: false, address }).await.map(drop)
 }
 
 /// Whether systemd runs this daemon with this data folder.
@@ -109,16 +112,23 @@ async fn is_supervised(role: HostRole, data: &Path) -> bool {
 }
 
 pub async fn join(join: args::Join) -> Result<Code, Failure> {
-    let args::Join { token, addresses, data, address } = join;
+    let args::Join { token, addresses, data, again, address } = join;
     let token = JoinTokenText::parse(&token)
         .map_err(|error| Failure::new("this host cannot join").caused_by(error))?;
     let data = data.unwrap_or_else(|| default_data(token.role));
     let failed = |error| Failure::new(format!("cannot use {}", data.display())).caused_by(error);
-    let folder = IdentityFolder::open(&trust_dir(&data)).map_err(failed)?;
+    let replacement = again.then(|| Replacement::begin(&data, token.role)).transpose()?;
+    let trust = replacement.as_ref().map_or_else(|| trust_dir(&data), Replacement::trust_dir);
+    let folder = IdentityFolder::open(&trust).map_err(failed)?;
     if let Some(stored) = folder.load().map_err(failed)? {
         let identity = stored.credentials.identity();
         let failure = Failure::new(format!("{} already belongs to a cluster, as {identity}", data.display()));
-        return Err(failure.help("to join as a new host, stop the daemon and use an empty folder"));
+        return Err(failure.help(match identity.role {
+            HostRole::Server => "to join as a new server, stop it and use an empty folder",
+            HostRole::Agent => {
+                "if the node was removed, stop the agent and add --again, which keeps its volumes"
+            }
+        }));
     }
     let key = folder.next_key().map_err(failed)?;
     let request = key
@@ -155,6 +165,7 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
     // The certificate is written last: the host has joined once it is there.
     folder.store_bundle(&bundle).map_err(failed)?;
     folder.install(certificate).map_err(failed)?;
+    replacement.map(Replacement::finish).transpose()?;
     let (role, cluster) = (token.role.as_str(), token.token.cluster);
     say(format_args!("{name} joined cluster {cluster} as {role}"));
     if is_supervised(token.role, &data).await {

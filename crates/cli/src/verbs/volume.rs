@@ -1,12 +1,15 @@
-//! `wharf volume`: lists, moves, backs up, restores and deletes volumes.
+//! `wharf volume`: lists, moves, backs up, restores, adopts and deletes volumes.
 
 mod archive;
+mod copies;
+mod listing;
+mod moves;
 mod preparation;
 mod show;
 
 use std::time::{Duration, Instant};
 
-use model::{Name, ServiceKey, Slot, TransferPhase, VolumeKey};
+use model::{Name, ServiceKey, Slot, VolumeKey};
 use proto::v1;
 use tokio::time::sleep;
 
@@ -14,33 +17,28 @@ use crate::{
     args::{Global, Volume},
     connect::{Client, connect},
     exit::{Code, Failure},
-    output::{display::size, say, transfer},
     target::Target,
     watch::{RECONNECT_TIMEOUT, is_transient},
 };
-use show::{Shown, show_details, show_list};
+pub(super) use listing::{Listing, Shown};
+use show::{show_details, show_list};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
     let client = &mut connect(global).await?;
     match verb {
         Volume::Ls { all_namespaces, list: options } => {
             let namespace = (!all_namespaces).then_some(&global.namespace);
-            show_list(list(client, namespace).await?, &options)?;
+            show_list(&list(client, namespace).await?, &options)?;
         }
         Volume::Describe { name, format } => {
-            let key = find(client, global, &name).await?;
-            show_details(&get(client, &key).await?, &format.output)?;
+            let (key, listing) = find_any(client, global, &name).await?;
+            show_details(&key, &listing, &format.output)?;
         }
         Volume::Move { name, node, wait } => {
             let key = find(client, global, &name).await?;
-            let request = v1::MoveVolumeRequest { volume: Some((&key).into()), to: node };
-            let node = client.move_volume(request).await?.into_inner().node_name;
-            if wait {
-                return wait_for_move(client, &key, &node).await;
-            }
-            say(format_args!("volume {key} moves to node {node}; `wharf volume ls` shows the progress"));
+            return moves::start(client, &key, node, wait).await;
         }
         Volume::Backup { name, file, live: _, after } => {
             archive::check_output(&file)?;
@@ -55,64 +53,98 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let key = restored_key(client, global, &name).await?;
             archive::restore(client, &key, &file, node).await?;
         }
-        Volume::Rm { names } => {
+        Volume::Cancel { name } => {
+            let key = find(client, global, &name).await?;
+            moves::cancel(client, &key).await?;
+        }
+        Volume::Adopt { name, copy } => {
+            let (key, _) = find_any(client, global, &name).await?;
+            copies::adopt(client, &key, copy).await?;
+        }
+        Volume::Rm { names, copy: Some(copy) } => {
+            let [name] = names.as_slice() else {
+                return Err(Failure::new("--copy belongs to one volume").help("name only that volume"));
+            };
+            let (key, _) = find_any(client, global, name).await?;
+            copies::remove_copy(client, &key, copy).await?;
+        }
+        Volume::Rm { names, copy: None } => {
             for name in names {
                 let key = find(client, global, &name).await?;
-                client.remove_volume(v1::RemoveVolumeRequest { volume: Some((&key).into()) }).await?;
-                say(format_args!("volume {key} deleted"));
+                copies::remove_volume(client, &key).await?;
             }
         }
     }
     Ok(Code::Done)
 }
 
-async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Vec<Shown>, Failure> {
+async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Failure> {
     let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
-    let answer = client.list_volumes(request).await?.into_inner();
-    answer.volumes.into_iter().map(Shown::read).collect()
+    Listing::read(client.list_volumes(request).await?.into_inner())
 }
 
-/// Returns a volume that an earlier request has found. Waits for a server that restarts.
-async fn get(client: &mut Client, key: &VolumeKey) -> Result<Shown, Failure> {
-    let request = v1::ListVolumesRequest { namespace: Some(key.namespace.to_string()) };
+/// Like [`list`], for commands that have reached a server before. Waits for one that restarts.
+pub(super) async fn list_again(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Failure> {
+    let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
     let began = Instant::now();
-    let answer = loop {
+    loop {
         match client.list_volumes(request.clone()).await {
             Err(status) if is_transient(&status) && began.elapsed() < RECONNECT_TIMEOUT => {
                 sleep(POLL_INTERVAL).await
             }
-            answer => break answer?.into_inner(),
-        }
-    };
-    let all: Vec<Shown> = answer.volumes.into_iter().map(Shown::read).collect::<Result<_, _>>()?;
-    let found = all.into_iter().find(|shown| shown.volume.key == *key);
-    found.ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))
-}
-
-/// Returns the volume that a name means. The slot can be omitted if there is only one.
-async fn find(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeKey, Failure> {
-    let wanted = name.key(&global.namespace);
-    let all = list(client, Some(&wanted.namespace)).await?;
-    match existing(&all, &wanted, name.slot)? {
-        Some(found) => Ok(found),
-        None => {
-            let failure = Failure::new(format!("there is no volume {wanted}"));
-            let known: Vec<String> = all.iter().map(|shown| shown.volume.key.to_string()).collect();
-            Err(match known.is_empty() {
-                true => {
-                    failure.help("a volume is created with the first replica of a service that mounts it")
-                }
-                false => failure.help(format!("there are {}", known.join(", "))),
-            })
+            // Servers from before volumes.
+            Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Listing::default()),
+            answer => return Listing::read(answer?.into_inner()),
         }
     }
 }
 
+/// Returns a volume that an earlier request has found.
+async fn get(client: &mut Client, key: &VolumeKey) -> Result<Shown, Failure> {
+    let listing = list_again(client, Some(&key.namespace)).await?;
+    listing.volume(key).cloned().ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))
+}
+
+/// Returns the volume that a name means, which may consist of unknown copies only, and the volumes of its namespace. The
+/// slot can be omitted if there is only one.
+async fn find_any(
+    client: &mut Client,
+    global: &Global,
+    name: &Target,
+) -> Result<(VolumeKey, Listing), Failure> {
+    let wanted = name.key(&global.namespace);
+    let listing = list(client, Some(&wanted.namespace)).await?;
+    if let Some(found) = existing(&listing, &wanted, name.slot)? {
+        return Ok((found, listing));
+    }
+    let slot = name.slot.map(|slot| format!(".{slot}")).unwrap_or_default();
+    let failure = Failure::new(format!("there is no volume {wanted}{slot}"));
+    let known: Vec<String> = listing.keys().into_iter().map(ToString::to_string).collect();
+    Err(match known.is_empty() {
+        true => failure.help("a volume is created with the first replica of a service that mounts it"),
+        false => failure.help(format!("there are {}", known.join(", "))),
+    })
+}
+
+/// Like [`find_any`], for a volume that the cluster knows.
+async fn find(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeKey, Failure> {
+    let (key, listing) = find_any(client, global, name).await?;
+    let unknown = listing.unknown_of(&key).next().filter(|_| listing.volume(&key).is_none());
+    match unknown {
+        None => Ok(key),
+        Some(unknown) => Err(Failure::new(format!(
+            "the cluster does not know volume {key}, but node {} has a copy of it",
+            unknown.node
+        ))
+        .help(unknown.advice())),
+    }
+}
+
 /// Returns the only existing volume with a name, if any.
-fn existing(all: &[Shown], wanted: &ServiceKey, slot: Option<u32>) -> Result<Option<VolumeKey>, Failure> {
+fn existing(listing: &Listing, wanted: &ServiceKey, slot: Option<u32>) -> Result<Option<VolumeKey>, Failure> {
     let is_meant =
         |key: &&VolumeKey| key.name == wanted.name && slot.is_none_or(|slot| key.slot.get() == slot);
-    let found: Vec<&VolumeKey> = all.iter().map(|shown| &shown.volume.key).filter(is_meant).collect();
+    let found: Vec<&VolumeKey> = listing.keys().into_iter().filter(is_meant).collect();
     match found.as_slice() {
         [] => Ok(None),
         [only] => Ok(Some((*only).clone())),
@@ -133,42 +165,4 @@ async fn restored_key(client: &mut Client, global: &Global, name: &Target) -> Re
     }
     let slot = Slot::new(name.slot.unwrap_or(1)).ok_or_else(|| Failure::new("slots count from 1"))?;
     Ok(VolumeKey { namespace: key.namespace, name: key.name, slot })
-}
-
-async fn wait_for_move(client: &mut Client, key: &VolumeKey, node: &str) -> Result<Code, Failure> {
-    let state = std::cell::RefCell::new("copying".to_owned());
-    let moving = async {
-        loop {
-            let shown = get(client, key).await?;
-            if shown.node == node {
-                return Ok(Code::Done);
-            }
-            match &shown.transfer {
-                Some(transfer) => {
-                    if let TransferPhase::Failed { reason, .. } = &transfer.phase {
-                        return Err(Failure::new(format!("volume {key} was not moved: {reason}"))
-                            .help("the service continues with the present copy"));
-                    }
-                    *state.borrow_mut() = describe(&shown);
-                }
-                None => return Err(Failure::new(format!("volume {key} is on node {} now", shown.node))),
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    let code = transfer::show(&key.to_string(), || state.borrow().clone(), moving).await?;
-    say(format_args!("volume {key} is on node {node}"));
-    Ok(code)
-}
-
-/// Describes the progress of a transfer.
-fn describe(shown: &Shown) -> String {
-    let Some(progress) = &shown.progress else { return "starting".to_owned() };
-    if let Some(problem) = &progress.problem {
-        return format!("waiting: {problem}");
-    }
-    match shown.transfer.as_ref().is_some_and(model::Transfer::is_switching) {
-        true => "copying the last changes; the replica is stopped".to_owned(),
-        false => format!("copied {} of {}", size(progress.copied_bytes), size(progress.total_bytes)),
-    }
 }

@@ -95,6 +95,7 @@ fn open(found: &ServiceView) -> Verdict {
         | WaitingOn::Node { .. }
         | WaitingOn::NodeReturn { .. }
         | WaitingOn::Lease { .. }
+        | WaitingOn::Transfer { .. }
         | WaitingOn::Dependency { .. }
         | WaitingOn::Decision { .. } => None,
     });

@@ -183,6 +183,10 @@ impl v1::control_server::Control for Control {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn change_volume(&self, _: Request<v1::ChangeVolumeRequest>) -> Answer<v1::ChangeVolumeResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn remove_volume(&self, _: Request<v1::RemoveVolumeRequest>) -> Answer<v1::RemoveVolumeResponse> {
         Err(Status::unimplemented("not here"))
     }

@@ -1,9 +1,10 @@
 //! The reasons why a user's request is refused or has an unknown outcome.
 
 use model::{
-    Digest, FeatureLevel, Name, NodeId, ServiceKey, ValueSetKey, VolumeKey, value_set::MAX_SET_BYTES,
+    CopyId, Digest, FeatureLevel, Name, NodeId, ServiceKey, Slot, ValueSetKey, VolumeKey,
+    value_set::MAX_SET_BYTES,
 };
-use store::{Rejected, ValueSets};
+use store::{Observations, Rejected, State, ValueSets};
 
 use crate::DependencyError;
 
@@ -117,14 +118,15 @@ impl RequestError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
     #[error(
-        "no service uses volume {0}, so there is nothing to move or to back up while it runs; apply its service first"
+        "service {service} is about to stop using volume {volume}, or may use it again; try again when its rollout or \
+         deletion has ended, or delete it or scale it to 0"
     )]
-    Unused(VolumeKey),
+    Leaving { volume: VolumeKey, service: ServiceKey },
     #[error("the service has no data yet: none of its replicas has been placed")]
     NoData,
     #[error(
         "the rollout of service {0} is paused, and copying its volumes restarts replicas: end it with `wharf rollout \
-         undo` or `wharf rollout resume`, or use `wharf volume backup --live`"
+         undo` or `wharf rollout resume`"
     )]
     Paused(ServiceKey),
     #[error(
@@ -138,14 +140,56 @@ pub enum VolumeError {
     )]
     Cordoned(String),
     #[error(
-        "a backup restarts the replica, and node {0} takes none: it is cordoned or being drained; `--live` backs up \
-         without a restart"
+        "the agent of node {0} restarts the replica for a backup, and the node is cordoned or being drained: upgrade the \
+         agent, or end that with `wharf node uncordon {0}`"
     )]
     CannotRestart(String),
     #[error("node {0} is not ready, or its agent is too old for volumes; `wharf get nodes` shows its state")]
     NotReady(String),
     #[error("no other node can take the replica: {0}")]
     NoTarget(String),
+    #[error("no other node is ready and takes replicas; `wharf get nodes` shows their states")]
+    NoOtherNode,
+    #[error("the replica cannot run on node {node}, which {reason}; choose another node")]
+    Unfit { node: String, reason: String },
+    /// The text of `explain_conflict`.
+    #[error("{0}")]
+    Conflict(String),
+    #[error("volume {0} is not being copied, so there is nothing to cancel")]
+    NoTransfer(VolumeKey),
+    #[error(
+        "volume {0} has no unknown copy, or several: name one with --copy; `wharf volume describe {0}` lists them"
+    )]
+    NameCopy(VolumeKey),
+    #[error(
+        "no connected node has copy {copy} of volume {volume}; `wharf volume describe {volume}` lists its copies and \
+         their nodes"
+    )]
+    NoCopy { volume: VolumeKey, copy: CopyId },
+    #[error(
+        "copy {copy} of volume {volume} is incomplete: the transfer or restore that wrote it has not finished"
+    )]
+    Partial { volume: VolumeKey, copy: CopyId },
+    #[error("copy {copy} has the present data of volume {volume}; omit --copy to delete the whole volume")]
+    Current { volume: VolumeKey, copy: CopyId },
+}
+
+impl VolumeError {
+    /// Refuses a node as the place for the data of a slot if the replica could not start there.
+    pub fn check_fit(
+        state: &State,
+        observed: &Observations,
+        service: &ServiceKey,
+        slot: Slot,
+        node: NodeId,
+    ) -> Result<(), VolumeError> {
+        match scheduler::unfit(state, observed, service, slot, node) {
+            Some(reason) => {
+                Err(VolumeError::Unfit { node: state.node_name(node), reason: reason.of_one_node() })
+            }
+            None => Ok(()),
+        }
+    }
 }
 
 /// The reason why an image name could not be resolved to a digest.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use model::{
-    AllowRule, Content, Digest, Generation, Millis, Name, Namespace, NodeId, ReplicaRange, Revision,
+    AllowRule, Content, CopyId, Digest, Generation, Millis, Name, Namespace, NodeId, ReplicaRange, Revision,
     RevisionNumber, Service, ServiceKey, ServiceSpec, ValueSet, ValueSetKey, Values, Version, VolumeCopy,
     VolumeKey,
 };
@@ -94,6 +94,12 @@ pub enum VolumeRequest {
     Snapshot { volume: VolumeKey },
     /// Uses a copy that a node has restored from a backup.
     Restore { volume: VolumeKey, copy: VolumeCopy },
+    /// Ends the transfer of a volume. The service continues with the present copy.
+    Cancel { volume: VolumeKey },
+    /// Uses a copy that a node has reported. `None`: the newer copy, or else the newest unknown one.
+    Adopt { volume: VolumeKey, copy: Option<CopyId> },
+    /// Deletes an earlier or unknown copy.
+    RemoveCopy { volume: VolumeKey, copy: CopyId },
     /// Deletes a volume that no service uses.
     Remove { volume: VolumeKey },
     /// Deletes a copy that no replica uses.

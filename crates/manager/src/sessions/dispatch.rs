@@ -39,6 +39,14 @@ impl<C: Codec> Manager<C> {
             let Some(session) = self.sessions.open.get(&id).filter(|open| open.is_confirmed) else {
                 continue;
             };
+            // The planner is about to stop such a replica, which marks the node as dirty again. After the restore of a
+            // cluster backup, the node would start it meanwhile.
+            let is_outdated = |replica: &Arc<Replica>| {
+                replica.desired != Desired::Stopped && self.reported_copies().is_outdated(replica)
+            };
+            if self.state.replicas_on(node).any(is_outdated) {
+                continue;
+            }
             let sent = |id: &ReplicaId| session.sent.as_ref()?.get(id).copied();
             let replicas: Vec<_> = self
                 .state
@@ -49,15 +57,15 @@ impl<C: Codec> Manager<C> {
                 .into_iter()
                 .map(|(replica, sent)| (replica.id, self.desired_on_node(now, &replica, sent)))
                 .collect();
-            let orders = volume_orders(&self.state, &self.observed, node);
+            let orders = volume_orders(self.reported_copies(), node);
             let Some(session) = self.sessions.open.get_mut(&id) else { continue };
-            if let Some(dispatch) = session.next_dispatch(&self.state, wanted) {
-                self.effects.push(Effect::Dispatch { session: id, dispatch });
-            }
-            // After the assignments, so that a node that may be read from has stopped its replicas.
+            // Before the assignments, so that the node has recorded which copy is current before a replica writes to it.
             if session.sent_volumes.as_ref() != Some(&orders) {
                 session.sent_volumes = Some(orders.clone());
                 self.effects.push(Effect::VolumeOrders { session: id, orders });
+            }
+            if let Some(dispatch) = session.next_dispatch(&self.state, wanted) {
+                self.effects.push(Effect::Dispatch { session: id, dispatch });
             }
         }
         self.answer_heartbeats();

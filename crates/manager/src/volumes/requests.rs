@@ -1,15 +1,23 @@
 //! Requests of users that concern volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    CopyId, Name, NodeId, RolloutPhase, ServiceKey, Slot, Timestamp, Transfer, TransferPhase,
-    TransferPurpose, VolumeCopy, VolumeKey,
+    CopyId, Desired, FeatureLevel, Name, NodeId, RolloutPhase, Timestamp, Transfer, TransferKey,
+    TransferPhase, TransferPurpose, VolumeCopy, VolumeKey,
 };
 use scheduler::Decision;
 use store::{Command, Rejected, VolumeChange};
 
+use super::{explain_conflict, transfers::is_released};
 use crate::{Codec, Manager, RequestError, RequestId, VolumeError, VolumeRequest};
+
+/// A transfer that is possible now.
+pub(super) struct PlannedTransfer {
+    key: TransferKey,
+    to: NodeId,
+    volumes: Vec<Name>,
+}
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn volume_request(
@@ -20,110 +28,214 @@ impl<C: Codec> Manager<C> {
     ) -> Result<(), RequestError> {
         let change = match request {
             VolumeRequest::Move { volume, to } => {
-                VolumeChange::Start(self.transfer_of(now, &volume, TransferPurpose::Move, to)?)
+                VolumeChange::Start(self.new_transfer(now, &volume, TransferPurpose::Move, to)?)
             }
             VolumeRequest::Snapshot { volume } => {
-                VolumeChange::Start(self.transfer_of(now, &volume, TransferPurpose::Snapshot, None)?)
+                VolumeChange::Start(self.new_transfer(now, &volume, TransferPurpose::Snapshot, None)?)
+            }
+            VolumeRequest::Cancel { volume } => {
+                let active =
+                    self.proposed_state().volumes().transfer_of(&volume).filter(|last| !last.has_failed());
+                let transfer = active.ok_or(VolumeError::NoTransfer(volume))?.key.clone();
+                VolumeChange::Fail { transfer, reason: "a user cancelled it".to_owned() }
             }
             VolumeRequest::Restore { volume, copy } => VolumeChange::Restore { volume, copy },
+            VolumeRequest::Adopt { volume, copy } => self.adoption(volume, copy)?,
             VolumeRequest::Remove { volume } => VolumeChange::Remove { volume },
+            VolumeRequest::RemoveCopy { volume, copy } => {
+                VolumeChange::Discard { copies: vec![self.removable_copy(volume, copy)?] }
+            }
             VolumeRequest::Discard { copy } => VolumeChange::Discard { copies: vec![copy] },
         };
         self.propose_for_user(id, Command::Volumes { change, at: now })
     }
 
-    fn transfer_of(
+    /// Creates a transfer of a volume. A move includes all other volumes of its slot.
+    pub(super) fn new_transfer(
         &mut self,
         now: Timestamp,
         volume: &VolumeKey,
         purpose: TransferPurpose,
         to: Option<NodeId>,
     ) -> Result<Transfer, RequestError> {
-        let state = self.proposed_state();
-        if state.volumes().get(volume).is_none() {
+        if self.proposed_state().volumes().get(volume).is_none() {
             return Err(RequestError::Rejected(vec![Rejected::NoVolume(volume.clone())]));
         }
-        let service = state.slot_user(volume).cloned();
-        let service = service.ok_or_else(|| VolumeError::Unused(volume.clone()))?;
-        let mut transfer = self.new_transfer(now, &service, volume.slot, purpose, to)?;
-        if purpose == TransferPurpose::Snapshot {
-            transfer.copies.retain(|name, _| *name == volume.name);
-        }
-        Ok(transfer)
+        let PlannedTransfer { key, to, volumes } = self.plan_transfer(volume, purpose, to)?;
+        let copies = volumes.into_iter().map(|name| (name, CopyId(self.ids.next_u64()))).collect();
+        Ok(Transfer { key, purpose, to, copies, phase: TransferPhase::Copying, started_at: now })
     }
 
-    /// Creates a transfer of all volumes of a slot. Without a target, the scheduler chooses one.
-    pub(super) fn new_transfer(
-        &mut self,
-        now: Timestamp,
-        service: &ServiceKey,
-        slot: Slot,
+    /// Checks that an existing volume can be transferred. Without a target, it chooses one.
+    pub(super) fn plan_transfer(
+        &self,
+        volume: &VolumeKey,
         purpose: TransferPurpose,
         to: Option<NodeId>,
-    ) -> Result<Transfer, VolumeError> {
-        let state = self.proposed_state();
-        let phase = state.service(service).map(|service| &service.rollout.phase);
-        if matches!(phase, Some(RolloutPhase::Paused { .. })) {
-            return Err(VolumeError::Paused(service.clone()));
+    ) -> Result<PlannedTransfer, VolumeError> {
+        let (copies, state) = (self.proposed_copies(), self.proposed_state());
+        let (key, mut sources) = self.volumes_with(volume)?;
+        let service = key.service().and_then(|service| state.service(service));
+        let paused = service.filter(|service| matches!(service.rollout.phase, RolloutPhase::Paused { .. }));
+        if let Some(paused) = paused.filter(|_| !is_released(copies, &key, purpose)) {
+            return Err(VolumeError::Paused(paused.key.clone()));
         }
-        let volumes = self.slot_volumes(service, slot);
-        let is_down = |id: NodeId| state.node(id).is_none_or(|node| node.down_since.is_some());
-        if let Some(copy) = volumes.values().find(|copy| is_down(copy.node)) {
-            return Err(VolumeError::SourceDown(self.name_of(copy.node)));
+        if purpose == TransferPurpose::Snapshot {
+            sources.retain(|name, _| *name == volume.name);
         }
+        for (name, copy) in &sources {
+            if let Some(conflict) =
+                explain_conflict(copies, &VolumeKey { name: name.clone(), ..volume.clone() })
+            {
+                return Err(VolumeError::Conflict(conflict));
+            }
+            if state.node(copy.node).is_none_or(|node| node.down_since.is_some()) {
+                return Err(VolumeError::SourceDown(state.node_name(copy.node)));
+            }
+        }
+        let present: BTreeSet<NodeId> = sources.values().map(|copy| copy.node).collect();
         let to = match (purpose, to) {
-            (TransferPurpose::Snapshot, _) => self.node_of_snapshot(&volumes)?,
-            (_, Some(to)) => self.check_target(to, &volumes)?,
-            (_, None) => self.choose_target(service, slot, &volumes)?,
+            (TransferPurpose::Snapshot, _) => self.node_of_snapshot(&present)?,
+            (_, Some(to)) => self.check_target(&key, to, &present)?,
+            // After a failure, another node may have more space.
+            (_, None) => {
+                let failed = state.volumes().transfer_of(volume).filter(|last| last.has_failed());
+                let avoided = present.iter().copied().chain(failed.map(|last| last.to)).collect();
+                self.choose_target(&key, &avoided).or_else(|_| self.choose_target(&key, &present))?
+            }
         };
-        if !self.supports_volumes(to) {
-            return Err(VolumeError::NotReady(self.name_of(to)));
+        if !self.observed.node(to).is_some_and(|report| report.level >= FeatureLevel::VOLUMES) {
+            return Err(VolumeError::NotReady(state.node_name(to)));
         }
-        let copies = volumes.into_keys().map(|name| (name, CopyId(self.ids.next_u64()))).collect();
-        let (service, phase) = (service.clone(), TransferPhase::Copying);
-        Ok(Transfer { service, slot, purpose, to, copies, phase, started_at: now })
+        Ok(PlannedTransfer { key, to, volumes: sources.into_keys().collect() })
+    }
+
+    /// Returns the volumes that move together with one, and their current copies.
+    fn volumes_with(
+        &self,
+        volume: &VolumeKey,
+    ) -> Result<(TransferKey, BTreeMap<Name, VolumeCopy>), VolumeError> {
+        let state = self.proposed_state();
+        let current = |name: &Name| {
+            let known = state.volumes().get(&VolumeKey { name: name.clone(), ..volume.clone() })?;
+            Some((name.clone(), known.current))
+        };
+        let Some(service) = state.mounting_service(volume) else {
+            return match state.slot_user(volume) {
+                Some(service) => {
+                    Err(VolumeError::Leaving { volume: volume.clone(), service: service.clone() })
+                }
+                None => {
+                    Ok((TransferKey::Unused(volume.clone()), current(&volume.name).into_iter().collect()))
+                }
+            };
+        };
+        let revision = state.revision(&service.key, service.revision);
+        let sources =
+            revision.into_iter().flat_map(|revision| revision.template.volumes()).filter_map(current);
+        Ok((TransferKey::Slot { service: service.key.clone(), slot: volume.slot }, sources.collect()))
     }
 
     /// Returns the present node. It has to start the successor of the replica.
-    fn node_of_snapshot(&self, volumes: &BTreeMap<Name, VolumeCopy>) -> Result<NodeId, VolumeError> {
-        let node = volumes.values().next().map(|copy| copy.node).ok_or(VolumeError::NoData)?;
-        match self.proposed_state().node(node).is_some_and(|node| node.scheduling.is_open()) {
+    fn node_of_snapshot(&self, present: &BTreeSet<NodeId>) -> Result<NodeId, VolumeError> {
+        let (state, node) = (self.proposed_state(), *present.first().ok_or(VolumeError::NoData)?);
+        match state.node(node).is_some_and(|node| node.scheduling.is_open()) {
             true => Ok(node),
-            false => Err(VolumeError::CannotRestart(self.name_of(node))),
+            false => Err(VolumeError::CannotRestart(state.node_name(node))),
         }
     }
 
-    fn check_target(&self, to: NodeId, volumes: &BTreeMap<Name, VolumeCopy>) -> Result<NodeId, VolumeError> {
-        let node = self.proposed_state().node(to);
-        let name = self.name_of(to);
-        if volumes.values().all(|copy| copy.node == to) {
+    fn check_target(
+        &self,
+        key: &TransferKey,
+        to: NodeId,
+        present: &BTreeSet<NodeId>,
+    ) -> Result<NodeId, VolumeError> {
+        let state = self.proposed_state();
+        let name = state.node_name(to);
+        if present.iter().all(|node| *node == to) {
             return Err(VolumeError::AlreadyThere(name));
         }
-        if !node.is_some_and(|node| node.scheduling.is_open()) {
+        if !state.node(to).is_some_and(|node| node.scheduling.is_open()) {
             return Err(VolumeError::Cordoned(name));
         }
         if !self.observed.is_ready(to) {
             return Err(VolumeError::NotReady(name));
         }
-        Ok(to)
+        match key.service() {
+            Some(service) => {
+                VolumeError::check_fit(state, &self.observed, service, key.slot(), to).map(|()| to)
+            }
+            None => Ok(to),
+        }
     }
 
-    fn choose_target(
-        &self,
-        service: &ServiceKey,
-        slot: Slot,
-        volumes: &BTreeMap<Name, VolumeCopy>,
-    ) -> Result<NodeId, VolumeError> {
+    /// Returns the node that the scheduler prefers for the replica. An unused volume goes to the node with the fewest.
+    fn choose_target(&self, key: &TransferKey, except: &BTreeSet<NodeId>) -> Result<NodeId, VolumeError> {
         let state = self.proposed_state();
-        let present = volumes.values().map(|copy| copy.node).collect();
-        match scheduler::place_elsewhere(state, &self.observed, service, slot, &present) {
+        let Some(service) = key.service() else {
+            let open = state.nodes().filter(|node| node.scheduling.is_open()).map(|node| node.info.id);
+            let ready = open.filter(|node| self.observed.is_ready(*node) && !except.contains(node));
+            let volumes =
+                |node: &NodeId| state.volumes().iter().filter(|one| one.current.node == *node).count();
+            return ready.min_by_key(volumes).ok_or(VolumeError::NoOtherNode);
+        };
+        match scheduler::place_elsewhere(state, &self.observed, service, key.slot(), except) {
             Some(Decision::Placed { node, .. }) => Ok(node),
+            Some(Decision::Unplaceable { reason, .. }) if reason.nodes == 0 => Err(VolumeError::NoOtherNode),
             Some(Decision::Unplaceable { reason, .. }) => Err(VolumeError::NoTarget(reason.to_string())),
             None => Err(VolumeError::NoData),
         }
     }
 
-    fn name_of(&self, node: NodeId) -> String {
-        self.proposed_state().node(node).map_or_else(|| node.to_string(), |node| node.info.name.to_string())
+    /// Chooses the copy to adopt: the named one, or else the newer one, or else the only unknown one.
+    fn adoption(&self, volume: VolumeKey, named: Option<CopyId>) -> Result<VolumeChange, VolumeError> {
+        let (copies, state) = (self.proposed_copies(), self.proposed_state());
+        let id = match named.or_else(|| copies.newer(&volume)) {
+            Some(id) => id,
+            None => {
+                let complete = copies.unknown(&volume).into_iter().filter(|unknown| !unknown.is_partial);
+                let ids: Vec<CopyId> = complete.map(|unknown| unknown.copy.id).collect();
+                // The newest that any node has heard of, or the only one.
+                let latest = copies.latest(&volume).map(|latest| latest.id).filter(|id| ids.contains(id));
+                let only = ids.first().copied().filter(|_| ids.len() == 1);
+                latest.or(only).ok_or_else(|| VolumeError::NameCopy(volume.clone()))?
+            }
+        };
+        let found =
+            copies.held(&volume).find(|(copy, _)| copy.id == id && !state.volumes().is_unwanted(*copy));
+        let (copy, held) = found.ok_or_else(|| VolumeError::NoCopy { volume: volume.clone(), copy: id })?;
+        let incoming = state.volumes().transfer_of(&volume).filter(|last| !last.has_failed());
+        if held.is_partial || incoming.is_some_and(|transfer| transfer.copies.values().any(|new| *new == id))
+        {
+            return Err(VolumeError::Partial { volume, copy: id });
+        }
+        // A replica that runs stops for the adoption, so its successor has to be able to start.
+        if let Some(service) = state.mounting_service(&volume) {
+            let mut slot = state.replicas_of(&service.key).filter(|replica| replica.slot == volume.slot);
+            if slot.any(|replica| replica.desired == Desired::Running && replica.node.is_some()) {
+                VolumeError::check_fit(state, &self.observed, &service.key, volume.slot, copy.node)?;
+            }
+        }
+        let above = copies.latest(&volume).map(|latest| latest.generation).unwrap_or_default();
+        Ok(VolumeChange::Adopt { volume, copy, above })
+    }
+
+    /// Finds an earlier or unknown copy that a user wants to delete.
+    fn removable_copy(&self, volume: VolumeKey, id: CopyId) -> Result<VolumeCopy, VolumeError> {
+        let (copies, state) = (self.proposed_copies(), self.proposed_state());
+        let known = state.volumes().get(&volume);
+        let kept = known.into_iter().flat_map(|known| &known.kept).map(|kept| kept.copy);
+        let unknown = copies.unknown(&volume).into_iter().map(|unknown| unknown.copy);
+        match unknown.chain(kept).find(|copy| copy.id == id) {
+            Some(_) if copies.newer(&volume) == Some(id) => {
+                Err(VolumeError::Conflict(explain_conflict(copies, &volume).unwrap_or_default()))
+            }
+            Some(copy) => Ok(copy),
+            None if known.is_some_and(|known| known.current.id == id) => {
+                Err(VolumeError::Current { volume, copy: id })
+            }
+            None => Err(VolumeError::NoCopy { volume, copy: id }),
+        }
     }
 }

@@ -147,6 +147,7 @@ impl LargeCluster {
         Event::SessionOpened {
             session: SessionId(self.sessions),
             hello: Hello {
+                volumes: Default::default(),
                 info,
                 sent_at: None,
                 observed,

@@ -9,6 +9,8 @@ use model::{
     Subnet, Timeline, Timestamp, TunnelKey,
 };
 
+use crate::node_volumes::NodeVolumes;
+
 #[derive(Debug)]
 pub(crate) struct Agent {
     pub(crate) ahead_ms: i64,
@@ -23,6 +25,7 @@ pub(crate) struct Agent {
     pub(crate) level: FeatureLevel,
     pub(crate) assigned: BTreeMap<ReplicaId, Assignment>,
     pub(crate) seen: BTreeMap<ReplicaId, Observed>,
+    pub(crate) volumes: NodeVolumes,
     sequence: u64,
 }
 
@@ -51,6 +54,7 @@ impl Agent {
             level: FeatureLevel::FIRST,
             assigned: BTreeMap::new(),
             seen: BTreeMap::new(),
+            volumes: NodeVolumes::default(),
             sequence: 0,
         }
     }
@@ -67,6 +71,7 @@ impl Agent {
             observed: self.seen.values().cloned().collect(),
             images: self.images.clone(),
             level: self.level,
+            volumes: self.volumes.inventory.clone(),
             tunnel_key: Some(TunnelKey([self.node.0 as u8; 32])),
         }
     }
@@ -150,6 +155,9 @@ impl Agent {
     pub(crate) fn obey(&mut self, now: Timestamp) -> Vec<Observed> {
         let mut reports = Vec::new();
         for (id, desired) in self.assigned.iter().map(|(id, one)| (*id, one.desired)).collect::<Vec<_>>() {
+            if desired != Desired::Stopped {
+                self.volumes.prepare(&self.assigned[&id]);
+            }
             let before = self.seen.get(&id).cloned();
             let is_over = before.as_ref().is_some_and(|seen| seen.phase >= Phase::Completed);
             let report = match desired {

@@ -43,6 +43,14 @@ impl Checks {
         }
     }
 
+    /// Checks a cluster whose history begins with a snapshot.
+    pub(crate) fn after(table: Table, snapshot: &consensus::Snapshot) -> Checks {
+        let state = table.decode_snapshot(&snapshot.data).unwrap();
+        let indexes = [state.version().0, snapshot.meta.index];
+        let committed = indexes.map(|index| (index, (snapshot.meta.term, state.clone()))).into();
+        Checks { committed, ..Checks::new(table) }
+    }
+
     /// Forgets the requests to a server that crashed: they are never answered.
     pub(crate) fn member_died(&mut self, id: u64) {
         self.published.remove(&id);

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use consensus::PeerMessage;
-use manager::{Effect, Event, ReadId, Request, RequestId, SessionId};
+use manager::{
+    Effect, Event, ReadId, Request, RequestId, SessionId, force_new_cluster::single_member_snapshot,
+};
 use model::{FeatureLevel, MemberId, Millis, NodeId, Timestamp};
+use store::State;
 
 use crate::{agent::Agent, checks::Checks, codec::Table, member::Member, print::Printer};
 
@@ -57,6 +60,17 @@ impl Cluster {
         };
         (1..=members).for_each(|id| cluster.start(id));
         cluster
+    }
+
+    /// Replaces all servers by one with the state of a backup, as `wharf cluster restore` does.
+    pub(crate) fn restore(&mut self, backup: State) {
+        self.members.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.crash(id, 0));
+        let last = (backup.version().0 + 1_000_000, 1);
+        let snapshot = single_member_snapshot(&self.table, backup, last, MemberId(1), None, self.now);
+        self.checks = Checks::after(self.table.clone(), &snapshot);
+        self.members = BTreeMap::from([(1, Member::restored(snapshot))]);
+        self.start(1);
+        self.settle();
     }
 
     pub(crate) fn join(&mut self, id: u64) {
@@ -184,10 +198,11 @@ impl Cluster {
                 self.members.get_mut(&id).unwrap().snapshot = Some((meta, state));
             }
             Effect::Publish(view) => self.checks.published(id, view, &self.members),
-            Effect::MembersReply { .. }
-            | Effect::HeartbeatReply { .. }
-            | Effect::Directory { .. }
-            | Effect::VolumeOrders { .. } => {}
+            Effect::VolumeOrders { session, orders } => {
+                let to = self.agents.values_mut().find(|agent| agent.session == Some((id, session)));
+                to.into_iter().for_each(|agent| agent.volumes.hear(orders.clone()));
+            }
+            Effect::MembersReply { .. } | Effect::HeartbeatReply { .. } | Effect::Directory { .. } => {}
             Effect::Removed { .. } => self.members.get_mut(&id).unwrap().manager = None,
             Effect::Fatal { reason } => {
                 assert!(self.is_mixed, "server {id} gives up: {reason}");
@@ -318,7 +333,15 @@ impl Cluster {
                 let agent = self.agents.get_mut(&node).unwrap();
                 let sent_at = agent.clock(self.now);
                 let observed = agent.obey(sent_at);
-                let Some((at, session)) = agent.session.filter(|_| !observed.is_empty()) else { continue };
+                let Some((at, session)) = agent.session else { continue };
+                if let Some(report) = agent.volumes.obey() {
+                    is_quiet = false;
+                    self.deliver(at, vec![Event::SessionVolumes { session, report }]);
+                    self.settle();
+                }
+                if observed.is_empty() {
+                    continue;
+                }
                 is_quiet = false;
                 let report =
                     manager::Report { observed, sent_at: Some(sent_at), ..manager::Report::default() };

@@ -73,6 +73,13 @@ impl Member {
         Member { contacts, ..Member::begin(id, Recovered::joining(id)) }
     }
 
+    /// The only server of a cluster that was restored from a backup.
+    pub(crate) fn restored(snapshot: Snapshot) -> Member {
+        let hard_state = HardState { term: snapshot.meta.term, vote: 0, commit: snapshot.meta.index };
+        let recovered = Recovered { id: 1, hard_state, snapshot: Some(snapshot), entries: Vec::new() };
+        Member { level: FeatureLevel::NEWEST, lives: 100, ..Member::begin(1, recovered) }
+    }
+
     fn begin(id: u64, recovered: Recovered) -> Member {
         let Recovered { hard_state, snapshot, entries, .. } = recovered;
         Member {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use manager::{Amendment, Declaration};
 use model::{
-    AllowRule, Bytes, ContainerSpec, EnvValue, ImageRef, Millis, Name, OnFailure, OnPartition, Port,
-    Protocol, ReplicaTemplate, ServiceKey, ServiceSpec, SessionAffinity, Source, TextPart, TextTemplate,
-    UpdatePolicy, ValueRef, ValueSetKind, Version,
+    AllowRule, Bytes, ContainerSpec, EnvValue, ImageRef, Millis, Mount, Name, OnDrain, OnFailure,
+    OnPartition, Port, Protocol, ReplicaTemplate, ServiceKey, ServiceSpec, SessionAffinity, Source, TextPart,
+    TextTemplate, UpdatePolicy, ValueRef, ValueSetKind, Version,
 };
 
 use crate::codec::{BYTES, LEVEL};
@@ -93,6 +93,13 @@ pub(crate) fn set(declaration: &mut Declaration, field: &str) -> Option<()> {
             protocol: Protocol::Tcp,
             publish: Some(value.parse().ok()?),
         }),
+        "volume" => template.main.mounts.push(Mount::Volume {
+            name: Name::new(value).unwrap(),
+            target: format!("/{value}"),
+            size: None,
+            read_only: false,
+        }),
+        "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,
         "from" => declaration.spec.allow_from = Some(rules(value)),
         "dual-stack" => declaration.spec.dual_stack = value.parse().ok()?,
         "affinity" => {

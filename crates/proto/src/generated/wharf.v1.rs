@@ -1326,6 +1326,9 @@ pub struct Unplaceable {
     /// The volumes of the replica that have data. If there are any, the numbers concern only their node.
     #[prost(message, repeated, tag = "15")]
     pub volumes: ::prost::alloc::vec::Vec<BoundVolume>,
+    /// Why it is uncertain which data the replica has to use, with advice. The numbers do not matter then.
+    #[prost(string, optional, tag = "16")]
+    pub volume_conflict: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BoundVolume {
@@ -1827,6 +1830,9 @@ pub struct Volume {
     pub kept: ::prost::alloc::vec::Vec<volume::KeptCopy>,
     #[prost(uint64, tag = "4")]
     pub created_at_unix_ms: u64,
+    /// Grows whenever another copy becomes the current one. 0 for copies from before feature level 15.
+    #[prost(uint64, tag = "5")]
+    pub generation: u64,
 }
 /// Nested message and enum types in `Volume`.
 pub mod volume {
@@ -1857,6 +1863,9 @@ pub struct VolumeTransfer {
     >,
     #[prost(uint64, tag = "6")]
     pub started_at_unix_ms: u64,
+    /// No service mounts the volume. `service` then has the namespace and the name of the volume.
+    #[prost(bool, tag = "10")]
+    pub is_unused: bool,
     #[prost(oneof = "volume_transfer::Phase", tags = "7, 8, 9")]
     pub phase: ::core::option::Option<volume_transfer::Phase>,
 }
@@ -1935,7 +1944,7 @@ pub mod volume_transfer {
 pub struct VolumeChange {
     #[prost(uint64, tag = "9")]
     pub at_unix_ms: u64,
-    #[prost(oneof = "volume_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "volume_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 10, 11")]
     pub kind: ::core::option::Option<volume_change::Kind>,
 }
 /// Nested message and enum types in `VolumeChange`.
@@ -1946,6 +1955,19 @@ pub mod volume_change {
         pub service: ::core::option::Option<super::ServiceKey>,
         #[prost(uint32, tag = "2")]
         pub slot: u32,
+        /// See `VolumeTransfer`.
+        #[prost(bool, tag = "3")]
+        pub is_unused: bool,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Adopt {
+        #[prost(message, optional, tag = "1")]
+        pub volume: ::core::option::Option<super::VolumeKey>,
+        #[prost(message, optional, tag = "2")]
+        pub copy: ::core::option::Option<super::VolumeCopy>,
+        /// The new generation is higher than this one.
+        #[prost(uint64, tag = "3")]
+        pub above: u64,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Fail {
@@ -1994,6 +2016,12 @@ pub mod volume_change {
         /// The nodes have removed these copies.
         #[prost(message, tag = "8")]
         Forget(CopyIds),
+        /// Makes an existing copy the current one.
+        #[prost(message, tag = "10")]
+        Adopt(Adopt),
+        /// The cluster's time is set from this time to that of the command. Deadlines keep their distance.
+        #[prost(uint64, tag = "11")]
+        ShiftTimeFromUnixMs(u64),
     }
 }
 /// The work of a node for volumes. Complete: what is not listed has ended.
@@ -2008,6 +2036,9 @@ pub struct VolumeOrders {
     /// The ids of copies that the node deletes.
     #[prost(fixed64, repeated, tag = "3")]
     pub unwanted: ::prost::alloc::vec::Vec<u64>,
+    /// The current copies of the volumes of which the node has any copy. It stores the newest that it hears of.
+    #[prost(message, repeated, tag = "4")]
+    pub current: ::prost::alloc::vec::Vec<CurrentCopy>,
 }
 /// Nested message and enum types in `VolumeOrders`.
 pub mod volume_orders {
@@ -2031,6 +2062,42 @@ pub mod volume_orders {
         pub node: u64,
     }
 }
+/// The copy of a volume that replicas use, or used at some time.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CurrentCopy {
+    #[prost(message, optional, tag = "1")]
+    pub volume: ::core::option::Option<VolumeKey>,
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    #[prost(uint64, tag = "3")]
+    pub generation: u64,
+}
+/// Everything that a node knows about volumes by itself.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeInventory {
+    #[prost(message, repeated, tag = "1")]
+    pub copies: ::prost::alloc::vec::Vec<volume_inventory::HeldCopy>,
+    /// The newest copy of each volume that leaders have named to the node.
+    #[prost(message, repeated, tag = "2")]
+    pub history: ::prost::alloc::vec::Vec<CurrentCopy>,
+}
+/// Nested message and enum types in `VolumeInventory`.
+pub mod volume_inventory {
+    /// A directory on the node.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct HeldCopy {
+        #[prost(message, optional, tag = "1")]
+        pub volume: ::core::option::Option<super::VolumeKey>,
+        #[prost(fixed64, tag = "2")]
+        pub id: u64,
+        /// A transfer or a restore has begun to write it, and has not finished.
+        #[prost(bool, tag = "3")]
+        pub is_partial: bool,
+        /// Why the node could not delete it as ordered. It tries again.
+        #[prost(string, optional, tag = "4")]
+        pub removal_problem: ::core::option::Option<::prost::alloc::string::String>,
+    }
+}
 /// The state of a node's work for volumes. Complete.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeReport {
@@ -2039,6 +2106,9 @@ pub struct VolumeReport {
     /// Copies in `VolumeOrders.unwanted` that the node does not have any more.
     #[prost(fixed64, repeated, tag = "2")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
+    /// Absent if it has not changed.
+    #[prost(message, optional, tag = "3")]
+    pub inventory: ::core::option::Option<VolumeInventory>,
 }
 /// Nested message and enum types in `VolumeReport`.
 pub mod volume_report {
@@ -2121,6 +2191,25 @@ pub struct ListVolumesResponse {
     /// The server's time, from which to calculate ages.
     #[prost(uint64, tag = "3")]
     pub now_unix_ms: u64,
+    /// Sorted like `volumes`, which need not contain their volumes.
+    #[prost(message, repeated, tag = "4")]
+    pub unknown_copies: ::prost::alloc::vec::Vec<UnknownCopy>,
+}
+/// A copy that a node has and the cluster's state does not mention. Only users adopt or delete it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnknownCopy {
+    #[prost(message, optional, tag = "1")]
+    pub volume: ::core::option::Option<VolumeKey>,
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    #[prost(string, tag = "3")]
+    pub node_name: ::prost::alloc::string::String,
+    /// See `VolumeInventory.HeldCopy`.
+    #[prost(bool, tag = "4")]
+    pub is_partial: bool,
+    /// It has replaced the current copy in a part of the cluster's history that was lost.
+    #[prost(bool, tag = "5")]
+    pub is_newer: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeStatus {
@@ -2144,6 +2233,12 @@ pub struct VolumeStatus {
     /// The progress of the transfer; absent if the node has not reported it.
     #[prost(message, optional, tag = "6")]
     pub progress: ::core::option::Option<volume_report::Progress>,
+    /// Why no replica may use the volume, with advice; absent if its data is certain.
+    #[prost(string, optional, tag = "7")]
+    pub conflict: ::core::option::Option<::prost::alloc::string::String>,
+    /// Its node is drained, and its service has `onDrain: move`.
+    #[prost(bool, tag = "8")]
+    pub is_moved_by_drain: bool,
 }
 /// Moves the data of a slot to another node: this volume and all others that the same replica uses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2159,7 +2254,40 @@ pub struct MoveVolumeResponse {
     #[prost(string, tag = "1")]
     pub node_name: ::prost::alloc::string::String,
 }
-/// Deletes a volume that no service uses, with its data.
+/// Changes the copies of a volume.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeVolumeRequest {
+    #[prost(message, optional, tag = "1")]
+    pub volume: ::core::option::Option<VolumeKey>,
+    #[prost(oneof = "change_volume_request::Change", tags = "2, 3, 4")]
+    pub change: ::core::option::Option<change_volume_request::Change>,
+}
+/// Nested message and enum types in `ChangeVolumeRequest`.
+pub mod change_volume_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Cancel {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Adopt {
+        /// Absent: the newer copy, or else the newest unknown one.
+        #[prost(fixed64, optional, tag = "1")]
+        pub copy: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        /// Ends the transfer of the volume. The service continues with the present copy.
+        #[prost(message, tag = "2")]
+        Cancel(Cancel),
+        /// Makes an unknown or earlier copy the current one.
+        #[prost(message, tag = "3")]
+        Adopt(Adopt),
+        /// Deletes the earlier or unknown copy with this id. The answer follows when its node has freed the space.
+        #[prost(fixed64, tag = "4")]
+        RemoveCopy(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeVolumeResponse {}
+/// Deletes a volume that no service uses, with its data. The answer follows when the nodes have freed the space.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveVolumeRequest {
     #[prost(message, optional, tag = "1")]
@@ -4565,6 +4693,30 @@ pub mod control_client {
                 .insert(GrpcMethod::new("wharf.v1.Control", "MoveVolume"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn change_volume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeVolumeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/ChangeVolume",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "ChangeVolume"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn remove_volume(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveVolumeRequest>,
@@ -4970,6 +5122,13 @@ pub mod control_server {
             request: tonic::Request<super::MoveVolumeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::MoveVolumeResponse>,
+            tonic::Status,
+        >;
+        async fn change_volume(
+            &self,
+            request: tonic::Request<super::ChangeVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeVolumeResponse>,
             tonic::Status,
         >;
         async fn remove_volume(
@@ -5630,6 +5789,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MoveVolumeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/ChangeVolume" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeVolumeSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ChangeVolumeRequest>
+                    for ChangeVolumeSvc<T> {
+                        type Response = super::ChangeVolumeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeVolumeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::change_volume(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeVolumeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -6455,6 +6659,9 @@ pub struct Hello {
     /// The public key (Curve25519) with which the node encrypts packets to others. Absent if it cannot encrypt.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub tunnel_key: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Absent if it is empty, and for agents below feature level 15.
+    #[prost(message, optional, tag = "8")]
+    pub volumes: ::core::option::Option<VolumeInventory>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Report {

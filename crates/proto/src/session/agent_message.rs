@@ -2,7 +2,7 @@
 
 use model::{
     Bytes, Event, EventKind, Exit, FeatureLevel, HostTrust, MilliCpu, Name, NodeId, NodeImage, NodeInfo,
-    Observed, ReplicaId, ServiceKey, Slot, Stop, Timestamp, TunnelKey, Usage, VolumeReport,
+    Observed, ReplicaId, ServiceKey, Slot, Stop, Timestamp, TunnelKey, Usage, VolumeInventory, VolumeReport,
 };
 
 use crate::{
@@ -59,6 +59,7 @@ pub struct Hello {
     pub sent_at: Option<Timestamp>,
     /// `None` if the node cannot encrypt packets to others.
     pub tunnel_key: Option<TunnelKey>,
+    pub volumes: VolumeInventory,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -116,6 +117,9 @@ impl From<&AgentMessage> for v1::AgentMessage {
                 level: hello.level.0,
                 said_at_unix_ms: hello.sent_at.map(|at| at.0),
                 tunnel_key: hello.tunnel_key.map(directory::tunnel_key_to_wire),
+                volumes: Some(&hello.volumes)
+                    .filter(|volumes| **volumes != VolumeInventory::default())
+                    .map(Into::into),
             }),
             AgentMessage::Report(report) => Message::Report(v1::Report {
                 observed: report.observed.iter().map(Into::into).collect(),
@@ -210,6 +214,7 @@ impl TryFrom<v1::Hello> for Hello {
             observed: field::list(wire.observed, "observed")?,
             images: field::list(wire.images, "images")?,
             level: FeatureLevel::from_wire(wire.level),
+            volumes: wire.volumes.unwrap_or_default().try_into().within("volumes")?,
             sent_at: wire.said_at_unix_ms.map(Timestamp),
             tunnel_key: wire.tunnel_key.map(directory::tunnel_key).transpose()?,
         })

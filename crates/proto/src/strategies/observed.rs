@@ -176,8 +176,18 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
     };
     let images = || vec(image(), 0..3);
     let sent_at = || option::of(any::<u64>().prop_map(Timestamp));
-    let hello = (any::<u64>(), node_info(), observed(), images(), level(), sent_at(), tunnel_key()).prop_map(
-        |(protocol_version, node, observed, images, level, sent_at, tunnel_key)| Hello {
+    let hello = (
+        any::<u64>(),
+        node_info(),
+        observed(),
+        images(),
+        level(),
+        sent_at(),
+        tunnel_key(),
+        super::volumes::inventory(),
+    )
+        .prop_map(|(protocol_version, node, observed, images, level, sent_at, tunnel_key, volumes)| Hello {
+            volumes,
             protocol_version,
             node,
             observed,
@@ -185,8 +195,7 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
             level,
             sent_at,
             tunnel_key,
-        },
-    );
+        });
     let report = (observed(), vec(container_exit(), 0..3), sent_at(), tunnel_key())
         .prop_map(|(observed, exits, sent_at, tunnel_key)| Report { observed, exits, sent_at, tunnel_key });
     prop_oneof![

@@ -326,35 +326,46 @@ fn unplaceable() -> impl Strategy<Value = Unplaceable> {
     let lacking = btree_map("[a-z]{1,3}=[a-z]{1,3}", any::<u32>(), 0..3);
     let refused = btree_map(text(), any::<u32>(), 0..3);
     let volumes = vec((text(), text()).prop_map(|(volume, node)| BoundVolume { volume, node }), 0..3);
-    (any::<[u32; 8]>(), lacking, (refused, volumes), cpu(), size(), cpu(), size()).prop_map(
-        |(
-            [nodes, not_ready, cordoned, too_old, too_little_cpu, too_little_memory, no_image, no_address],
-            lacking,
-            (refused, volumes),
-            wants_cpu,
-            wants_memory,
-            free,
-            most_free,
-        )| {
-            Unplaceable {
-                volumes,
-                nodes,
-                not_ready,
-                cordoned,
+    (any::<[u32; 8]>(), lacking, (refused, volumes, option::of(text())), cpu(), size(), cpu(), size())
+        .prop_map(
+            |(
+                [
+                    nodes,
+                    not_ready,
+                    cordoned,
+                    too_old,
+                    too_little_cpu,
+                    too_little_memory,
+                    no_image,
+                    no_address,
+                ],
                 lacking,
-                too_old,
-                too_little_cpu,
-                too_little_memory,
+                (refused, volumes, volume_conflict),
                 wants_cpu,
                 wants_memory,
-                most_free_cpu: free,
-                most_free_memory: most_free,
-                no_image,
-                no_address,
-                refused,
-            }
-        },
-    )
+                free,
+                most_free,
+            )| {
+                Unplaceable {
+                    volumes,
+                    volume_conflict,
+                    nodes,
+                    not_ready,
+                    cordoned,
+                    lacking,
+                    too_old,
+                    too_little_cpu,
+                    too_little_memory,
+                    wants_cpu,
+                    wants_memory,
+                    most_free_cpu: free,
+                    most_free_memory: most_free,
+                    no_image,
+                    no_address,
+                    refused,
+                }
+            },
+        )
 }
 
 pub(crate) fn waiting_on() -> impl Strategy<Value = WaitingOn> {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use model::{
-    CopyId, CopyProgress, CopyState, IncomingCopy, KeptCopy, Name, Transfer, TransferPhase, TransferPurpose,
-    Volume, VolumeCopy, VolumeKey, VolumeOrders, VolumeReport,
+    CopyHistory, CopyId, CopyProgress, CopyState, CurrentCopy, HeldCopy, IncomingCopy, KeptCopy, Name,
+    Transfer, TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeGeneration,
+    VolumeInventory, VolumeKey, VolumeOrders, VolumeReport,
 };
 use proptest::{
     collection::{btree_map, vec},
@@ -31,14 +32,34 @@ fn volume_key() -> impl Strategy<Value = VolumeKey> {
     (key(), slot()).prop_map(|(key, slot)| VolumeKey { namespace: key.namespace, name: key.name, slot })
 }
 
+fn generation() -> impl Strategy<Value = VolumeGeneration> {
+    any::<u64>().prop_map(VolumeGeneration)
+}
+
+fn transfer_key() -> impl Strategy<Value = TransferKey> {
+    prop_oneof![
+        (key(), slot()).prop_map(|(service, slot)| TransferKey::Slot { service, slot }),
+        volume_key().prop_map(TransferKey::Unused),
+    ]
+}
+
+fn current() -> impl Strategy<Value = BTreeMap<VolumeKey, CurrentCopy>> {
+    let copy = (generation(), copy_id()).prop_map(|(generation, id)| CurrentCopy { generation, id });
+    btree_map(volume_key(), copy, 0..3)
+}
+
+pub(super) fn inventory() -> impl Strategy<Value = VolumeInventory> {
+    let held = (copy_id(), any::<bool>(), option::of(text()))
+        .prop_map(|(id, is_partial, removal_problem)| HeldCopy { id, is_partial, removal_problem });
+    (btree_map(volume_key(), vec(held, 1..3), 0..3), current())
+        .prop_map(|(copies, history)| VolumeInventory { copies, history: CopyHistory(history) })
+}
+
 pub(crate) fn volume() -> impl Strategy<Value = Volume> {
     let kept = (copy(), time()).prop_map(|(copy, until)| KeptCopy { copy, until });
-    (volume_key(), copy(), vec(kept, 0..3), time()).prop_map(|(key, current, kept, created_at)| Volume {
-        key,
-        current,
-        kept,
-        created_at,
-    })
+    (volume_key(), copy(), generation(), vec(kept, 0..3), time()).prop_map(
+        |(key, current, generation, kept, created_at)| Volume { generation, key, current, kept, created_at },
+    )
 }
 
 pub(crate) fn transfer() -> impl Strategy<Value = Transfer> {
@@ -52,10 +73,9 @@ pub(crate) fn transfer() -> impl Strategy<Value = Transfer> {
         time().prop_map(|since| TransferPhase::Switching { since }),
         (text(), time()).prop_map(|(reason, at)| TransferPhase::Failed { reason, at }),
     ];
-    (key(), slot(), purpose, node_id(), copies(), phase, time()).prop_map(
-        |(service, slot, purpose, to, copies, phase, started_at)| Transfer {
-            service,
-            slot,
+    (transfer_key(), purpose, node_id(), copies(), phase, time()).prop_map(
+        |(key, purpose, to, copies, phase, started_at)| Transfer {
+            key,
             purpose,
             to,
             copies,
@@ -66,17 +86,18 @@ pub(crate) fn transfer() -> impl Strategy<Value = Transfer> {
 }
 
 pub(super) fn change() -> impl Strategy<Value = Command> {
-    let of_slot = || (key(), slot());
     let ids = || vec(copy_id(), 0..3);
     let change = prop_oneof![
         transfer().prop_map(VolumeChange::Start),
-        of_slot().prop_map(|(service, slot)| VolumeChange::Switch { service, slot }),
-        of_slot().prop_map(|(service, slot)| VolumeChange::Finish { service, slot }),
-        (of_slot(), text()).prop_map(|((service, slot), reason)| VolumeChange::Fail {
-            service,
-            slot,
-            reason
+        transfer_key().prop_map(VolumeChange::Switch),
+        transfer_key().prop_map(VolumeChange::Finish),
+        (transfer_key(), text()).prop_map(|(transfer, reason)| VolumeChange::Fail { transfer, reason }),
+        (volume_key(), copy(), generation()).prop_map(|(volume, copy, above)| VolumeChange::Adopt {
+            volume,
+            copy,
+            above
         }),
+        time().prop_map(|from| VolumeChange::ShiftTime { from }),
         (volume_key(), copy()).prop_map(|(volume, copy)| VolumeChange::Restore { volume, copy }),
         volume_key().prop_map(|volume| VolumeChange::Remove { volume }),
         vec(copy(), 0..3).prop_map(|copies| VolumeChange::Discard { copies }),
@@ -88,8 +109,9 @@ pub(super) fn change() -> impl Strategy<Value = Command> {
 pub(crate) fn orders() -> impl Strategy<Value = VolumeOrders> {
     let incoming = (copy_id(), volume_key(), copy(), any::<bool>())
         .prop_map(|(id, volume, from, is_final)| IncomingCopy { id, volume, from, is_final });
-    (vec(incoming, 0..3), vec((copy_id(), node_id()), 0..3), vec(copy_id(), 0..3))
-        .prop_map(|(incoming, outgoing, unwanted)| VolumeOrders { incoming, outgoing, unwanted })
+    (vec(incoming, 0..3), vec((copy_id(), node_id()), 0..3), vec(copy_id(), 0..3), current()).prop_map(
+        |(incoming, outgoing, unwanted, current)| VolumeOrders { incoming, outgoing, unwanted, current },
+    )
 }
 
 pub(super) fn report() -> impl Strategy<Value = VolumeReport> {
@@ -104,6 +126,6 @@ pub(super) fn report() -> impl Strategy<Value = VolumeReport> {
             has_failed,
         },
     );
-    (btree_map(copy_id(), progress, 0..3), vec(copy_id(), 0..3))
-        .prop_map(|(incoming, removed)| VolumeReport { incoming, removed })
+    (btree_map(copy_id(), progress, 0..3), vec(copy_id(), 0..3), option::of(inventory()))
+        .prop_map(|(incoming, removed, inventory)| VolumeReport { incoming, removed, inventory })
 }

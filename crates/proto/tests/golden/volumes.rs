@@ -16,7 +16,14 @@ fn volume_key() -> VolumeKey {
 
 fn transfer(slot: Slot, purpose: TransferPurpose, phase: TransferPhase) -> Transfer {
     let copies = [(name("db-data"), CopyId(7)), (name("wal"), CopyId(8))].into();
-    Transfer { service: key(), slot, purpose, to: NodeId(5), copies, phase, started_at: AT }
+    Transfer {
+        key: TransferKey::Slot { service: key(), slot },
+        purpose,
+        to: NodeId(5),
+        copies,
+        phase,
+        started_at: AT,
+    }
 }
 
 pub(crate) fn template() -> ReplicaTemplate {
@@ -31,25 +38,33 @@ pub(crate) fn template() -> ReplicaTemplate {
 }
 
 pub(crate) fn commands() -> Vec<(&'static str, Command)> {
-    let (service, slot) = (key(), slot(2));
+    let slot = slot(2);
+    let of_slot = TransferKey::Slot { service: key(), slot };
     let reason = "the disk is full".to_owned();
     let start = transfer(slot, TransferPurpose::Move, TransferPhase::Copying);
     let changes = [
         ("volume-start", VolumeChange::Start(start)),
-        ("volume-switch", VolumeChange::Switch { service: service.clone(), slot }),
-        ("volume-finish", VolumeChange::Finish { service: service.clone(), slot }),
-        ("volume-fail", VolumeChange::Fail { service, slot, reason }),
+        ("volume-switch", VolumeChange::Switch(of_slot.clone())),
+        ("volume-finish", VolumeChange::Finish(of_slot.clone())),
+        ("volume-fail", VolumeChange::Fail { transfer: of_slot, reason }),
         ("volume-restore", VolumeChange::Restore { volume: volume_key(), copy: COPY }),
         ("volume-remove", VolumeChange::Remove { volume: volume_key() }),
         ("volume-discard", VolumeChange::Discard { copies: vec![COPY] }),
         ("volume-forget", VolumeChange::Forget { copies: vec![COPY.id] }),
+        ("volume-finish-unused", VolumeChange::Finish(TransferKey::Unused(volume_key()))),
+        (
+            "volume-adopt",
+            VolumeChange::Adopt { volume: volume_key(), copy: COPY, above: VolumeGeneration(77) },
+        ),
+        ("volume-shift-time", VolumeChange::ShiftTime { from: Timestamp(5_000) }),
     ];
     changes.map(|(name, change)| (name, Command::Volumes { change, at: AT })).into()
 }
 
 pub(crate) fn state() -> State {
     let kept = vec![KeptCopy { copy: VolumeCopy { id: CopyId(6), ..COPY }, until: AT }];
-    let volume = Volume { key: volume_key(), current: COPY, kept, created_at: AT };
+    let volume =
+        Volume { key: volume_key(), current: COPY, generation: VolumeGeneration(0), kept, created_at: AT };
     let switching = TransferPhase::Switching { since: AT };
     let failed = TransferPhase::Failed { reason: "no space".into(), at: AT };
     let transfers = vec![

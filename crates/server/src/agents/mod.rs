@@ -311,11 +311,13 @@ fn read_first(first: Option<v1::AgentMessage>) -> Result<FirstMessage, Status> {
                 level,
                 sent_at,
                 tunnel_key,
+                mut volumes,
                 ..
             } = hello;
+            text_limits::limit_inventory(&mut volumes);
             text_limits::limit_node(&mut info)?;
             text_limits::limit_observed(&mut observed);
-            let hello = Hello { info, sent_at, observed, images, level, tunnel_key };
+            let hello = Hello { info, sent_at, observed, images, level, tunnel_key, volumes };
             Ok(FirstMessage::Hello(Box::new(hello)))
         }
         AgentMessage::Introduction { mut node, .. } => {

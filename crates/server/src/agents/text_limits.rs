@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ExitCause, Node, NodeInfo, Observed, ProbeAction, VolumeReport,
+    ExitCause, Node, NodeInfo, Observed, ProbeAction, VolumeInventory, VolumeReport,
     node::{check_label_value, is_label_name},
 };
 use proto::session::ContainerExit;
@@ -93,6 +93,12 @@ pub(crate) fn limit_observed(observed: &mut [Observed]) {
 /// Truncates what an agent reports about volumes.
 pub(super) fn limit_volumes(report: &mut VolumeReport) {
     let problems = report.incoming.values_mut().filter_map(|progress| progress.problem.as_mut());
+    problems.for_each(|problem| truncate(problem, MAX_REPLICA_MESSAGE_BYTES));
+    report.inventory.iter_mut().for_each(limit_inventory);
+}
+
+pub(super) fn limit_inventory(inventory: &mut VolumeInventory) {
+    let problems = inventory.copies.values_mut().flatten().filter_map(|held| held.removal_problem.as_mut());
     problems.for_each(|problem| truncate(problem, MAX_REPLICA_MESSAGE_BYTES));
 }
 

@@ -126,6 +126,14 @@ impl v1::control_server::Control for Control {
         write.finish(self.do_move_volume(asked).await)
     }
 
+    async fn change_volume(
+        &self,
+        request: Request<v1::ChangeVolumeRequest>,
+    ) -> Answer<v1::ChangeVolumeResponse> {
+        let (asked, write) = self.authorizer.write(request)?;
+        write.finish(self.do_change_volume(asked).await)
+    }
+
     async fn remove_volume(
         &self,
         request: Request<v1::RemoveVolumeRequest>,

@@ -8,7 +8,7 @@ use model::{
     node::{check_label_name, check_label_value},
 };
 use proto::v1::{self, Reason, change_node_request::Change};
-use store::sole_copies;
+use store::{ReportedCopies, sole_copies};
 use tonic::Status;
 
 use super::Control;
@@ -62,7 +62,19 @@ fn check_images(view: &View, node: NodeId, name: &str) -> Result<(), Status> {
 /// Refuses to remove a node that has the data of volumes.
 fn check_volumes(view: &View, node: NodeId, name: &str) -> Result<(), Status> {
     let volumes = view.state.volumes().iter().filter(|volume| volume.current.node == node);
+    let unknown = ReportedCopies { state: &view.state, observed: &view.observed }.all_unknown();
+    let unknown = unknown.iter().filter(|unknown| unknown.copy.node == node && !unknown.is_partial);
+    let unknown: Vec<String> =
+        unknown.map(|unknown| format!("{} --copy {}", unknown.volume, unknown.copy.id)).collect();
     let volumes: Vec<String> = volumes.map(|volume| volume.key.to_string()).collect();
+    if let Some(first) = unknown.first().filter(|_| volumes.is_empty()) {
+        let message = format!(
+            "node {name} has copies of volumes that the cluster does not know, which `wharf volume ls -A` lists: adopt \
+             and move them, or delete them, as with `wharf volume rm {first}`, or remove the node with --force; the data \
+             then stays on its disk"
+        );
+        return Err(refuse(Reason::NodeInUse, message));
+    }
     if volumes.is_empty() {
         return Ok(());
     }

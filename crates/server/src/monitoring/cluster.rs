@@ -120,6 +120,7 @@ fn reason(waiting: &WaitingOn) -> &'static str {
         WaitingOn::Readiness { .. } | WaitingOn::MinReady { .. } | WaitingOn::Availability { .. } => {
             "readiness"
         }
+        WaitingOn::Transfer { .. } => "transfer",
         WaitingOn::Stop { .. } => "stop",
         WaitingOn::Node { .. } | WaitingOn::NodeReturn { .. } | WaitingOn::Lease { .. } => "node",
         WaitingOn::Dependency { .. } => "dependency",

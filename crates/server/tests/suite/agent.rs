@@ -58,6 +58,7 @@ pub(crate) fn hello(node: u64, observed: Vec<Observed>, images: Vec<NodeImage>) 
         agent_version: "0.1.0".to_owned(),
     };
     Hello {
+        volumes: Default::default(),
         protocol_version: PROTOCOL_VERSION,
         node: info,
         observed,

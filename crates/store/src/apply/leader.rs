@@ -71,7 +71,10 @@ impl State {
         for ReplicaPlacement { replica: id, node } in placements {
             let Some(replica) = self.replicas.get(&id).cloned() else { continue };
             let waits = replica.node.is_none() && replica.desired != Desired::Stopped;
-            let takes = self.nodes.get(&node).is_some_and(|node| node.scheduling.is_open());
+            let takes = self
+                .nodes
+                .get(&node)
+                .is_some_and(|node| node.scheduling.is_open() || self.may_return_to(&replica, node, at));
             if !waits || !takes {
                 continue;
             }

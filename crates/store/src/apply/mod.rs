@@ -1,10 +1,11 @@
 //! Execution of commands: those of users ([`user`]), those of the leader ([`leader`]), changes of nodes by either
 //! ([`node`]), changes of the CA and of tokens ([`trust`]), of configs and secrets ([`value_sets`]), of volumes
-//! ([`volumes`]), and of namespaces ([`namespaces`]).
+//! ([`volumes`], [`transfers`]), and of namespaces ([`namespaces`]).
 
 mod leader;
 mod namespaces;
 mod node;
+mod transfers;
 mod trust;
 mod user;
 mod value_sets;
@@ -13,7 +14,7 @@ mod volumes;
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    Event, EventKind, Member, Name, NodeId, Protocol, ReplicaId, RevisionNumber, ServiceKey, Slot, Timestamp,
+    Event, EventKind, Member, Name, NodeId, Protocol, ReplicaId, RevisionNumber, ServiceKey, Timestamp,
     TokenId, ValueSetKey, Version, VolumeKey,
 };
 
@@ -112,8 +113,10 @@ pub enum Rejected {
          name, or mount it in a sidecar of {by}"
     )]
     VolumeTaken { service: ServiceKey, volume: Name, by: ServiceKey },
-    #[error("the volumes of {service}.{slot} are being copied already; `wharf volume ls` shows the progress")]
-    VolumesTransferring { service: ServiceKey, slot: Slot },
+    #[error(
+        "volume {0} is being copied already; `wharf volume ls` shows the progress, and `wharf volume cancel {0}` ends it"
+    )]
+    VolumesTransferring(VolumeKey),
 }
 
 fn services(keys: &[ServiceKey]) -> String {
@@ -149,9 +152,12 @@ impl State {
             Command::Raise { to } => {
                 // The level never decreases, regardless of the order of commands.
                 self.level = self.level.max(to);
+                // Their orders name the current copies from now on.
+                let nodes = self.volumes.iter().flat_map(|volume| volume.copies()).map(|copy| copy.node);
+                let nodes = nodes.filter(|node| self.nodes.contains_key(node)).collect();
                 Ok((
                     Outcome::Done,
-                    Changes { services: self.assign_virtual_addresses(), ..Changes::default() },
+                    Changes { services: self.assign_virtual_addresses(), nodes, ..Changes::default() },
                 ))
             }
             Command::NameImages { names } => {

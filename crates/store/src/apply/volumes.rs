@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    CopyId, EventKind, IdSource, KeptCopy, Name, NodeId, Replica, ServiceKey, Slot, Timestamp, Transfer,
-    TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeKey,
+    CopyId, EventKind, FeatureLevel, IdSource, KeptCopy, Name, NodeId, Replica, Timestamp, Transfer,
+    TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeGeneration, VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -18,13 +18,16 @@ impl State {
     ) -> Result<(Outcome, Changes), Rejected> {
         let changes = match change {
             VolumeChange::Start(transfer) => self.start_transfer(transfer, at)?,
-            VolumeChange::Switch { service, slot } => {
-                self.set_phase(&service, slot, TransferPhase::Switching { since: at })
-            }
-            VolumeChange::Finish { service, slot } => self.finish_transfer(service, slot, at),
-            VolumeChange::Fail { service, slot, reason } => self.fail_transfer(&service, slot, reason, at),
+            VolumeChange::Switch(key) => self.set_phase(&key, TransferPhase::Switching { since: at }),
+            VolumeChange::Finish(key) => self.finish_transfer(&key, at),
+            VolumeChange::Fail { transfer, reason } => self.fail_transfer(&transfer, reason, at),
             VolumeChange::Restore { volume, copy } => self.restore_volume(volume, copy, at)?,
-            VolumeChange::Remove { volume } => self.remove_volume(&volume)?,
+            VolumeChange::Adopt { volume, copy, above } => self.adopt_copy(volume, copy, above, at),
+            VolumeChange::Remove { volume } => self.remove_volume(&volume, at)?,
+            VolumeChange::ShiftTime { from } => {
+                self.shift_deadlines(from, at);
+                Changes::default()
+            }
             VolumeChange::Discard { copies } => self.discard_unused(&copies),
             VolumeChange::Forget { copies } => {
                 self.forget_unwanted(&copies);
@@ -57,108 +60,45 @@ impl State {
             let new = CopyId(ids.next_u64());
             let id = copy.map_or(new, |copy| copy.id);
             if copy.is_none() {
-                let (namespace, slot) = (replica.service.namespace.clone(), replica.slot);
-                let key = VolumeKey { namespace, name: name.clone(), slot };
-                let current = VolumeCopy { id, node };
-                self.put_volume(Volume { key, current, kept: Vec::new(), created_at: at });
+                let key = VolumeKey::of_slot(&replica.service, replica.slot, &name);
+                self.set_current(key, VolumeCopy { id, node }, at);
             }
             (name, id)
         });
         Some(copies.collect())
     }
 
-    fn volume_mut(&mut self, key: &VolumeKey) -> Option<&mut Volume> {
+    pub(super) fn volume_mut(&mut self, key: &VolumeKey) -> Option<&mut Volume> {
         self.volumes.all.get_mut(key).map(Arc::make_mut)
     }
 
-    fn put_volume(&mut self, volume: Volume) {
-        self.volumes.all.insert(volume.key.clone(), Arc::new(volume));
+    /// Returns the nodes that have a copy of a volume, except removed ones.
+    pub(super) fn nodes_of(&self, key: &VolumeKey) -> Vec<NodeId> {
+        let copies = self.volumes.get(key).into_iter().flat_map(|volume| volume.copies());
+        copies.map(|copy| copy.node).filter(|node| self.nodes.contains_key(node)).collect()
     }
 
-    fn start_transfer(&mut self, transfer: Transfer, at: Timestamp) -> Result<Changes, Rejected> {
-        let key = (transfer.service.clone(), transfer.slot);
-        let mut changes = Changes::default();
-        match self.volumes.transfers.get(&key).cloned() {
-            Some(before) if is_replaceable(&before, &transfer) => {
-                let reason = "another transfer replaces it".to_owned();
-                changes = self.fail_transfer(&key.0, key.1, reason, at);
-            }
-            Some(before) if !before.has_failed() => {
-                return Err(Rejected::VolumesTransferring { service: key.0, slot: key.1 });
-            }
-            Some(_) | None => {}
-        }
-        let (volumes, node) = self.names_in(&transfer);
-        let change = match transfer.purpose {
-            TransferPurpose::Move => format!("{volumes}: copying to node {node}"),
-            TransferPurpose::Snapshot => format!("{volumes}: making a snapshot"),
-            TransferPurpose::Restore => format!("{volumes}: changing to the restored data on node {node}"),
+    /// Makes a copy the current one, in a new generation, and keeps the previous one for a while. Creates the volume if
+    /// it does not exist.
+    pub(super) fn set_current(&mut self, key: VolumeKey, copy: VolumeCopy, at: Timestamp) {
+        let before = self.volumes.get(&key).map_or(0, |volume| volume.generation.0);
+        let generation = match self.level >= FeatureLevel::COPY_REPORTS {
+            true => VolumeGeneration(self.version.0.max(before.saturating_add(1))),
+            false => VolumeGeneration::default(),
         };
-        self.record_service_event(at, &key.0, EventKind::Applied { change });
-        changes.merge(self.put_transfer(transfer));
-        Ok(changes)
-    }
-
-    fn put_transfer(&mut self, transfer: Transfer) -> Changes {
-        let key = (transfer.service.clone(), transfer.slot);
-        let changes = self.changes_of_transfer(&transfer);
-        self.touch_service(&key.0);
-        self.volumes.transfers.insert(key, Arc::new(transfer));
-        changes
-    }
-
-    /// Returns the service, and the nodes that have to do something else now.
-    fn changes_of_transfer(&self, transfer: &Transfer) -> Changes {
-        let mut changes = Changes::of_service(&transfer.service);
-        changes.nodes.extend(self.volumes.sources(transfer).map(|volume| volume.current.node));
-        changes.nodes.insert(transfer.to);
-        changes
-    }
-
-    /// Returns the volumes and the target node of a transfer, for events.
-    fn names_in(&self, transfer: &Transfer) -> (String, String) {
-        let names = transfer.copies.keys().map(|name| format!("volume {name}.{}", transfer.slot));
-        let node = self.nodes.get(&transfer.to).map(|node| node.info.name.to_string());
-        (names.collect::<Vec<_>>().join(", "), node.unwrap_or_default())
-    }
-
-    fn set_phase(&mut self, service: &ServiceKey, slot: Slot, phase: TransferPhase) -> Changes {
-        let Some(transfer) = self.volumes.transfer(service, slot).cloned() else { return Changes::default() };
-        self.put_transfer(Transfer { phase, ..Transfer::clone(&transfer) })
-    }
-
-    fn finish_transfer(&mut self, service: ServiceKey, slot: Slot, at: Timestamp) -> Changes {
-        let Some(transfer) = self.volumes.transfers.remove(&(service.clone(), slot)) else {
-            return Changes::default();
+        let Some(volume) = self.volume_mut(&key) else {
+            let volume =
+                Volume { key: key.clone(), current: copy, generation, kept: Vec::new(), created_at: at };
+            self.volumes.all.insert(key, Arc::new(volume));
+            return;
         };
-        let changes = self.changes_of_transfer(&transfer);
-        for (key, copy) in transfer.new_copies() {
-            let Some(volume) = self.volume_mut(&key) else { continue };
-            match transfer.replaces() {
-                true => volume.replace_current(copy, at),
-                false => volume.keep(copy, at),
-            }
+        volume.generation = generation;
+        volume.kept.retain(|kept| kept.copy != copy);
+        let before = std::mem::replace(&mut volume.current, copy);
+        // The same id on another node is the same directory, on a host that has joined again.
+        if before.id != copy.id {
+            volume.keep(before, at);
         }
-        self.touch_service(&service);
-        let (volumes, node) = self.names_in(&transfer);
-        let change = match transfer.replaces() {
-            true => format!("{volumes} on node {node} now"),
-            false => format!("{volumes}: the snapshot is complete"),
-        };
-        self.record_service_event(at, &service, EventKind::Applied { change });
-        changes
-    }
-
-    fn fail_transfer(&mut self, service: &ServiceKey, slot: Slot, reason: String, at: Timestamp) -> Changes {
-        let Some(transfer) = self.volumes.transfer(service, slot).cloned() else { return Changes::default() };
-        if transfer.has_failed() {
-            return Changes::default();
-        }
-        let mut changes = self.discard_copies(transfer.new_copies().map(|(_, copy)| copy));
-        let change = format!("slot {slot}: copying its volumes failed: {reason}");
-        self.record_service_event(at, service, EventKind::Applied { change });
-        changes.merge(self.set_phase(service, slot, TransferPhase::Failed { reason, at }));
-        changes
     }
 
     /// Replaces the data of a volume. A running replica stops before, through a transfer that has nothing to copy.
@@ -169,18 +109,16 @@ impl State {
         at: Timestamp,
     ) -> Result<Changes, Rejected> {
         let user = self.slot_user(&key).cloned();
-        let Some(volume) = self.volume_mut(&key) else {
-            self.put_volume(Volume { key, current: copy, kept: Vec::new(), created_at: at });
-            return Ok(user.map(|user| Changes::of_service(&user)).unwrap_or_default());
-        };
-        let Some(service) = user else {
-            volume.replace_current(copy, at);
-            return Ok(Changes::default());
+        let Some(service) = user.clone().filter(|_| self.volumes.get(&key).is_some()) else {
+            let mut changes = self.drop_transfers_of(&key, "a backup was restored", at);
+            self.set_current(key.clone(), copy, at);
+            changes.services.extend(user);
+            changes.nodes.extend(self.nodes_of(&key));
+            return Ok(changes);
         };
         self.start_transfer(
             Transfer {
-                service,
-                slot: key.slot,
+                key: TransferKey::Slot { service, slot: key.slot },
                 purpose: TransferPurpose::Restore,
                 to: copy.node,
                 copies: BTreeMap::from([(key.name, copy.id)]),
@@ -191,13 +129,57 @@ impl State {
         )
     }
 
-    fn remove_volume(&mut self, key: &VolumeKey) -> Result<Changes, Rejected> {
+    /// Changes to an existing copy at once. The planner then replaces a replica that runs with another one.
+    fn adopt_copy(
+        &mut self,
+        key: VolumeKey,
+        copy: VolumeCopy,
+        above: VolumeGeneration,
+        at: Timestamp,
+    ) -> Changes {
+        let mut changes = self.drop_transfers_of(&key, "another copy was adopted", at);
+        self.forget_unwanted(&[copy.id]);
+        self.set_current(key.clone(), copy, at);
+        if let Some(volume) = self.volume_mut(&key) {
+            volume.generation = volume.generation.max(VolumeGeneration(above.0.saturating_add(1)));
+        }
+        changes.nodes.extend(self.nodes_of(&key));
+        if let Some(service) = self.volume_user(&key.namespace, &key.name).cloned() {
+            let node = self.node_name(copy.node);
+            let change = format!("volume {}.{}: adopted copy {} on node {node}", key.name, key.slot, copy.id);
+            self.record_service_event(at, &service, EventKind::Applied { change });
+            self.touch_service(&service);
+            changes.services.insert(service);
+        }
+        changes
+    }
+
+    fn remove_volume(&mut self, key: &VolumeKey, at: Timestamp) -> Result<Changes, Rejected> {
         if let Some(by) = self.slot_user(key) {
             return Err(Rejected::VolumeInUse { volume: key.clone(), by: by.clone() });
         }
-        let volume = self.volumes.all.remove(key).ok_or_else(|| Rejected::NoVolume(key.clone()))?;
-        let copies = volume.kept.iter().map(|kept| kept.copy).chain([volume.current]);
-        Ok(self.discard_copies(copies))
+        let volume = self.volumes.get(key).cloned().ok_or_else(|| Rejected::NoVolume(key.clone()))?;
+        let mut changes = self.drop_transfers_of(key, "the volume was deleted", at);
+        self.volumes.all.remove(key);
+        changes.merge(self.discard_copies(volume.copies()));
+        Ok(changes)
+    }
+
+    /// Moves all deadlines of volumes by the distance between two times.
+    fn shift_deadlines(&mut self, from: Timestamp, to: Timestamp) {
+        let shift = |time: &mut Timestamp| time.0 = time.0.saturating_add(to.0).saturating_sub(from.0);
+        self.change_kept(|_| true, |volume| volume.kept.iter_mut().for_each(|kept| shift(&mut kept.until)));
+        for (key, mut transfer) in self.volumes.transfers.clone() {
+            let Transfer { phase, started_at, .. } = Arc::make_mut(&mut transfer);
+            shift(started_at);
+            match phase {
+                TransferPhase::Switching { since: time } | TransferPhase::Failed { at: time, .. } => {
+                    shift(time)
+                }
+                TransferPhase::Copying => {}
+            }
+            self.volumes.transfers.insert(key, transfer);
+        }
     }
 
     /// Discards those of the copies that no volume uses at present.
@@ -229,7 +211,7 @@ impl State {
     }
 
     /// Has nodes delete copies. The data on removed nodes is not deleted.
-    fn discard_copies(&mut self, copies: impl IntoIterator<Item = VolumeCopy>) -> Changes {
+    pub(super) fn discard_copies(&mut self, copies: impl IntoIterator<Item = VolumeCopy>) -> Changes {
         let mut changes = Changes::default();
         for copy in copies {
             if !self.nodes.contains_key(&copy.node) {
@@ -244,18 +226,6 @@ impl State {
     fn forget_unwanted(&mut self, copies: &[CopyId]) {
         for id in copies {
             self.volumes.unwanted.remove(id);
-        }
-    }
-
-    /// Forgets the transfers of a service that is removed.
-    pub(crate) fn drop_transfers(&mut self, service: &ServiceKey) {
-        let of_service = self.volumes.transfers().filter(|transfer| transfer.service == *service);
-        let transfers: Vec<Arc<Transfer>> = of_service.cloned().collect();
-        for transfer in transfers {
-            self.volumes.transfers.remove(&(service.clone(), transfer.slot));
-            if !transfer.has_failed() {
-                self.discard_copies(transfer.new_copies().map(|(_, copy)| copy));
-            }
         }
     }
 
@@ -276,14 +246,4 @@ impl State {
         self.forget_unwanted(&unwanted);
         self.drop_kept(|copy| copy.node == node);
     }
-}
-
-/// Whether a user's new transfer ends one that has only copied data so far.
-fn is_replaceable(before: &Transfer, by: &Transfer) -> bool {
-    let is_wanted = match by.purpose {
-        TransferPurpose::Restore => true,
-        TransferPurpose::Move => before.purpose == TransferPurpose::Move,
-        TransferPurpose::Snapshot => false,
-    };
-    is_wanted && before.phase == TransferPhase::Copying
 }

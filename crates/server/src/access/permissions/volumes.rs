@@ -1,6 +1,7 @@
 //! The permissions for calls about volumes. Reading the data requires the same permission as commands in containers.
 
-use proto::v1::{self, restore_volume_request::Part};
+use model::CopyId;
+use proto::v1::{self, change_volume_request::Change, restore_volume_request::Part};
 use tonic::Status;
 use trust::permissions::Permission;
 
@@ -56,6 +57,29 @@ of_volumes! {
     BackupVolumeRequest: Exec, "back up volume";
 }
 
+impl RequiresPermissions for v1::ChangeVolumeRequest {
+    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
+        of_volume(Permission::WriteServices, &self.volume)
+    }
+}
+
+impl AuditedRequest for v1::ChangeVolumeRequest {
+    const VERB: &'static str = "change volume";
+
+    fn about(&self) -> Vec<String> {
+        let copy = |id: &u64| format!(" {}", CopyId(*id));
+        let change = match &self.change {
+            Some(Change::Cancel(_)) => "cancel transfer".to_owned(),
+            Some(Change::Adopt(adopt)) => {
+                format!("adopt copy{}", adopt.copy.as_ref().map(copy).unwrap_or_default())
+            }
+            Some(Change::RemoveCopy(id)) => format!("remove copy{}", copy(id)),
+            None => return named(&self.volume),
+        };
+        named(&self.volume).into_iter().map(|volume| format!("{volume}: {change}")).collect()
+    }
+}
+
 impl RequiresPermissions for v1::RestoreVolumeRequest {
     fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
         match &self.part {
@@ -76,6 +100,7 @@ impl AuditedRequest for v1::RestoreVolumeRequest {
     }
 }
 
+impl AuditResult for v1::ChangeVolumeResponse {}
 impl AuditResult for v1::MoveVolumeResponse {}
 impl AuditResult for v1::RemoveVolumeResponse {}
 impl AuditResult for v1::RestoreVolumeResponse {}

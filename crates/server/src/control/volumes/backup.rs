@@ -4,7 +4,7 @@
 //! [`FeatureLevel::FROZEN_BACKUPS`] cannot do that for a volume in use. They read a snapshot instead: a transfer copies
 //! the data while the service runs, and stops the replica for the last changes.
 
-use manager::{Request, View, VolumeRequest};
+use manager::{Request, RequestError, View, VolumeError, VolumeRequest, explain_conflict};
 use model::{FeatureLevel, VolumeCopy, VolumeKey};
 use proto::v1::{self, Reason, open, relay_frame::Frame};
 use store::Rejected;
@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{node_name, rejected, transfer, volume_key};
+use super::{reported, volume_key};
 use crate::{
     access::Authorized,
     agents::relay::Relay,
@@ -30,9 +30,13 @@ impl Control {
         let key = volume_key(asked.into_inner().volume)?;
         let view = self.leaders_view().await?;
         let present = view.state.volumes().get(&key).map(|volume| volume.current);
-        let present = present.ok_or_else(|| request_error(rejected(Rejected::NoVolume(key.clone()))))?;
+        let missing = || RequestError::Rejected(vec![Rejected::NoVolume(key.clone())]);
+        let present = present.ok_or_else(missing).map_err(request_error)?;
+        if let Some(conflict) = explain_conflict(reported(&view), &key) {
+            return Err(request_error(VolumeError::Conflict(conflict).into()));
+        }
         let Some(report) = view.observed.node(present.node) else {
-            let node = node_name(&view, present.node);
+            let node = view.state.node_name(present.node);
             let message =
                 format!("volume {key} is on node {node}, which is not ready; see `wharf get nodes`");
             return Err(refuse(Reason::NodeSilent, message));
@@ -75,7 +79,7 @@ impl Control {
         self.request(Request::Volume(VolumeRequest::Snapshot { volume: key.clone() })).await?;
         let view = self.leaders_view().await?;
         let copy = |view: &View| {
-            let transfer = transfer(view, key)?;
+            let transfer = view.state.volumes().transfer_of(key)?;
             Some(VolumeCopy { id: *transfer.copies.get(&key.name)?, node: transfer.to })
         };
         // The snapshot of a small volume may be complete already. It is then the last kept copy.

@@ -1,0 +1,135 @@
+//! The node's inventory of volumes: its directories, and its history on disk (`model::volume_inventory`).
+//!
+//! The file has a line `node ID`, and then a line `DIRECTORY GENERATION` for each volume. The history of another node id
+//! is ignored, because it can be that of another cluster.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::PathBuf,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use model::{
+    CopyHistory, CopyId, CurrentCopy, HeldCopy, NodeId, VolumeGeneration, VolumeInventory, VolumeKey,
+};
+
+use crate::host::{Host, chain};
+
+#[derive(Debug)]
+pub(crate) struct Inventory {
+    path: PathBuf,
+    node: NodeId,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    history: CopyHistory,
+    /// Whether the file lacks a part of the history.
+    is_unsaved: bool,
+    /// The copies that could not be deleted at the last attempt, with the reasons.
+    removal_problems: BTreeMap<CopyId, String>,
+}
+
+impl Inventory {
+    /// Reads the history. Without it, the node still reports its directories.
+    pub(crate) fn open(path: PathBuf, node: NodeId) -> Inventory {
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, path = %path.display(), "cannot read the history of volumes");
+            }
+            String::new()
+        });
+        let known = Known { history: parse(&text, node), ..Known::default() };
+        Inventory { path, node, known: Mutex::new(known) }
+    }
+
+    /// Records the current copies that a leader names. If the disk is full, the next call tries to save them again.
+    pub(crate) fn learn(&self, current: &BTreeMap<VolumeKey, CurrentCopy>) {
+        let mut known = self.known();
+        let is_new = known.history.learn(current);
+        if !is_new && !known.is_unsaved {
+            return;
+        }
+        let saved = durable_file::replace(&self.path, to_text(&known.history, self.node));
+        known.is_unsaved = saved.is_err();
+        if let Some(error) = saved.err().filter(|_| is_new) {
+            tracing::warn!(%error, path = %self.path.display(), "cannot save the history of volumes yet");
+        }
+    }
+
+    pub(super) fn set_removal_problems(&self, problems: BTreeMap<CopyId, String>) {
+        self.known().removal_problems = problems;
+    }
+
+    /// Lists the copies on this node. Blocking.
+    pub(crate) fn list(&self, host: &Host) -> VolumeInventory {
+        let listed = host.list_copies().unwrap_or_else(|error| {
+            tracing::warn!(error = chain(&error), "cannot list the copies of volumes");
+            Vec::new()
+        });
+        let known = self.known();
+        let mut copies: BTreeMap<VolumeKey, Vec<HeldCopy>> = BTreeMap::new();
+        for listed in listed {
+            let Some((volume, id)) = VolumeKey::of_directory(listed.name.as_str()) else { continue };
+            let removal_problem = known.removal_problems.get(&id).cloned();
+            copies.entry(volume).or_default().push(HeldCopy {
+                id,
+                is_partial: listed.is_partial,
+                removal_problem,
+            });
+        }
+        VolumeInventory { copies, history: known.history.clone() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        // Each critical section leaves valid values.
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn to_text(history: &CopyHistory, node: NodeId) -> String {
+    let lines = history
+        .0
+        .iter()
+        .map(|(volume, copy)| format!("{} {}\n", volume.directory(copy.id), copy.generation.0));
+    format!("node {node}\n{}", lines.collect::<String>())
+}
+
+/// Reads the lines that are intact.
+fn parse(text: &str, node: NodeId) -> CopyHistory {
+    let lines = text.strip_prefix(&format!("node {node}\n")).unwrap_or_default().lines();
+    let entry = |line: &str| {
+        let (directory, generation) = line.split_once(' ')?;
+        let (volume, id) = VolumeKey::of_directory(directory)?;
+        Some((volume, CurrentCopy { generation: VolumeGeneration(generation.parse().ok()?), id }))
+    };
+    CopyHistory(lines.filter_map(entry).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "node 0000000000005\nshop.db-data.1.000000000002d 1000000007\n";
+
+    #[test]
+    fn saves_the_history_once_the_disk_takes_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("late/history");
+        let inventory = Inventory::open(path.clone(), NodeId(5));
+        let history = parse(TEXT, NodeId(5));
+        inventory.learn(&history.0);
+        fs::create_dir(folder.path().join("late")).unwrap();
+        inventory.learn(&BTreeMap::new());
+        assert_eq!(fs::read_to_string(&path).unwrap(), TEXT);
+        assert_eq!(Inventory::open(path, NodeId(5)).known().history, history);
+    }
+
+    #[test]
+    fn ignores_damaged_lines_and_the_history_of_another_node() {
+        assert_eq!(parse(&format!("{TEXT}shop.other.1 7\n\0\0"), NodeId(5)).0.len(), 1);
+        assert_eq!(parse(TEXT, NodeId(6)), CopyHistory::default());
+    }
+}

@@ -1,0 +1,44 @@
+//! `wharf volume adopt` and `wharf volume rm`.
+
+use model::{CopyId, VolumeKey};
+use proto::v1::{
+    self,
+    change_volume_request::{Adopt, Change},
+};
+
+use super::{get, list_again};
+use crate::{
+    connect::Client,
+    exit::Failure,
+    output::{eprint, say, transfer},
+};
+
+pub(super) async fn change(client: &mut Client, key: &VolumeKey, change: Change) -> Result<(), Failure> {
+    client.change_volume(v1::ChangeVolumeRequest { volume: Some(key.into()), change: Some(change) }).await?;
+    Ok(())
+}
+
+pub(super) async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
+    change(client, key, Change::Adopt(Adopt { copy: copy.map(|id| id.0) })).await?;
+    let shown = get(client, key).await?;
+    say(format_args!("volume {key} is copy {} on node {} now", shown.volume.current.id, shown.node));
+    Ok(())
+}
+
+pub(super) async fn remove_copy(client: &mut Client, key: &VolumeKey, copy: CopyId) -> Result<(), Failure> {
+    let removing = change(client, key, Change::RemoveCopy(copy.0));
+    transfer::show(&key.to_string(), || "deleting the copy".to_owned(), removing).await?;
+    say(format_args!("copy {copy} of volume {key} deleted"));
+    Ok(())
+}
+
+/// Deletes a volume with the copies that the cluster knows, and names the others.
+pub(super) async fn remove_volume(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
+    let removing = client.remove_volume(v1::RemoveVolumeRequest { volume: Some(key.into()) });
+    transfer::show(&key.to_string(), || "deleting its data".to_owned(), removing).await?;
+    say(format_args!("volume {key} deleted"));
+    for unknown in list_again(client, Some(&key.namespace)).await?.unknown_of(key) {
+        eprint(&format!("note: node {} keeps an unknown copy of it: {}\n", unknown.node, unknown.advice()));
+    }
+    Ok(())
+}

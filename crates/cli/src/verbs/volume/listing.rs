@@ -1,0 +1,155 @@
+//! Volumes and unknown copies as a server lists them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{CopyId, CopyProgress, NodeId, Transfer, TransferPhase, Volume, VolumeKey};
+use proto::v1;
+
+use crate::{exit::Failure, output::display::size};
+
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    pub volumes: Vec<Shown>,
+    pub unknown: Vec<Unknown>,
+}
+
+/// A volume that the cluster knows.
+#[derive(Clone, Debug)]
+pub struct Shown {
+    pub volume: Volume,
+    /// The name of the node with the present copy, or its id if it was removed.
+    pub node: String,
+    pub service: Option<String>,
+    pub transfer: Option<Transfer>,
+    pub transfer_to: String,
+    /// Why no replica may use the volume, with advice.
+    pub conflict: Option<String>,
+    pub is_moved_by_drain: bool,
+    progress: Option<CopyProgress>,
+    nodes: BTreeMap<u64, String>,
+}
+
+/// A copy that a node has and the cluster does not know.
+#[derive(Clone, Debug)]
+pub struct Unknown {
+    pub volume: VolumeKey,
+    pub id: CopyId,
+    pub node: String,
+    pub is_partial: bool,
+    pub is_newer: bool,
+}
+
+impl Listing {
+    pub(super) fn read(wire: v1::ListVolumesResponse) -> Result<Listing, Failure> {
+        Ok(Listing {
+            volumes: wire.volumes.into_iter().map(Shown::read).collect::<Result<_, _>>()?,
+            unknown: wire.unknown_copies.into_iter().map(Unknown::read).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Returns the names of all volumes, including those that have only unknown copies.
+    pub(super) fn keys(&self) -> BTreeSet<&VolumeKey> {
+        let known = self.volumes.iter().map(|shown| &shown.volume.key);
+        known.chain(self.unknown.iter().map(|unknown| &unknown.volume)).collect()
+    }
+
+    pub(super) fn volume(&self, key: &VolumeKey) -> Option<&Shown> {
+        self.volumes.iter().find(|shown| shown.volume.key == *key)
+    }
+
+    pub(super) fn unknown_of(&self, key: &VolumeKey) -> impl Iterator<Item = &Unknown> {
+        self.unknown.iter().filter(move |unknown| unknown.volume == *key)
+    }
+}
+
+fn unreadable(error: proto::DecodeError) -> Failure {
+    Failure::new("the server sent an invalid answer").caused_by(error)
+}
+
+fn nameless() -> Failure {
+    Failure::new("the server sent a volume without a name")
+}
+
+impl Shown {
+    fn read(wire: v1::VolumeStatus) -> Result<Shown, Failure> {
+        let volume = Volume::try_from(wire.volume.ok_or_else(nameless)?).map_err(unreadable)?;
+        let nodes = wire.node_names;
+        Ok(Shown {
+            node: name(&nodes, volume.current.node),
+            volume,
+            service: wire.service.map(|service| service.name),
+            transfer: wire.transfer.map(Transfer::try_from).transpose().map_err(unreadable)?,
+            transfer_to: wire.transfer_to.unwrap_or_default(),
+            conflict: wire.conflict,
+            is_moved_by_drain: wire.is_moved_by_drain,
+            progress: wire.progress.map(CopyProgress::try_from).transpose().map_err(unreadable)?,
+            nodes,
+        })
+    }
+
+    /// Returns the name of a node with one of the copies, or its id if it was removed.
+    pub(super) fn node_name(&self, id: NodeId) -> String {
+        name(&self.nodes, id)
+    }
+
+    /// Describes what happens to the volume at present.
+    pub fn state(&self) -> String {
+        match self.transfer.as_ref().map(|transfer| &transfer.phase) {
+            Some(TransferPhase::Copying | TransferPhase::Switching { .. }) => {
+                format!("copying to {}: {}", self.transfer_to, self.progress())
+            }
+            _ if self.conflict.is_some() => "blocked until a copy is adopted".to_owned(),
+            Some(TransferPhase::Failed { reason, .. }) => {
+                format!("not copied to {}: {reason}", self.transfer_to)
+            }
+            None if self.service.is_none() => "unused".to_owned(),
+            None => "in use".to_owned(),
+        }
+    }
+
+    /// Describes the progress of the transfer.
+    pub(super) fn progress(&self) -> String {
+        let Some(progress) = &self.progress else { return "starting".to_owned() };
+        if let Some(problem) = &progress.problem {
+            return format!("waiting: {problem}");
+        }
+        match self.transfer.as_ref().is_some_and(Transfer::is_switching) {
+            true if self.service.is_none() => "copying the last changes".to_owned(),
+            true => "copying the last changes; the replica is stopped".to_owned(),
+            false if progress.total_bytes == 0 => "comparing the files".to_owned(),
+            false => format!("copied {} of {}", size(progress.copied_bytes), size(progress.total_bytes)),
+        }
+    }
+}
+
+fn name(nodes: &BTreeMap<u64, String>, id: NodeId) -> String {
+    nodes.get(&id.0).cloned().unwrap_or_else(|| id.to_string())
+}
+
+impl Unknown {
+    fn read(wire: v1::UnknownCopy) -> Result<Unknown, Failure> {
+        let v1::UnknownCopy { volume, id, node_name, is_partial, is_newer } = wire;
+        let volume = volume.ok_or_else(nameless)?.try_into().map_err(unreadable)?;
+        Ok(Unknown { volume, id: CopyId(id), node: node_name, is_partial, is_newer })
+    }
+
+    pub(super) fn state(&self) -> String {
+        match (self.is_partial, self.is_newer) {
+            (true, _) => format!("unknown copy {}, incomplete", self.id),
+            (false, true) => format!("unknown copy {}, with the newest data", self.id),
+            (false, false) => format!("unknown copy {}", self.id),
+        }
+    }
+
+    /// Returns the commands that users have for this copy.
+    pub(super) fn advice(&self) -> String {
+        let copy = format!("{} --copy {}", self.volume, self.id);
+        match (self.is_partial, self.is_newer) {
+            (true, _) => format!("`wharf volume rm {copy}` deletes it"),
+            (false, true) => format!("`wharf volume adopt {copy}` uses it"),
+            (false, false) => {
+                format!("`wharf volume adopt {copy}` uses it, and `wharf volume rm {copy}` deletes it")
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! `wharf volume move` and `wharf volume cancel`.
+
+use std::cell::RefCell;
+
+use model::{TransferPhase, VolumeKey};
+use proto::v1::{
+    self,
+    change_volume_request::{Cancel, Change},
+};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::sleep,
+};
+
+use super::{POLL_INTERVAL, copies::change, get};
+use crate::{
+    connect::Client,
+    exit::{Code, Failure},
+    output::{eprint, say, transfer},
+};
+
+/// Starts a move. Ctrl-C ends only the waiting.
+pub(super) async fn start(
+    client: &mut Client,
+    key: &VolumeKey,
+    to: Option<String>,
+    wait: bool,
+) -> Result<Code, Failure> {
+    let request = v1::MoveVolumeRequest { volume: Some(key.into()), to };
+    let node = client.move_volume(request).await?.into_inner().node_name;
+    if !wait {
+        say(format_args!("volume {key} moves to node {node}; `wharf volume ls` shows the progress"));
+        return Ok(Code::Done);
+    }
+    let interrupt = signal(SignalKind::interrupt());
+    let mut interrupt =
+        interrupt.map_err(|error| Failure::new("signals cannot be received").caused_by(error))?;
+    tokio::select! {
+        moved = wait_for_move(client, key, &node) => moved.map(|()| Code::Done),
+        _ = interrupt.recv() => {
+            eprint(&format!("\nstopped waiting; the move continues, and `wharf volume cancel {key}` ends it\n"));
+            Ok(Code::Interrupted)
+        }
+    }
+}
+
+async fn wait_for_move(client: &mut Client, key: &VolumeKey, node: &str) -> Result<(), Failure> {
+    let state = RefCell::new("copying".to_owned());
+    let moving = async {
+        loop {
+            let shown = get(client, key).await?;
+            let not_moved = |reason: &str| Failure::new(format!("volume {key} was not moved: {reason}"));
+            // The node can have this volume already, and still wait for others of the same replica.
+            match shown.transfer.as_ref().map(|transfer| &transfer.phase) {
+                Some(TransferPhase::Failed { reason, .. })
+                    if shown.transfer_to == node || shown.node != node =>
+                {
+                    return Err(not_moved(reason).help(format!("its data is still on node {}", shown.node)));
+                }
+                Some(_) if shown.transfer_to == node => *state.borrow_mut() = shown.progress(),
+                _ if shown.node == node => return Ok(()),
+                Some(_) => return Err(not_moved(&format!("it moves to node {} now", shown.transfer_to))),
+                None => return Err(not_moved(&format!("it is on node {} now", shown.node))),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    transfer::show(&key.to_string(), || state.borrow().clone(), moving).await?;
+    say(format_args!("volume {key} is on node {node}"));
+    Ok(())
+}
+
+pub(super) async fn cancel(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
+    change(client, key, Change::Cancel(Cancel {})).await?;
+    let shown = get(client, key).await?;
+    say(format_args!("cancelled; volume {key} stays on node {}", shown.node));
+    if shown.is_moved_by_drain {
+        eprint(&format!(
+            "note: the drain moves it again in a minute, unless you run `wharf node uncordon {}`\n",
+            shown.node
+        ));
+    }
+    Ok(())
+}

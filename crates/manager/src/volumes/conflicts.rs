@@ -1,0 +1,62 @@
+//! Explains why a replica cannot be placed while it is uncertain which copy of a volume has the right data, and how users
+//! decide that. `store::ReportedCopies` finds such copies.
+
+use model::{FeatureLevel, Replica, Unplaceable, VolumeCopy, VolumeKey};
+use store::ReportedCopies;
+
+/// Returns the reason why no replica may use a volume, with advice. `None` if its data is certain.
+pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Option<String> {
+    let state = copies.state;
+    let place = |copy: VolumeCopy| format!("copy {} on node {}", copy.id, state.node_name(copy.node));
+    let current = state.volumes().get(volume).map(|known| known.current);
+    if let (Some(current), Some(newer)) = (current, copies.newer(volume)) {
+        let older =
+            format!("`wharf volume adopt {volume} --copy {}` continues with the older data", current.id);
+        return Some(match copies.held(volume).find(|(copy, _)| copy.id == newer) {
+            Some((copy, _)) => format!(
+                "volume {volume} has newer data than the cluster knows, in {}: `wharf volume adopt {volume}` uses it, \
+                 and {older}",
+                place(copy)
+            ),
+            None => format!(
+                "volume {volume} has newer data than the cluster knows, in copy {newer}, which no connected node has: \
+                 start its node, or restore a backup of the volume; {older}"
+            ),
+        });
+    }
+    if current.is_some_and(|current| state.node(current.node).is_some()) {
+        return None;
+    }
+    let unknown = copies.unknown(volume).into_iter().find(|unknown| !unknown.is_partial)?.copy;
+    Some(format!(
+        "volume {volume} has data that the cluster does not know, in {}: `wharf volume adopt {volume}` uses it, and \
+         `wharf volume rm {volume} --copy {}` deletes it",
+        place(unknown),
+        unknown.id
+    ))
+}
+
+/// Returns the reason why a replica has to wait for a decision or a report about its volumes.
+pub(crate) fn slot_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplaceable> {
+    let ReportedCopies { state, observed } = copies;
+    let names = state.revision(&replica.service, replica.revision)?.template.volumes();
+    let mut volumes = names.into_iter().map(|name| VolumeKey::of_slot(&replica.service, replica.slot, name));
+    volumes.find_map(|volume| {
+        // The replica is prepared for restored data, which ends the conflict.
+        if state.volumes().transfer_of(&volume).is_some_and(|transfer| transfer.is_switching()) {
+            return None;
+        }
+        if let Some(conflict) = explain_conflict(copies, &volume) {
+            return Some(Unplaceable { volume_conflict: Some(conflict), ..Unplaceable::default() });
+        }
+        if state.volumes().get(&volume).is_some() || state.level() < FeatureLevel::COPY_REPORTS {
+            return None;
+        }
+        // An empty volume must not hide the data on a node that has not reached this leader yet.
+        let mut up = state.nodes().filter(|node| node.down_since.is_none());
+        let silent = &up.find(|node| observed.inventory(node.info.id).is_none())?.info.name;
+        let conflict =
+            format!("volume {volume} is created when node {silent} has reported its volumes, or is down");
+        Some(Unplaceable { volume_conflict: Some(conflict), not_ready: 1, ..Unplaceable::default() })
+    })
+}

@@ -1,0 +1,340 @@
+//! Moves, drains and adoptions of volumes, also after the restore of a cluster backup and jumps of the clock.
+
+use manager::{Request, RequestId, View, VolumeRequest};
+use model::{
+    CopyId, Desired, FeatureLevel, Millis, Name, NodeId, Phase, Slot, Volume, VolumeCopy, VolumeKey,
+};
+use store::{ReportedCopies, State};
+
+use crate::{node_volumes::LastPass, script::Script, spec::key};
+
+/// A cluster of the newest level with the nodes n1 to n3, and the service `db` with the volume `data` on n1.
+struct Test {
+    script: Script,
+    requests: u64,
+}
+
+fn data() -> VolumeKey {
+    VolumeKey::of_slot(&key("db"), Slot::new(1).unwrap(), &Name::new("data").unwrap())
+}
+
+impl Test {
+    fn new(fields: &str) -> Test {
+        let mut test = Test::without_service();
+        test.run(&format!(
+            "cordon # n2; cordon # n3; apply # db volume=data {fields}; uncordon # n2; uncordon # n3"
+        ));
+        assert_eq!(test.writers(), [test.volume().current]);
+        test
+    }
+
+    fn without_service() -> Test {
+        let mut test = Test { script: Script::new(), requests: 0 };
+        let level = FeatureLevel::NEWEST.0;
+        test.run(&format!("install 1 level {level}; tick 30"));
+        (1..=3).for_each(|node| drop(test.run(&format!("hello n{node} level={level}"))));
+        test
+    }
+
+    /// Runs commands of scripts, with `#` for a new request number, and lets the agents obey. Returns the output.
+    fn run(&mut self, lines: &str) -> String {
+        for line in lines.split("; ").chain(["tick", "obey", "tick", "obey"]) {
+            self.requests += 1;
+            self.script.line(&line.replace('#', &format!("#{}", self.requests)), line);
+        }
+        self.script.cluster.printer.take()
+    }
+
+    /// Sends a request, and returns its answer.
+    fn ask(&mut self, request: VolumeRequest) -> String {
+        self.requests += 1;
+        let (id, cluster) = (self.requests, &mut self.script.cluster);
+        let event = cluster.request(1, RequestId(id), Request::Volume(request));
+        cluster.deliver(1, vec![event]);
+        let output = self.run("tick");
+        output.lines().find_map(|line| line.strip_prefix(&format!("1 answers #{id}: "))).unwrap().to_owned()
+    }
+
+    fn move_to(&mut self, node: u64) -> String {
+        self.ask(VolumeRequest::Move { volume: data(), to: Some(NodeId(node)) })
+    }
+
+    fn adopt(&mut self, copy: Option<CopyId>) -> String {
+        self.ask(VolumeRequest::Adopt { volume: data(), copy })
+    }
+
+    fn view(&self) -> &View {
+        self.script.cluster.checks.view(1).unwrap()
+    }
+
+    fn backup(&self) -> State {
+        self.view().state.clone()
+    }
+
+    fn volume(&self) -> Volume {
+        Volume::clone(self.view().state.volumes().get(&data()).unwrap())
+    }
+
+    fn set_last_pass(&mut self, node: u64, last_pass: LastPass) {
+        self.script.cluster.agents.get_mut(&NodeId(node)).unwrap().volumes.last_pass = last_pass;
+    }
+
+    /// Returns the copies that replicas run with, or are told to run with.
+    fn writers(&self) -> Vec<VolumeCopy> {
+        let of_agent = self.script.cluster.agents.values().flat_map(|agent| {
+            let runs = |id| agent.seen.get(id).is_some_and(|seen| seen.phase == Phase::Running);
+            let running =
+                agent.assigned.iter().filter(move |(id, one)| one.desired == Desired::Running || runs(*id));
+            running
+                .flat_map(|(_, one)| one.volumes.values())
+                .map(|id| VolumeCopy { id: *id, node: agent.node })
+        });
+        of_agent.collect()
+    }
+
+    fn directories(&self) -> Vec<VolumeCopy> {
+        let of_agent = self.script.cluster.agents.values().flat_map(|agent| {
+            let held = agent.volumes.inventory.copies.values().flatten();
+            held.map(|held| VolumeCopy { id: held.id, node: agent.node })
+        });
+        of_agent.collect()
+    }
+
+    fn unknown(&self) -> Vec<VolumeCopy> {
+        let copies = ReportedCopies { state: &self.view().state, observed: &self.view().observed };
+        copies.all_unknown().into_iter().map(|unknown| unknown.copy).collect()
+    }
+
+    fn waiting_on(&self) -> String {
+        let waiting = self.view().waiting_on.get(&key("db")).into_iter().flat_map(|waiting| waiting.iter());
+        waiting.map(ToString::to_string).collect::<Vec<_>>().join("; ")
+    }
+
+    fn pass_hours(&mut self, hours: u64) {
+        self.script.cluster.advance_at_once(Millis::from_secs(hours * 3_600));
+        self.run("tick");
+    }
+}
+
+#[track_caller]
+fn assert_contains(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in {text:?}");
+}
+
+#[test]
+fn waits_for_the_newer_copy_after_a_restore_and_never_deletes_it() {
+    let mut test = Test::new("");
+    let (backup, older) = (test.backup(), test.volume().current);
+    test.move_to(2);
+    let newer = test.volume().current;
+    test.script.cluster.restore(backup);
+    // The first node knows of the move, so it starts nothing even before the second one has connected.
+    test.script.line("hello n1", "hello");
+    assert_eq!(test.writers(), [newer]);
+    test.run("hello n3");
+    assert_contains(&test.waiting_on(), &format!("in copy {}, which no connected node has", newer.id));
+    test.run("hello n2");
+    assert_contains(
+        &test.waiting_on(),
+        &format!("copy {} on node n2: `wharf volume adopt data.1`", newer.id),
+    );
+    assert_contains(&test.move_to(3), "has newer data");
+    assert_contains(
+        &test.ask(VolumeRequest::RemoveCopy { volume: data(), copy: newer.id }),
+        "has newer data",
+    );
+    test.pass_hours(100);
+    assert_eq!((test.writers(), test.unknown()), (vec![], vec![newer]));
+    test.adopt(None);
+    assert_eq!((test.writers(), test.directories()), (vec![newer], vec![older, newer]));
+    assert_eq!(test.waiting_on(), "");
+}
+
+#[test]
+fn continues_with_the_older_copy_on_request_and_keeps_the_newer_one() {
+    let mut test = Test::new("");
+    let (backup, older) = (test.backup(), test.volume().current);
+    test.move_to(2);
+    let newer = test.volume().current;
+    test.script.cluster.restore(backup);
+    test.run("hello n1; hello n2; hello n3");
+    test.adopt(Some(older.id));
+    test.pass_hours(100);
+    assert_eq!((test.writers(), test.unknown()), (vec![older], vec![newer]));
+    test.ask(VolumeRequest::RemoveCopy { volume: data(), copy: newer.id });
+    assert_eq!(test.directories(), [older]);
+}
+
+#[test]
+fn does_not_recreate_a_deleted_earlier_copy_after_a_restore() {
+    let mut test = Test::new("");
+    let backup = test.backup();
+    test.move_to(2);
+    test.pass_hours(25);
+    let newer = test.volume().current;
+    test.script.cluster.restore(backup);
+    test.run("hello n1");
+    assert_eq!(test.directories(), [newer]);
+}
+
+#[test]
+fn keeps_the_target_of_a_transfer_that_had_finished_after_the_backup() {
+    let mut test = Test::new("");
+    test.set_last_pass(2, LastPass::Hangs);
+    test.move_to(2);
+    let backup = test.backup();
+    test.set_last_pass(2, LastPass::Succeeds);
+    test.run("tick");
+    let newer = test.volume().current;
+    assert_eq!(newer.node, NodeId(2));
+    test.script.cluster.restore(backup);
+    test.run("hello n1");
+    test.run("hello n2; hello n3");
+    assert_eq!((test.writers(), test.unknown()), (vec![], vec![newer]));
+    test.adopt(None);
+    assert_eq!(test.writers(), [newer]);
+}
+
+#[test]
+fn creates_no_empty_volume_beside_an_unknown_copy_or_before_all_nodes_have_reported() {
+    let mut test = Test::without_service();
+    let backup = test.backup();
+    test.run("cordon # n1; cordon # n3; apply # db volume=data");
+    let copy = test.volume().current;
+    test.script.cluster.restore(backup);
+    test.run("hello n1; hello n3; apply # db volume=data");
+    assert_contains(&test.waiting_on(), "is created when node n2 has reported its volumes");
+    test.run("hello n2");
+    assert_contains(&test.waiting_on(), &format!("does not know, in copy {} on node n2", copy.id));
+    assert_eq!(test.directories(), [copy]);
+    test.adopt(None);
+    assert_eq!(test.writers(), [copy]);
+}
+
+#[test]
+fn adopts_the_data_of_a_removed_node_that_has_joined_again() {
+    let mut test = Test::new("");
+    let id = test.volume().current.id;
+    test.run("rm # n1 by force");
+    test.run(&format!("hello n4 level={}; bye n4", FeatureLevel::NEWEST.0));
+    let agents = &mut test.script.cluster.agents;
+    agents.get_mut(&NodeId(4)).unwrap().volumes = agents.remove(&NodeId(1)).unwrap().volumes;
+    test.run("hello n4");
+    assert_contains(&test.waiting_on(), &format!("copy {id} on node n4: `wharf volume adopt data.1`"));
+    test.adopt(None);
+    test.pass_hours(25);
+    let copy = VolumeCopy { id, node: NodeId(4) };
+    assert_eq!((test.writers(), test.directories()), (vec![copy], vec![copy]));
+}
+
+#[test]
+fn returns_to_an_earlier_copy_that_is_adopted() {
+    let mut test = Test::new("");
+    let earlier = test.volume().current;
+    test.move_to(2);
+    assert_contains(&test.adopt(None), "no unknown copy");
+    test.adopt(Some(earlier.id));
+    test.pass_hours(25);
+    assert_eq!((test.writers(), test.directories()), (vec![earlier], vec![earlier]));
+}
+
+#[test]
+fn keeps_earlier_copies_for_a_day_of_true_time_if_the_clock_jumps() {
+    for jump in ["25h", "-25h", "90000h"] {
+        let mut test = Test::new("");
+        test.script.cluster.advance_at_once(Millis::from_secs(200_000));
+        test.run("tick");
+        test.move_to(2);
+        test.run(&format!("wall 1 {jump}; tick 50; wall 1 0h; tick 50"));
+        test.pass_hours(23);
+        assert_eq!(test.directories().len(), 2, "{jump}");
+        test.run(&format!("wall 1 {jump}; tick 50"));
+        test.pass_hours(2);
+        assert_eq!(test.directories().len(), 1, "{jump}");
+    }
+}
+
+#[test]
+fn runs_on_the_source_again_if_the_last_pass_fails_or_is_cancelled() {
+    for last_pass in [LastPass::Fails, LastPass::Hangs] {
+        let mut test = Test::new("");
+        let source = test.volume().current;
+        test.set_last_pass(2, last_pass);
+        test.move_to(2);
+        if last_pass == LastPass::Hangs {
+            assert_eq!(test.writers(), []);
+            assert_contains(&test.move_to(3), "`wharf volume cancel data.1` ends it");
+            test.ask(VolumeRequest::Cancel { volume: data() });
+        }
+        assert_eq!((test.writers(), test.directories()), (vec![source], vec![source]));
+        assert_contains(&test.ask(VolumeRequest::Cancel { volume: data() }), "nothing to cancel");
+    }
+}
+
+#[test]
+fn runs_on_a_drained_source_again_after_a_failed_move_and_then_tries_another_node() {
+    let mut test = Test::new("drain=move");
+    let source = test.volume().current;
+    test.set_last_pass(2, LastPass::Fails);
+    test.run("cordon # n3; drain # n1");
+    assert_eq!(test.writers(), [source]);
+    assert_contains(&test.waiting_on(), "moved again 1m after this failure: node n2: the disk is full");
+    test.run("uncordon # n3; advance 61s");
+    assert_eq!(test.writers().iter().map(|copy| copy.node).collect::<Vec<_>>(), [NodeId(3)]);
+}
+
+#[test]
+fn a_drain_never_advises_the_move_that_it_makes_itself() {
+    let mut test = Test::new("drain=move");
+    test.script.line("drain #900 n1", "drain");
+    assert_eq!(test.waiting_on(), "slot 1: its volumes are being copied to another node");
+    test.script.line("tick", "tick");
+    assert_eq!(test.waiting_on(), "slot 1: its volumes are being copied to node n2");
+}
+
+#[test]
+fn refuses_a_move_to_a_node_on_which_the_replica_cannot_run() {
+    let mut test = Test::without_service();
+    test.run("label # n1 disk=ssd; label # n3 disk=ssd; hello n3 memory=100Mi");
+    test.run("apply # db volume=data needs=disk:ssd memory=200Mi");
+    assert_contains(&test.move_to(2), "cannot run on node n2, which lacks label disk=ssd");
+    assert_contains(&test.move_to(3), "cannot run on node n3, which has too little memory");
+    assert_eq!(test.view().state.volumes().transfers().count(), 0);
+}
+
+#[test]
+fn ends_a_move_before_the_stop_if_its_target_has_become_unfit() {
+    let mut test = Test::new("");
+    let replicas: Vec<_> = test.view().state.replicas().cloned().collect();
+    test.run("bye n2; hello n2");
+    let request = Request::Volume(VolumeRequest::Move { volume: data(), to: Some(NodeId(2)) });
+    let event = test.script.cluster.request(1, RequestId(900), request);
+    test.script.cluster.deliver(1, vec![event]);
+    assert_contains(&test.run("cordon # n2"), "node n2 is cordoned");
+    assert_eq!(test.view().state.replicas().cloned().collect::<Vec<_>>(), replicas);
+}
+
+#[test]
+fn moves_volumes_without_a_replica_and_without_a_service() {
+    let mut test = Test::new("drain=move");
+    test.run("scale # db 0; obey; cordon # n3; drain # n1");
+    assert_eq!(test.volume().current.node, NodeId(2));
+    test.run("uncordon # n3; delete # db");
+    test.ask(VolumeRequest::Move { volume: data(), to: None });
+    assert_eq!(test.volume().current.node, NodeId(3));
+    test.run("apply # db volume=data");
+    assert_eq!(test.writers(), [test.volume().current]);
+}
+
+#[test]
+fn ends_the_move_of_an_unused_volume_if_a_service_mounts_it() {
+    let mut test = Test::new("");
+    let source = test.volume().current;
+    test.run("delete # db");
+    test.set_last_pass(2, LastPass::Hangs);
+    test.move_to(2);
+    test.run("apply # db volume=data");
+    test.set_last_pass(2, LastPass::Succeeds);
+    test.run("tick");
+    assert_eq!((test.writers(), test.directories()), (vec![source], vec![source]));
+}

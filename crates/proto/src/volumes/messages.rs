@@ -1,0 +1,164 @@
+//! Conversions of the messages about volumes between servers and nodes.
+
+use std::collections::BTreeMap;
+
+use model::{
+    CopyHistory, CopyId, CopyProgress, CopyState, CurrentCopy, HeldCopy, IncomingCopy, NodeId,
+    VolumeGeneration, VolumeInventory, VolumeKey, VolumeOrders, VolumeReport,
+};
+
+use crate::{
+    error::{DecodeError, Within},
+    field,
+    v1::{self, volume_inventory as inventory, volume_orders as orders, volume_report as report},
+};
+
+impl From<&VolumeOrders> for v1::VolumeOrders {
+    fn from(of: &VolumeOrders) -> Self {
+        let incoming = |copy: &IncomingCopy| orders::Incoming {
+            id: copy.id.0,
+            volume: Some((&copy.volume).into()),
+            from: Some((&copy.from).into()),
+            is_final: copy.is_final,
+        };
+        v1::VolumeOrders {
+            incoming: of.incoming.iter().map(incoming).collect(),
+            outgoing: of
+                .outgoing
+                .iter()
+                .map(|(copy, node)| orders::Outgoing { copy: copy.0, node: node.0 })
+                .collect(),
+            unwanted: of.unwanted.iter().map(|id| id.0).collect(),
+            current: current_to_wire(&of.current),
+        }
+    }
+}
+
+impl TryFrom<orders::Incoming> for IncomingCopy {
+    type Error = DecodeError;
+    fn try_from(wire: orders::Incoming) -> Result<Self, DecodeError> {
+        Ok(IncomingCopy {
+            id: CopyId(wire.id),
+            volume: field::required(wire.volume, "volume")?,
+            from: field::kind(wire.from, "from")?.into(),
+            is_final: wire.is_final,
+        })
+    }
+}
+
+impl TryFrom<v1::VolumeOrders> for VolumeOrders {
+    type Error = DecodeError;
+    fn try_from(wire: v1::VolumeOrders) -> Result<Self, DecodeError> {
+        Ok(VolumeOrders {
+            incoming: field::list(wire.incoming, "incoming")?,
+            outgoing: wire.outgoing.into_iter().map(|one| (CopyId(one.copy), NodeId(one.node))).collect(),
+            unwanted: wire.unwanted.into_iter().map(CopyId).collect(),
+            current: current_from_wire(wire.current).within("current")?,
+        })
+    }
+}
+
+impl From<&VolumeReport> for v1::VolumeReport {
+    fn from(of: &VolumeReport) -> Self {
+        v1::VolumeReport {
+            incoming: of.incoming.iter().map(|(id, progress)| progress_to_wire(*id, progress)).collect(),
+            removed: of.removed.iter().map(|id| id.0).collect(),
+            inventory: of.inventory.as_ref().map(Into::into),
+        }
+    }
+}
+
+/// Converts the progress of one copy.
+pub fn progress_to_wire(id: CopyId, progress: &CopyProgress) -> report::Progress {
+    let state = match progress.state {
+        CopyState::Copying => report::State::Copying,
+        CopyState::NearlyComplete => report::State::NearlyComplete,
+        CopyState::Complete => report::State::Complete,
+    };
+    report::Progress {
+        id: id.0,
+        state: state.into(),
+        total_bytes: progress.total_bytes,
+        copied_bytes: progress.copied_bytes,
+        problem: progress.problem.clone(),
+        has_failed: progress.has_failed,
+    }
+}
+
+impl TryFrom<report::Progress> for CopyProgress {
+    type Error = DecodeError;
+    fn try_from(wire: report::Progress) -> Result<Self, DecodeError> {
+        let state = match wire.state() {
+            report::State::Copying => CopyState::Copying,
+            report::State::NearlyComplete => CopyState::NearlyComplete,
+            report::State::Complete => CopyState::Complete,
+            report::State::Unspecified => return field::kind(None, "state"),
+        };
+        Ok(CopyProgress {
+            state,
+            total_bytes: wire.total_bytes,
+            copied_bytes: wire.copied_bytes,
+            problem: wire.problem,
+            has_failed: wire.has_failed,
+        })
+    }
+}
+
+impl TryFrom<v1::VolumeReport> for VolumeReport {
+    type Error = DecodeError;
+    fn try_from(wire: v1::VolumeReport) -> Result<Self, DecodeError> {
+        let progress = |wire: report::Progress| Ok((CopyId(wire.id), wire.try_into()?));
+        let incoming: Result<_, DecodeError> = wire.incoming.into_iter().map(progress).collect();
+        Ok(VolumeReport {
+            incoming: incoming.within("incoming")?,
+            removed: wire.removed.into_iter().map(CopyId).collect(),
+            inventory: wire.inventory.map(TryInto::try_into).transpose().within("inventory")?,
+        })
+    }
+}
+
+fn current_to_wire(copies: &BTreeMap<VolumeKey, CurrentCopy>) -> Vec<v1::CurrentCopy> {
+    let one = |(volume, copy): (&VolumeKey, &CurrentCopy)| v1::CurrentCopy {
+        volume: Some(volume.into()),
+        id: copy.id.0,
+        generation: copy.generation.0,
+    };
+    copies.iter().map(one).collect()
+}
+
+fn current_from_wire(wire: Vec<v1::CurrentCopy>) -> Result<BTreeMap<VolumeKey, CurrentCopy>, DecodeError> {
+    let one = |wire: v1::CurrentCopy| {
+        let copy = CurrentCopy { generation: VolumeGeneration(wire.generation), id: CopyId(wire.id) };
+        Ok((field::required(wire.volume, "volume")?, copy))
+    };
+    wire.into_iter().map(one).collect()
+}
+
+impl From<&VolumeInventory> for v1::VolumeInventory {
+    fn from(of: &VolumeInventory) -> Self {
+        let copies = of.copies.iter().flat_map(|(volume, held)| {
+            held.iter().map(move |held| inventory::HeldCopy {
+                volume: Some(volume.into()),
+                id: held.id.0,
+                is_partial: held.is_partial,
+                removal_problem: held.removal_problem.clone(),
+            })
+        });
+        v1::VolumeInventory { copies: copies.collect(), history: current_to_wire(&of.history.0) }
+    }
+}
+
+impl TryFrom<v1::VolumeInventory> for VolumeInventory {
+    type Error = DecodeError;
+    fn try_from(wire: v1::VolumeInventory) -> Result<Self, DecodeError> {
+        let mut copies: BTreeMap<VolumeKey, Vec<HeldCopy>> = BTreeMap::new();
+        for inventory::HeldCopy { volume, id, is_partial, removal_problem } in wire.copies {
+            let held = HeldCopy { id: CopyId(id), is_partial, removal_problem };
+            copies.entry(field::required(volume, "copies.volume")?).or_default().push(held);
+        }
+        Ok(VolumeInventory {
+            copies,
+            history: CopyHistory(current_from_wire(wire.history).within("history")?),
+        })
+    }
+}

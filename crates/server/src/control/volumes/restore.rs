@@ -1,0 +1,137 @@
+//! Restores of volumes. A node writes the archive to a new directory, and the service then changes to it.
+
+use std::sync::Arc;
+
+use manager::{Request, View, VolumeError, VolumeRequest};
+use model::{CopyId, Name, Node, VolumeCopy, VolumeKey};
+use proto::v1::{self, Reason, open, relay_frame::Frame, restore_volume_request::Part};
+use tonic::{Status, Streaming};
+
+use super::volume_key;
+use crate::{
+    access::Authorized,
+    agents::relay::Relay,
+    control::{Control, nodes},
+    grpc_errors::{invalid, refuse, request_error},
+};
+
+impl Control {
+    pub(in crate::control) async fn do_restore_volume(
+        &self,
+        first: Authorized<v1::RestoreVolumeRequest>,
+        mut input: Streaming<v1::RestoreVolumeRequest>,
+    ) -> Result<v1::RestoreVolumeResponse, Status> {
+        let Some(Part::Start(start)) = first.into_inner().part else {
+            return Err(invalid("a restore begins with start"));
+        };
+        let key = volume_key(start.volume)?;
+        let view = self.leaders_view().await?;
+        let node = self.restore_target(&view, &key, start.node.as_deref())?;
+        check_restore_target(&view, &key, &node)?;
+        let id = crate::random().map_err(|error| Status::internal(error.to_string()))?;
+        let copy = VolumeCopy { id: CopyId(id), node: node.info.id };
+        let write = open::WriteVolume { copy: copy.id.0, volume: Some((&key).into()) };
+        let relay = self.relays.open(copy.node, open::Request::WriteVolume(write)).await?;
+        let (control, restore) = (self.clone(), VolumeRequest::Restore { volume: key.clone(), copy });
+        // A task of its own also removes an incomplete copy if the user disconnects.
+        let restored = tokio::spawn(async move {
+            let restored = match receive_archive(relay, &mut input).await {
+                Ok(()) => control.request(Request::Volume(restore)).await.map(drop),
+                Err(status) => Err(status),
+            };
+            if restored.is_err() {
+                let _ = control.request(Request::Volume(VolumeRequest::Discard { copy })).await;
+            }
+            restored
+        });
+        restored.await.map_err(|error| Status::internal(error.to_string()))??;
+        self.wait_for_copy(&key, copy).await?;
+        Ok(v1::RestoreVolumeResponse { node_name: node.info.name.to_string() })
+    }
+
+    /// Returns the node for restored data: the one that the user names, the present one, or the only one.
+    fn restore_target(&self, view: &View, key: &VolumeKey, named: Option<&str>) -> Result<Arc<Node>, Status> {
+        if let Some(name) = named {
+            return nodes::find(view, name);
+        }
+        let is_ready = |node: &&Arc<Node>| view.observed.is_ready(node.info.id);
+        if let Some(volume) = view.state.volumes().get(key) {
+            let node = view.state.node(volume.current.node).filter(is_ready);
+            return node.cloned().ok_or_else(|| {
+                let node = view.state.node_name(volume.current.node);
+                let message = format!(
+                    "volume {key} is on node {node}, which is not ready; name another one with --node"
+                );
+                refuse(Reason::NodeSilent, message)
+            });
+        }
+        let mut ready = view.state.nodes().filter(is_ready);
+        match (ready.next(), ready.next()) {
+            (Some(only), None) => Ok(Arc::clone(only)),
+            _ => Err(invalid(format!("there is no volume {key} yet: name the node for it with --node"))),
+        }
+    }
+}
+
+/// Refuses a node on which the replica could not start with the restored data.
+fn check_restore_target(view: &View, key: &VolumeKey, node: &Node) -> Result<(), Status> {
+    let (state, name) = (&view.state, &node.info.name);
+    if !node.scheduling.is_open() {
+        let message =
+            format!("node {name} takes no replicas: it is cordoned or being drained; name another one");
+        return Err(refuse(Reason::VolumeInUse, message));
+    }
+    let service = state.volume_user(&key.namespace, &key.name).and_then(|user| state.service(user));
+    let revision = service.and_then(|service| state.revision(&service.key, service.revision));
+    let (Some(service), Some(revision)) = (service, revision) else { return Ok(()) };
+    if state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id) {
+        let fit = VolumeError::check_fit(state, &view.observed, &service.key, key.slot, node.info.id);
+        fit.map_err(|unfit| request_error(unfit.into()))?;
+    }
+    let others = state.volumes().next_copies(&service.key, key.slot, &revision.template);
+    let is_elsewhere = |(volume, copy): &(Name, VolumeCopy)| {
+        let is_up = state.node(copy.node).is_some_and(|node| node.down_since.is_none());
+        *volume != key.name && copy.node != node.info.id && is_up
+    };
+    match others.into_iter().find(is_elsewhere) {
+        None => Ok(()),
+        Some((volume, copy)) => {
+            let there = view.state.node_name(copy.node);
+            let message = format!(
+                "the replica also uses volume {volume}.{} on node {there}: restore {key} there, then move both with \
+                 `wharf volume move`",
+                key.slot
+            );
+            Err(refuse(Reason::VolumeInUse, message))
+        }
+    }
+}
+
+/// Forwards the archive of a user to a node, until the node has restored it.
+async fn receive_archive(
+    mut relay: Relay,
+    input: &mut Streaming<v1::RestoreVolumeRequest>,
+) -> Result<(), Status> {
+    loop {
+        let message = tokio::select! {
+            message = input.message() => message?,
+            // The node needs no more of the archive, or has failed.
+            ended = relay.next() => match ended? {
+                Some(_) => continue,
+                None => return Ok(()),
+            },
+        };
+        match message {
+            Some(v1::RestoreVolumeRequest { part: Some(Part::Chunk(chunk)) }) => {
+                // The reason for a failure follows from the node's last frame.
+                let _ = relay.send(Frame::LoadChunk(chunk)).await;
+            }
+            Some(_) => return Err(invalid("only the first message of a restore is start")),
+            None => {
+                let _ = relay.send(Frame::LoadEnd(v1::relay_frame::LoadEnd {})).await;
+                while relay.next().await?.is_some() {}
+                return Ok(());
+            }
+        }
+    }
+}

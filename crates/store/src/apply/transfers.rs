@@ -1,0 +1,146 @@
+//! Commands that start, advance and end the transfers of volumes.
+
+use std::sync::Arc;
+
+use model::{
+    EventKind, FeatureLevel, ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase, TransferPurpose,
+    VolumeKey,
+};
+
+use super::{Changes, Rejected};
+use crate::State;
+
+impl State {
+    pub(super) fn start_transfer(&mut self, transfer: Transfer, at: Timestamp) -> Result<Changes, Rejected> {
+        let mut changes = Changes::default();
+        match self.volumes.transfers.get(&transfer.key).cloned() {
+            Some(before) if is_replaceable(&before, &transfer) => {
+                changes = self.fail_transfer(&before.key, "another transfer replaces it".to_owned(), at);
+            }
+            Some(before) if !before.has_failed() => {
+                if let Some((volume, _)) = before.new_copies().next() {
+                    return Err(Rejected::VolumesTransferring(volume));
+                }
+            }
+            Some(_) | None => {}
+        }
+        // A volume can have a transfer under another key, if a service has begun or ceased to mount it.
+        for (volume, _) in transfer.new_copies() {
+            changes.merge(self.drop_transfers_of(&volume, "another transfer replaces it", at));
+        }
+        let (volumes, node) = self.names_in(&transfer);
+        let change = match transfer.purpose {
+            TransferPurpose::Move => format!("{volumes}: copying to node {node}"),
+            TransferPurpose::Snapshot => format!("{volumes}: making a snapshot"),
+            TransferPurpose::Restore => format!("{volumes}: changing to the restored data on node {node}"),
+        };
+        self.record_transfer(&transfer.key, change, at);
+        changes.merge(self.put_transfer(transfer));
+        Ok(changes)
+    }
+
+    pub(super) fn set_phase(&mut self, key: &TransferKey, phase: TransferPhase) -> Changes {
+        let Some(transfer) = self.active_transfer(key) else { return Changes::default() };
+        self.put_transfer(Transfer { phase, ..Transfer::clone(&transfer) })
+    }
+
+    pub(super) fn finish_transfer(&mut self, key: &TransferKey, at: Timestamp) -> Changes {
+        let Some(transfer) = self.active_transfer(key) else { return Changes::default() };
+        self.volumes.transfers.remove(key);
+        let changes = self.touch_transfer(&transfer);
+        for (key, copy) in transfer.new_copies() {
+            match (self.volume_mut(&key), transfer.replaces()) {
+                (None, _) => {}
+                (Some(_), true) => self.set_current(key, copy, at),
+                (Some(volume), false) => volume.keep(copy, at),
+            }
+        }
+        let (volumes, node) = self.names_in(&transfer);
+        let change = match transfer.replaces() {
+            true => format!("{volumes} on node {node} now"),
+            false => format!("{volumes}: the snapshot is complete"),
+        };
+        self.record_transfer(key, change, at);
+        changes
+    }
+
+    pub(super) fn fail_transfer(&mut self, key: &TransferKey, reason: String, at: Timestamp) -> Changes {
+        let Some(transfer) = self.active_transfer(key) else { return Changes::default() };
+        let mut changes = self.discard_copies(transfer.new_copies().map(|(_, copy)| copy));
+        let change = format!("slot {}: copying its volumes failed: {reason}", key.slot());
+        self.record_transfer(key, change, at);
+        changes.merge(self.set_phase(key, TransferPhase::Failed { reason, at }));
+        changes
+    }
+
+    /// Ends and forgets the transfers of a volume whose source is replaced or removed.
+    pub(super) fn drop_transfers_of(&mut self, volume: &VolumeKey, reason: &str, at: Timestamp) -> Changes {
+        let mut changes = Changes::default();
+        if self.level < FeatureLevel::COPY_REPORTS {
+            return changes;
+        }
+        while let Some(key) = self.volumes.transfer_of(volume).map(|transfer| transfer.key.clone()) {
+            changes.merge(self.fail_transfer(&key, reason.to_owned(), at));
+            self.volumes.transfers.remove(&key);
+        }
+        changes
+    }
+
+    /// Forgets the transfers of a service that is removed.
+    pub(crate) fn drop_transfers(&mut self, service: &ServiceKey) {
+        let of_service = self.volumes.transfers().filter(|transfer| transfer.key.service() == Some(service));
+        let transfers: Vec<Arc<Transfer>> = of_service.cloned().collect();
+        for transfer in transfers {
+            self.volumes.transfers.remove(&transfer.key);
+            if !transfer.has_failed() {
+                self.discard_copies(transfer.new_copies().map(|(_, copy)| copy));
+            }
+        }
+    }
+
+    fn active_transfer(&self, key: &TransferKey) -> Option<Arc<Transfer>> {
+        self.volumes.transfers.get(key).filter(|transfer| !transfer.has_failed()).cloned()
+    }
+
+    fn put_transfer(&mut self, transfer: Transfer) -> Changes {
+        let changes = self.touch_transfer(&transfer);
+        self.volumes.transfers.insert(transfer.key.clone(), Arc::new(transfer));
+        changes
+    }
+
+    /// Invalidates the plans for the service of a transfer. Returns it, and the nodes that have to do something else now.
+    fn touch_transfer(&mut self, transfer: &Transfer) -> Changes {
+        let mut changes = Changes::default();
+        if let Some(service) = transfer.key.service() {
+            self.touch_service(service);
+            changes = Changes::of_service(service);
+        }
+        for (volume, _) in transfer.new_copies() {
+            changes.nodes.extend(self.nodes_of(&volume));
+        }
+        changes.nodes.insert(transfer.to);
+        changes
+    }
+
+    fn record_transfer(&mut self, key: &TransferKey, change: String, at: Timestamp) {
+        if let Some(service) = key.service() {
+            self.record_service_event(at, service, EventKind::Applied { change });
+        }
+    }
+
+    /// Returns the volumes and the target node of a transfer, for events.
+    fn names_in(&self, transfer: &Transfer) -> (String, String) {
+        let names = transfer.copies.keys().map(|name| format!("volume {name}.{}", transfer.key.slot()));
+        (names.collect::<Vec<_>>().join(", "), self.node_name(transfer.to))
+    }
+}
+
+/// Whether a user's new transfer ends one that has only copied data so far.
+fn is_replaceable(before: &Transfer, by: &Transfer) -> bool {
+    let is_wanted = match by.purpose {
+        TransferPurpose::Restore => true,
+        TransferPurpose::Move => before.purpose == TransferPurpose::Move,
+        TransferPurpose::Snapshot => false,
+    };
+    is_wanted && before.phase == TransferPhase::Copying
+}

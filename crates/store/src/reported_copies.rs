@@ -1,0 +1,79 @@
+//! Compares the copies of volumes that nodes report with the replicated state, which can be older than the data.
+//!
+//! A reported copy is *unknown* if the state does not mention it. The *newer* copy of a volume is one that replaced the
+//! current one in a part of the cluster's history that was lost (`model::volume_inventory`). No replica runs with a volume
+//! that has a newer copy, and no volume is created beside an unknown one. Only users adopt or delete such copies.
+
+use model::{CopyId, CurrentCopy, HeldCopy, Name, Replica, VolumeCopy, VolumeKey};
+
+use crate::{Observations, State};
+
+/// The state and the reports of nodes at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct ReportedCopies<'a> {
+    pub state: &'a State,
+    pub observed: &'a Observations,
+}
+
+/// A copy that a node has and the state does not mention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownCopy {
+    pub volume: VolumeKey,
+    pub copy: VolumeCopy,
+    /// See [`HeldCopy::is_partial`].
+    pub is_partial: bool,
+}
+
+impl<'a> ReportedCopies<'a> {
+    /// Iterates over the copies of a volume that nodes have reported.
+    pub fn held(self, volume: &VolumeKey) -> impl Iterator<Item = (VolumeCopy, &'a HeldCopy)> {
+        self.observed.inventories().flat_map(move |(node, inventory)| {
+            let held = inventory.copies.get(volume).into_iter().flatten();
+            held.map(move |held| (VolumeCopy { id: held.id, node }, held))
+        })
+    }
+
+    /// Returns the unknown copies of a volume, which need not exist.
+    pub fn unknown(self, volume: &VolumeKey) -> Vec<UnknownCopy> {
+        let unknown = self.held(volume).filter(|(copy, _)| !self.state.volumes().knows(volume, *copy));
+        unknown
+            .map(|(copy, held)| UnknownCopy { volume: volume.clone(), copy, is_partial: held.is_partial })
+            .collect()
+    }
+
+    /// Returns the unknown copies of all volumes, ordered by volume.
+    pub fn all_unknown(self) -> Vec<UnknownCopy> {
+        let volumes = self.observed.inventories().flat_map(|(_, inventory)| inventory.copies.keys());
+        let volumes: std::collections::BTreeSet<&VolumeKey> = volumes.collect();
+        volumes.into_iter().flat_map(|volume| self.unknown(volume)).collect()
+    }
+
+    /// Returns the copy with the highest generation that any node has heard of.
+    pub fn latest(self, volume: &VolumeKey) -> Option<CurrentCopy> {
+        self.observed
+            .inventories()
+            .filter_map(|(_, inventory)| inventory.history.0.get(volume).copied())
+            .max()
+    }
+
+    /// Returns the newer copy of an existing volume. Its node may not have reported it.
+    pub fn newer(self, volume: &VolumeKey) -> Option<CopyId> {
+        let known = self.state.volumes().get(volume)?;
+        let latest = self.latest(volume).filter(|latest| latest.id != known.current.id)?;
+        // Moves from before generations left the generation at 0.
+        let was_moved_before = || {
+            latest.generation == known.generation
+                && self.unknown(volume).iter().any(|unknown| unknown.copy.id == latest.id)
+        };
+        (latest.generation > known.generation || was_moved_before()).then_some(latest.id)
+    }
+
+    /// Whether a replica has a copy that a newer one has replaced.
+    pub fn is_outdated(self, replica: &Replica) -> bool {
+        let is_replaced = |(name, id): (&Name, &CopyId)| {
+            let newer = self.newer(&VolumeKey::of_slot(&replica.service, replica.slot, name));
+            newer.is_some_and(|newer| newer != *id)
+        };
+        replica.volumes.iter().any(is_replaced)
+    }
+}
