@@ -13,6 +13,7 @@ mod errors;
 mod exec;
 mod exits;
 mod fixture;
+mod freezes;
 mod hostile;
 mod isolation;
 mod kernels;
@@ -44,11 +45,12 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let host = Host::new();
-    let suites: [&[Test]; 13] = [
+    let suites: [&[Test]; 14] = [
         isolation::TESTS,
         limits::TESTS,
         exits::TESTS,
         stops::TESTS,
+        freezes::TESTS,
         logs::TESTS,
         exec::TESTS,
         adopt::TESTS,
