@@ -1,5 +1,6 @@
 //! End-to-end tests on one machine with the real program: from manifests to healthy containers.
 
+mod backups;
 mod commands;
 mod crashes;
 mod deploys;
