@@ -38,12 +38,15 @@
 //!
 //! # Costs
 //!
-//! A pass needs about 300 bytes of memory per entry, and 100 between passes.
+//! A pass needs about 300 bytes of memory per entry, and 100 between passes. Files that change again need
+//! 33 bytes per block (see `hashes`).
 
+mod hashes;
 mod jobs;
 mod known;
 mod transfer;
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -54,6 +57,7 @@ use crate::error::Error;
 use crate::source::{Source, Writers};
 use crate::store::Temporary;
 use crate::target::Target;
+use hashes::Hashes;
 use known::Known;
 
 /// The copy of one volume, in progress.
@@ -61,6 +65,8 @@ use known::Known;
 pub struct Copying {
     target: Target,
     known: Known,
+    /// The hashes of the files that the previous pass compared, if it succeeded.
+    hashes: HashMap<Vec<u8>, Hashes>,
     progress: Arc<Progress>,
     /// Whether the copy has to survive a crash of the host.
     is_durable: bool,
@@ -73,7 +79,7 @@ pub struct PassReport {
     pub entries: u64,
     /// Entries that were new, or changed since the last pass.
     pub changed: u64,
-    /// The total size of changed files, of which both sides read all blocks.
+    /// The total size of changed files, of which the source reads all blocks.
     pub bytes_compared: u64,
     /// The size of the blocks that differed, and were sent.
     pub bytes_sent: u64,
@@ -115,7 +121,13 @@ impl Copying {
     /// does not have it. Nothing else may use the directory until the final pass has succeeded.
     pub fn new(target: &Path) -> Result<Copying, Error> {
         let target = Target::open(target)?;
-        Ok(Copying { target, known: Known::default(), progress: Arc::default(), is_durable: true })
+        Ok(Copying {
+            target,
+            known: Known::default(),
+            hashes: HashMap::new(),
+            progress: Arc::default(),
+            is_durable: true,
+        })
     }
 
     /// Like [`Copying::new`], for a copy that need not survive a crash. Its passes do not wait for the disk.
@@ -134,14 +146,21 @@ impl Copying {
     pub fn pass(&mut self, source: &dyn Source, writers: Writers) -> Result<PassReport, Error> {
         let started = Instant::now();
         self.progress.reset();
+        let mut hashes = std::mem::take(&mut self.hashes);
         let listing = receive(source, writers)?;
         let changed = self.known.compare(&listing);
         self.arrange(&listing, &changed)?;
-        let jobs = jobs::plan(&listing, &changed);
+        let mut jobs = jobs::plan(&listing, &changed);
+        // A name with hard links can get the file of another name.
+        for job in jobs.iter_mut().filter(|job| job.names.len() == 1) {
+            job.hashes = hashes.remove(&job.entry().path).unwrap_or_default();
+        }
         self.target.space().expect(self.growth(&jobs)?)?;
         let bytes_compared = jobs.iter().map(jobs::Job::size).sum();
         self.progress.total.store(bytes_compared, Ordering::Relaxed);
         transfer::run(&self.target, source, writers, &jobs, &mut self.known, &self.progress)?;
+        let compared = jobs.into_iter().filter(|job| !job.hashes.is_empty());
+        self.hashes = compared.map(|job| (job.entry().path.clone(), job.hashes)).collect();
         self.finish_directories(&listing, &changed)?;
         if self.is_durable {
             self.target.sync()?;

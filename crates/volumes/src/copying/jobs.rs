@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use super::hashes::Hashes;
 use crate::entry::{Entry, Kind};
 use crate::source::BLOCK_BYTES;
 
@@ -18,6 +19,7 @@ pub(super) struct Job<'a> {
     pub(super) names: Vec<&'a Entry>,
     /// The bytes of the target that can be reused, from the beginning.
     pub(super) reusable: AtomicU64,
+    pub(super) hashes: Hashes,
     /// The bytes that are not compared yet.
     left: AtomicU64,
     /// Whether the file changed since it was listed.
@@ -37,6 +39,7 @@ impl<'a> Job<'a> {
         let job = Job {
             names,
             reusable: AtomicU64::new(0),
+            hashes: Hashes::default(),
             left: AtomicU64::new(0),
             is_stale: AtomicBool::new(false),
         };

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use crate::blocks;
 use crate::error::{At, Error};
 use crate::source::{Content, Piece, Source, Wanted, Writers};
 use crate::target::Target;
@@ -34,7 +33,9 @@ pub(super) fn run(
     progress: &Progress,
 ) -> Result<(), Error> {
     in_parallel(jobs.iter(), |job| {
-        job.reusable.store(target.claim(&job.names)?, Ordering::Relaxed);
+        let reusable = target.claim(&job.names)?;
+        job.reusable.store(reusable, Ordering::Relaxed);
+        job.hashes.truncate(reusable);
         Ok(())
     })?;
     let transfer = Transfer { target, source, writers, known: Mutex::new(known), progress };
@@ -68,7 +69,7 @@ impl Transfer<'_> {
             Vec::new()
         } else {
             let file = self.target.file(&entry.path)?;
-            blocks::hashes(&file, there).at("read", &self.target.shown(&entry.path))?
+            part.job.hashes.get(&file, there).at("read", &self.target.shown(&entry.path))?
         };
         Ok(Wanted {
             path: entry.path.clone(),
@@ -99,6 +100,7 @@ impl Transfer<'_> {
         if piece.offset < part.offset || end.is_none_or(|end| end > part.offset + part.length) {
             return Err(Error::unexpected("content that was not requested", path));
         }
+        part.job.hashes.forget(piece.offset..piece.offset + length);
         let file = match open {
             Some((wanted, file)) if *wanted == piece.wanted => file,
             _ => &mut open.insert((piece.wanted, self.target.file(path)?)).1,

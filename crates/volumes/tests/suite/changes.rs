@@ -166,3 +166,21 @@ proptest! {
         prop_assert_eq!(again.bytes_sent, 0);
     }
 }
+
+/// The target remembers the hashes of its blocks, and a source can return to the content of an outdated one.
+#[test]
+fn a_file_that_returns_to_earlier_content_is_copied() {
+    let write = |path, byte| Change::Write { path, offset: 0, length: 300_000, byte };
+    let hole = || Change::Punch { path: "a", offset: 1_000, length: 290_000 };
+    let cut = || Change::Resize { path: "a", size: 200_000 };
+    let link = || vec![write("b", 2), Change::Remove("a"), Change::HardLink("b", "a"), write("a", 1)];
+    for detour in [vec![write("a", 2)], vec![hole()], vec![cut()], vec![Change::Remove("a")], link()] {
+        let (_dir, source, target) = directories();
+        let (directory, mut copying) = (Directory::open(&source).unwrap(), Copying::new(&target).unwrap());
+        for changes in [vec![write("a", 1), write("b", 2)], vec![], detour, vec![write("a", 1)]] {
+            changes.iter().for_each(|change| apply(&source, change).unwrap());
+            copying.pass(&directory, Writers::Stopped).unwrap();
+            snapshot::assert_equal(&source, &target);
+        }
+    }
+}
