@@ -3,6 +3,7 @@
 mod affinity;
 mod applications;
 mod copies;
+mod database;
 mod deploys;
 mod disk;
 mod faults;

@@ -7,7 +7,7 @@
 use std::{
     fs::{self, File},
     io,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
@@ -66,9 +66,14 @@ const APPLICATIONS: [Application; 6] = [
     },
 ];
 
-/// Creates a `docker-archive` of the images at `path`, with the tag `1`. Needs Debian's package servers, unless `target`
-/// has the packages from an earlier run.
+/// Creates a `docker-archive` of the images at `path`, with the tag `1`.
 pub fn archive(path: &Path, edition: Edition) {
+    write(path, &packages(edition), edition).expect("the archive is written");
+}
+
+/// Returns the archive of the layer with Debian's packages. Needs Debian's package servers, unless `target` has it from
+/// an earlier run.
+pub fn packages(edition: Edition) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/applications");
     let root = folder.join(match edition {
         Edition::Full => "root.tar",
@@ -82,7 +87,7 @@ pub fn archive(path: &Path, edition: Edition) {
         let _ = fs::remove_dir_all(&folder);
         fs::rename(&new, &folder).expect("the packages are complete");
     }
-    write(path, &root, edition).expect("the archive is written");
+    root
 }
 
 /// Creates `root.tar` in a folder: a Debian system with these packages and everything that the applications need.
