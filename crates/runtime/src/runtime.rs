@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 
 use rustix::process::{Pid, WaitOptions};
 
-use crate::cgroup::Layout;
+use crate::cgroup::{Groups, Layout};
 use crate::features;
 use crate::frame::{self, Body, ExecPlan, Refusal, Reply, Request};
 use crate::id::ContainerId;
@@ -81,6 +81,10 @@ impl Runtime {
         layout
             .prepare(&config.cgroup_parent)
             .map_err(|failure| ForkError::Cgroup(io::Error::other(failure)))?;
+        // An earlier caller may have been killed together with its freezer process. Stops and kills try again.
+        for id in layout.containers(&config.cgroup_parent).unwrap_or_default() {
+            let _still_frozen = Groups::by_name(&layout, &config.cgroup_parent, &id).thaw();
+        }
         let context =
             Context::new(config.state_dir, config.cgroup_parent, layout).map_err(ForkError::Fork)?;
         let context = Arc::new(context);
