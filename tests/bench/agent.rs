@@ -55,6 +55,7 @@ impl Agent {
     fn hello(&self) -> v1::Hello {
         v1::Hello {
             protocol_version: PROTOCOL_VERSION,
+            volumes: None,
             said_at_unix_ms: Some(now_ms()),
             node: Some(v1::NodeInfo {
                 id: self.node,
