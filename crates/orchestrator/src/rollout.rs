@@ -11,7 +11,7 @@
 
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
-use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica};
+use crate::{draft::Draft, eviction::Eviction, failure, holding, slot_replica::SlotReplica};
 
 /// Restarts the progress deadline when another replica becomes available at the target. An available replica that was
 /// evicted restarts it as well: its replacement takes time, and the rollout is not at fault.
@@ -85,7 +85,7 @@ enum MayStop {
 }
 
 fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop {
-    if old.is_idle() && !holding::keeps(draft, old) {
+    if old.is_idle() && !holding::keeps(draft, old) && !has_returned(draft, old) {
         return MayStop::Now;
     }
     let is_covered = draft.slot(old.slot).iter().any(|other| other.id != old.id && draft.is_available(other));
@@ -104,6 +104,16 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
         true => MayStop::BlockedByAvailability,
         false => MayStop::NotYet,
     }
+}
+
+/// Whether a replica was placed on its drained node because a transfer had failed. It is not ready at first, but its
+/// successor would only take the same place.
+fn has_returned(draft: &Draft<'_>, old: &SlotReplica<'_>) -> bool {
+    let Eviction::Drained { node, .. } = old.eviction else { return false };
+    let placed = draft.state.replica(old.id).zip(draft.state.node(node));
+    old.revision == draft.target
+        && !old.has_failed()
+        && placed.is_some_and(|(replica, node)| draft.state.may_return_to(replica, node, draft.now))
 }
 
 fn stop_reason(draft: &Draft<'_>, old: &SlotReplica<'_>) -> StopReason {
