@@ -12,6 +12,8 @@ pub(crate) enum Behaviour {
     Healthy,
     /// Needs seconds to become ready.
     Slow,
+    /// Needs seconds to exit after SIGTERM, like a database.
+    Lingering,
     /// Ignores SIGTERM.
     Stubborn,
     /// Exits after a while, or is temporarily not ready.
@@ -27,10 +29,12 @@ pub(crate) enum Behaviour {
 
 impl Behaviour {
     /// Behaviors without faults. Any failure of such a replica is caused by the cluster.
-    pub(crate) const SOUND: [Behaviour; 3] = [Behaviour::Healthy, Behaviour::Slow, Behaviour::Stubborn];
-    pub(crate) const ALL: [Behaviour; 8] = [
+    pub(crate) const SOUND: [Behaviour; 4] =
+        [Behaviour::Healthy, Behaviour::Slow, Behaviour::Lingering, Behaviour::Stubborn];
+    pub(crate) const ALL: [Behaviour; 9] = [
         Behaviour::Healthy,
         Behaviour::Slow,
+        Behaviour::Lingering,
         Behaviour::Stubborn,
         Behaviour::Flaky,
         Behaviour::Hanging,
@@ -43,6 +47,7 @@ impl Behaviour {
         match self {
             Behaviour::Healthy => "healthy",
             Behaviour::Slow => "slow",
+            Behaviour::Lingering => "lingering",
             Behaviour::Stubborn => "stubborn",
             Behaviour::Flaky => "flaky",
             Behaviour::Hanging => "hanging",
@@ -65,6 +70,7 @@ impl Behaviour {
         match self {
             Behaviour::Healthy
             | Behaviour::Slow
+            | Behaviour::Lingering
             | Behaviour::Stubborn
             | Behaviour::Flaky
             | Behaviour::Hanging => true,
@@ -99,6 +105,7 @@ impl Lifecycle {
         match behaviour {
             Behaviour::Healthy => {}
             Behaviour::Slow => lifecycle.ready_from = Some(now + random.millis(1_000, 6_000)),
+            Behaviour::Lingering => lifecycle.exits_after_stop = Some(random.millis(1_000, 4_000)),
             Behaviour::Stubborn => lifecycle.exits_after_stop = None,
             Behaviour::Flaky if calm => {}
             Behaviour::Flaky => lifecycle.be_flaky(now, random),

@@ -63,6 +63,14 @@ pub enum Bug {
     UnmountedVolumes,
     /// A node reports the copy of a volume as complete without the last changes.
     IncompleteCopy,
+    /// Nodes report nothing about their volumes.
+    HideCopies,
+    /// Nodes report their copies of volumes, but not which of them was the current one.
+    HideHistory,
+    /// A node deletes a copy as soon as another one is the current one.
+    DeleteEarlierCopies,
+    /// A node does not give up a copy although its disk is full.
+    RetryOnFullDisk,
     /// A node removes the values of configs that its replicas use.
     DropValues,
     /// Replicas get the current values of their configs instead of those of their revision.
@@ -70,7 +78,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 32] = [
+    pub const ALL: [Bug; 36] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -101,6 +109,10 @@ impl Bug {
         Bug::AgentByTheWall,
         Bug::UnmountedVolumes,
         Bug::IncompleteCopy,
+        Bug::HideCopies,
+        Bug::HideHistory,
+        Bug::DeleteEarlierCopies,
+        Bug::RetryOnFullDisk,
         Bug::DropValues,
         Bug::MixValues,
     ];

@@ -114,7 +114,7 @@ impl Host {
     }
 
     /// Checks whether a process may start. The error describes the violated condition.
-    pub(crate) fn may_start(&self, id: &ContainerId, template: &ReplicaTemplate) -> Result<(), String> {
+    pub(crate) fn may_start(&self, id: &ContainerId) -> Result<(), String> {
         if !self.sandboxes.contains_key(&id.replica) {
             return Err(format!("{id} starts without a sandbox"));
         }
@@ -126,10 +126,11 @@ impl Host {
         if self.ever_started.contains(id) {
             return Err(format!("{id} was started before"));
         }
-        self.has_room(id, template)
+        Ok(())
     }
 
-    fn has_room(&self, id: &ContainerId, template: &ReplicaTemplate) -> Result<(), String> {
+    /// Checks that the host has the resources for a process.
+    pub(crate) fn has_room(&self, id: &ContainerId, template: &ReplicaTemplate) -> Result<(), String> {
         let mut replicas: BTreeMap<ReplicaId, &ReplicaTemplate> =
             self.running().map(|(other, process)| (other.replica, &*process.template)).collect();
         replicas.insert(id.replica, template);
@@ -146,6 +147,11 @@ impl Host {
             ));
         }
         Ok(())
+    }
+
+    /// Forgets the earlier containers of a replica that the node has removed.
+    pub(crate) fn forget_starts(&mut self, replica: ReplicaId) {
+        self.ever_started.retain(|id| id.replica != replica);
     }
 
     pub(crate) fn start(

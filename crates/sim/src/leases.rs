@@ -115,12 +115,16 @@ impl World {
         let is_other = |other: &Process| {
             other.needs_lease() && other.slot == (assignment.service.clone(), assignment.slot)
         };
-        for (at, host) in self.nodes.iter().map(|node| &node.host).enumerate() {
-            let mut others = host.running().filter(|(other, _)| other.replica != id.replica);
-            if let Some((other, _)) = others.find(|(_, process)| is_other(process)) {
-                let detail = format!("{id} starts on node {node} while {other} runs on node {at}");
-                return self.cx.violate("at most one replica with onPartition=stop runs per slot", detail);
-            }
+        let is_rival =
+            |other: &ContainerId| other.replica != id.replica && !self.is_lost_in_restore(other.replica);
+        let rival = self.nodes.iter().enumerate().find_map(|(at, node)| {
+            let (other, _) =
+                node.host.running().find(|(other, process)| is_rival(other) && is_other(process))?;
+            Some(format!("{other} runs on node {at}"))
+        });
+        if let Some(rival) = rival {
+            let detail = format!("{id} starts on node {node} while {rival}");
+            self.cx.violate("at most one replica with onPartition=stop runs per slot", detail);
         }
     }
 

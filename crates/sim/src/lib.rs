@@ -11,7 +11,7 @@
 //! and time. Sessions transport model types instead of wire types, and the agent's ledger is a map instead of a
 //! database.
 //!
-//! Start reading at [`run`], then `world`, `plan` (the meaning of a seed), `server`, `agents`, `host` and `check`.
+//! Start reading at [`run`], then `world`, `plan` (the meaning of a seed), `server`, `agents`, `host`, `volumes` and `check`.
 
 mod agents;
 mod behaviour;
@@ -28,6 +28,7 @@ mod outcome;
 mod plan;
 mod queue;
 mod random;
+mod restore;
 mod server;
 mod sessions;
 mod shrink;

@@ -37,6 +37,9 @@ impl World {
         if of_known && self.cx.now < self.users.sees_losses_at {
             return self.cx.at(self.users.sees_losses_at, SimEvent::UserAsks { planned, attempt });
         }
+        if self.named_server(planned, what).is_some_and(|named| self.backups.has_replaced(named)) {
+            return;
+        }
         let member = |server: usize| MemberId(server as u64 + 1);
         let part = |server, part| MemberRequest::SetPart { member: member(server), part };
         let request = match what {
@@ -61,6 +64,20 @@ impl World {
         self.users.members.insert(RequestId(number), (planned, attempt, server));
         self.cx.after_between(8_000, 20_000, SimEvent::UserGivesUp { number });
         self.server_receives(server, Event::Members { id: RequestId(number), request });
+    }
+
+    /// Returns the server that a request concerns, unless it still has to be created.
+    fn named_server(&self, planned: usize, what: MembershipRequest) -> Option<usize> {
+        match what {
+            MembershipRequest::Join | MembershipRequest::JoinAsLearner => {
+                self.users.joining.get(&planned).copied()
+            }
+            MembershipRequest::Introduce(server)
+            | MembershipRequest::Promote(server)
+            | MembershipRequest::Demote(server)
+            | MembershipRequest::Remove(server)
+            | MembershipRequest::Transfer(server) => Some(server),
+        }
     }
 
     fn add_request(&self, server: usize, part: MemberPart) -> MemberRequest {
@@ -144,9 +161,7 @@ impl World {
             .filter(|&server| self.servers[server].is_gone && self.is_known_member(server));
         for server in lost.collect::<Vec<_>>() {
             for what in [MembershipRequest::Introduce(server), MembershipRequest::Remove(server)] {
-                let planned = self.plan.requests.len();
-                self.plan.requests.push((self.cx.now, UserRequest::Members(what)));
-                self.cx.at(self.cx.now, SimEvent::UserAsks { planned, attempt: 1 });
+                self.user_asks_now(UserRequest::Members(what));
             }
         }
     }

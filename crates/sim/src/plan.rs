@@ -1,20 +1,24 @@
 //! The plan of a run: its nodes, the requests of users, and the faults with their times. The seed determines the plan.
 //! Parts of it can be removed to find the smallest plan that still fails.
 
+mod data;
 mod draw;
 mod manifest;
 
-use model::{Bytes, MilliCpu, Millis, ServiceKey, Slot, Timestamp};
+use model::{Bytes, MilliCpu, Millis, ServiceKey, Slot, Timestamp, VolumeKey};
 
-use crate::{clocks::HostClock, random::Random, trace::BEGINNING};
+use crate::{clocks::HostClock, random::Random, trace::BEGINNING, volumes::Pass};
 use draw::{Hosts, draw_membership_requests, draw_net, draw_node, draw_requests, moment};
 
+pub(crate) use data::first_volume;
 pub(crate) use manifest::{ServiceDraft, images, key, name};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) servers: usize,
+    /// A bit for each server that runs an older version until its first restart.
+    pub(crate) older_servers: u8,
     pub(crate) net: Net,
     /// The interval of Raft ticks.
     pub(crate) tick: Millis,
@@ -26,6 +30,8 @@ pub(crate) struct Plan {
     /// Whether replicas have no faults of their own, so that the cluster is responsible for each failure.
     pub(crate) gentle: bool,
     pub(crate) snapshot_every: u64,
+    /// The service whose data the end of the plan puts at risk.
+    pub(crate) database: Option<ServiceKey>,
 }
 
 /// The faults of the network between servers.
@@ -57,6 +63,12 @@ pub(crate) enum UserRequest {
     Configure(ServiceKey),
     /// Moves the volume of a slot to another node.
     MoveVolume(ServiceKey, Slot),
+    CancelTransfer(VolumeKey),
+    /// Uses the copy of a volume that the cluster proposes.
+    Adopt(VolumeKey),
+    /// Drains the node that has the first volume of the database.
+    DrainDatabase,
+    Uncordon(usize),
     Read,
     Members(MembershipRequest),
 }
@@ -154,6 +166,27 @@ pub(crate) enum Fault {
         server: usize,
         node: usize,
     },
+    /// Makes all servers unreachable for the node that has the first volume of the database.
+    DatabasePartition {
+        lasts: Millis,
+    },
+    /// Fills the disk of the node that makes the next such pass of a transfer.
+    DiskFills {
+        pass: Pass,
+    },
+    /// Changes the wall clock of the current leader's host, and then sets it right again.
+    LeaderClockSpike {
+        by_ms: i64,
+        lasts: Millis,
+    },
+    /// Makes a backup of the cluster.
+    Backup,
+    /// Makes a backup of the cluster after the given number of further reports about a transfer.
+    BackupInTransfer {
+        reports: u32,
+    },
+    /// Destroys all servers and restores the backup, if there is one.
+    Restore,
 }
 
 impl UserRequest {
@@ -174,6 +207,10 @@ impl UserRequest {
             UserRequest::Delete(key) => format!("delete {key}"),
             UserRequest::Configure(key) => format!("change the config of {key}"),
             UserRequest::MoveVolume(key, slot) => format!("move the volume of {key}.{slot}"),
+            UserRequest::CancelTransfer(volume) => format!("cancel the transfer of {volume}"),
+            UserRequest::Adopt(volume) => format!("adopt a copy of {volume}"),
+            UserRequest::DrainDatabase => "drain the node of the database".to_owned(),
+            UserRequest::Uncordon(node) => format!("uncordon node {node}"),
             UserRequest::Read => "read".to_owned(),
             UserRequest::Members(what) => format!("members: {what:?}"),
         }
@@ -230,8 +267,23 @@ impl Plan {
             faults.push((moment(span, &mut random), Fault::NodeReboot { node }));
         }
         draw::add_configs(&mut requests, span, &mut random);
-        requests.sort_by_key(|(at, _)| *at);
-        faults.sort_by_key(|(at, _)| *at);
-        Plan { seed, servers, net, tick, nodes, requests, faults, calm_at, gentle, snapshot_every }
+        let mut plan = Plan {
+            seed,
+            servers,
+            older_servers: seed as u8,
+            database: None,
+            net,
+            tick,
+            nodes,
+            requests,
+            faults,
+            calm_at,
+            gentle,
+            snapshot_every,
+        };
+        plan.add_risks_for_data(&mut random);
+        plan.requests.sort_by_key(|(at, _)| *at);
+        plan.faults.sort_by_key(|(at, _)| *at);
+        plan
     }
 }

@@ -73,7 +73,7 @@ impl World {
         }
         let sent_at = Some(self.nodes[node].clock.shows(now));
         let hello = Hello {
-            volumes: Default::default(),
+            volumes: self.volume_inventory(node),
             info,
             sent_at,
             observed,

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use manager::{
-    Applied, Declaration, Event, ReadId, Reply, Request, RequestError, RequestId, View, VolumeRequest,
+    Applied, Declaration, Event, NodeRequest, ReadId, Reply, Request, RequestError, RequestId, View,
+    VolumeRequest,
 };
 use model::{Millis, ServiceKey, Timestamp, Version, VolumeKey};
 use store::Rejected;
@@ -84,6 +85,13 @@ impl World {
         }
     }
 
+    /// Sends a request that the plan did not foresee.
+    pub(crate) fn user_asks_now(&mut self, request: UserRequest) {
+        let planned = self.plan.requests.len();
+        self.plan.requests.push((self.cx.now, request));
+        self.cx.at(self.cx.now, SimEvent::UserAsks { planned, attempt: 1 });
+    }
+
     fn user_writes(&mut self, server: usize, planned: usize, attempt: u32, what: UserRequest) {
         let number = self.next_number();
         self.cx.log(format_args!("user: asks server {server} #{number} {}", what.describe()));
@@ -131,6 +139,22 @@ impl World {
             UserRequest::MoveVolume(service, slot) => {
                 let volume = VolumeKey { namespace: service.namespace, name: service.name, slot };
                 (Vec::new(), Request::Volume(VolumeRequest::Move { volume, to: None }))
+            }
+            UserRequest::CancelTransfer(volume) => {
+                (Vec::new(), Request::Volume(VolumeRequest::Cancel { volume }))
+            }
+            UserRequest::Adopt(volume) => {
+                (Vec::new(), Request::Volume(VolumeRequest::Adopt { volume, copy: None }))
+            }
+            UserRequest::DrainDatabase => {
+                let node = self.nodes[self.node_of_database().unwrap_or(0)].info.id;
+                (
+                    Vec::new(),
+                    Request::Node { node, request: NodeRequest::Drain { within: None, reason: None } },
+                )
+            }
+            UserRequest::Uncordon(node) => {
+                (Vec::new(), Request::Node { node: self.nodes[node].info.id, request: NodeRequest::Uncordon })
             }
             UserRequest::Delete(service) => {
                 self.users.asked_to_delete.insert(service.clone());
@@ -199,6 +223,9 @@ impl World {
         match result {
             Ok(reply) => {
                 self.write_succeeded(id, &pending, &reply.applied);
+                if let UserRequest::CancelTransfer(volume) = self.plan.requests[pending.planned].1.clone() {
+                    self.transfer_is_interrupted(&volume);
+                }
                 for set in &reply.value_sets {
                     self.value_acknowledged(&set.key, pending.planned);
                 }
@@ -258,7 +285,9 @@ impl World {
 
     /// Handles a missing response. The request may have taken effect, or may do so later. Half of the users retry.
     fn no_response(&mut self, pending: PendingWrite) {
-        if self.cx.random.one_in(2) {
+        // A node that stays cordoned would keep the cluster from converging.
+        let insists = matches!(self.plan.requests[pending.planned].1, UserRequest::Uncordon(_));
+        if insists || self.cx.random.one_in(2) {
             self.retry(pending.planned, pending.attempt);
         }
     }

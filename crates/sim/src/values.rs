@@ -29,6 +29,12 @@ pub(crate) struct NodeValues {
     acknowledged: BTreeSet<(ValueSetKey, String)>,
 }
 
+impl NodeValues {
+    pub(crate) fn forget_acknowledged(&mut self) {
+        self.acknowledged.clear();
+    }
+}
+
 /// Lets a service use its config.
 pub(crate) fn add_to(service: &ServiceKey, draft: &mut ServiceDraft) {
     let name = service.name.clone();

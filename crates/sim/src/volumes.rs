@@ -1,76 +1,151 @@
 //! The volumes on the simulated hosts, and the checks of their data.
 //!
-//! A replica writes to its volumes when its main process starts and when it ends. A write is a number that grows. So a
-//! copy is complete if it contains the last number that any replica of the slot has written.
+//! A replica writes to its volumes when one of its processes starts or ends. A write is a number that grows. So a copy is
+//! complete if it contains the last number that any replica of the slot has written.
+//!
+//! `orders` executes the orders of the leader, and `recovery` follows what happens after a failure or a restore.
 
-use std::collections::BTreeMap;
+mod orders;
+mod recovery;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent::core::ContainerId;
-use model::{Assignment, CopyId, CopyProgress, CopyState, Mount, VolumeKey, VolumeOrders, VolumeReport};
+use model::{Assignment, CopyHistory, CopyId, Millis, Mount, Timestamp, VolumeKey};
 
 use crate::{
     bug::Bug,
-    world::{AgentMessage, SimEvent, World},
+    plan::first_volume,
+    world::{SimEvent, World},
 };
+
+pub(crate) use orders::{DiskFill, Pass};
+
+/// The time in which a report of one node has its effects on another one.
+const REACTION: Millis = Millis(3_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
-    /// The last write in each copy, with the node that has it.
-    copies: BTreeMap<CopyId, (usize, u64)>,
-    /// The last write of each volume.
-    written: BTreeMap<VolumeKey, u64>,
-    /// The copies that the main process of a replica uses.
+    copies: BTreeMap<CopyId, Directory>,
+    /// The last write of each volume, and the copy that received it.
+    written: BTreeMap<VolumeKey, (u64, CopyId)>,
+    /// The copies that each running process uses.
     users: BTreeMap<ContainerId, Vec<(VolumeKey, CopyId)>>,
+    /// The history on the disk of each node.
+    histories: BTreeMap<usize, CopyHistory>,
+    /// Volumes that a restored cluster used before it could know of their newer data. Their data is not checked any more.
+    forked: BTreeSet<VolumeKey>,
+    /// Volumes whose transfer has failed and that no replica has used since, with the time of the failure.
+    interrupted: BTreeMap<VolumeKey, Timestamp>,
+    pub(crate) next_fill: Option<DiskFill>,
     last: u64,
 }
 
+/// A copy of a volume on the disk of a node.
+#[derive(Clone, Debug)]
+struct Directory {
+    volume: VolumeKey,
+    node: usize,
+    /// The last write that it contains.
+    content: Option<u64>,
+    is_partial: bool,
+    /// The last time at which a replica wrote to it.
+    used_at: Option<Timestamp>,
+}
+
+impl Directory {
+    fn empty(volume: &VolumeKey, node: usize) -> Directory {
+        Directory { volume: volume.clone(), node, content: None, is_partial: false, used_at: None }
+    }
+}
+
 impl Volumes {
-    fn write(&mut self, node: usize, key: &VolumeKey, id: CopyId) {
+    fn write(&mut self, now: Timestamp, node: usize, volume: &VolumeKey, id: CopyId) {
         self.last += 1;
-        self.copies.insert(id, (node, self.last));
-        self.written.insert(key.clone(), self.last);
+        let (content, used_at) = (Some(self.last), Some(now));
+        self.copies.insert(id, Directory { content, used_at, ..Directory::empty(volume, node) });
+        self.written.insert(volume.clone(), (self.last, id));
     }
 
     fn is_used(&self, id: CopyId) -> bool {
         self.users.values().flatten().any(|(_, used)| *used == id)
     }
+
+    fn writers_of(&self, volume: &VolumeKey) -> impl Iterator<Item = &ContainerId> {
+        let writers =
+            self.users.iter().filter(move |(_, used)| used.iter().any(|(other, _)| other == volume));
+        writers.map(|(id, _)| id)
+    }
+
+    /// Whether a node was told that the copy with the last write of a volume is its current one.
+    fn is_witness(&self, node: usize, volume: &VolumeKey) -> bool {
+        let known = self.histories.get(&node).and_then(|history| history.0.get(volume));
+        known.zip(self.written.get(volume)).is_some_and(|(known, (_, newest))| known.id == *newest)
+    }
+}
+
+fn copies_of(assignment: &Assignment) -> Vec<(VolumeKey, CopyId)> {
+    let key = |name| VolumeKey::of_slot(&assignment.service, assignment.slot, name);
+    assignment.volumes.iter().map(|(name, id)| (key(name), *id)).collect()
 }
 
 impl World {
+    /// Creates the missing directories of a replica. The agent lists them within ten seconds.
+    pub(crate) fn volumes_prepare(&mut self, node: usize, assignment: &Assignment) {
+        for (volume, id) in copies_of(assignment) {
+            if self.volumes.copies.contains_key(&id) {
+                continue;
+            }
+            self.volumes.copies.insert(id, Directory::empty(&volume, node));
+            let incarnation = self.nodes[node].incarnation;
+            self.cx.after_between(1, 10_000, SimEvent::VolumesDue { node, incarnation });
+        }
+    }
+
     /// Checks that a replica starts alone and with all data, and lets it write.
     pub(crate) fn volumes_open(&mut self, node: usize, id: &ContainerId, assignment: &Assignment) {
-        if id.container.as_str() != "main" {
-            return;
-        }
-        let (namespace, slot) = (&assignment.service.namespace, assignment.slot);
-        let key = |(name, id): (&model::Name, &CopyId)| {
-            (VolumeKey { namespace: namespace.clone(), name: name.clone(), slot }, *id)
-        };
-        let used: Vec<(VolumeKey, CopyId)> = assignment.volumes.iter().map(key).collect();
+        let used = copies_of(assignment);
         for (volume, copy) in &used {
-            let writer =
-                self.volumes.users.iter().find(|(_, used)| used.iter().any(|(other, _)| other == volume));
-            if let Some((writer, _)) = writer {
-                let detail = format!("{id} starts with {volume} while {writer} runs");
-                self.cx.violate("a volume has one writer", detail);
+            let writer = self.volumes.writers_of(volume).find(|other| other.replica != id.replica).cloned();
+            let is_here =
+                writer.as_ref().is_some_and(|other| self.nodes[node].host.processes.contains_key(other));
+            let directory = self.volumes.copies.get(copy).filter(|directory| directory.node == node);
+            let has = directory.and_then(|directory| directory.content);
+            let last = self.volumes.written.get(volume).map(|(write, _)| *write);
+            if has != last && self.could_not_know(node, volume) {
+                self.cx.log(format_args!("node {node}: the data of {volume} forks"));
+                self.volumes.forked.insert(volume.clone());
             }
-            let has = self.volumes.copies.get(copy).filter(|(on, _)| *on == node).map(|(_, write)| *write);
-            let last = self.volumes.written.get(volume).copied();
-            if has != last {
+            let is_checked = !self.volumes.forked.contains(volume);
+            if is_checked && has != last {
                 let detail = format!("{id} on node {node}: copy {copy} of {volume} has {has:?} of {last:?}");
                 self.cx.violate("replicas start with all data", detail);
             }
-            self.volumes.write(node, volume, *copy);
+            if let Some(writer) = writer.filter(|_| is_checked || is_here) {
+                let detail = format!("{id} starts with {volume} while {writer} runs");
+                self.cx.violate("a volume has one writer", detail);
+            }
+            self.volumes.write(self.cx.now, node, volume, *copy);
         }
         if !used.is_empty() {
             self.volumes.users.insert(id.clone(), used);
         }
     }
 
+    /// Whether a restored cluster had no chance to keep a node away from the outdated data of a volume: the node knows of
+    /// no newer copy, and the nodes that do have not reported it in time.
+    fn could_not_know(&self, node: usize, volume: &VolumeKey) -> bool {
+        let is_heard = |node: usize| self.connected_server(node, REACTION).is_some();
+        let was_reported =
+            (0..self.nodes.len()).any(|other| self.volumes.is_witness(other, volume) && is_heard(other));
+        let could_know = self.volumes.is_witness(node, volume) || was_reported && is_heard(node);
+        self.backups.was_restored() && !could_know
+    }
+
     /// Lets a process that ends write for the last time.
     pub(crate) fn volumes_close(&mut self, node: usize, id: &ContainerId) {
         for (volume, copy) in self.volumes.users.remove(id).unwrap_or_default() {
-            self.volumes.write(node, &volume, copy);
+            self.volumes.write(self.cx.now, node, &volume, copy);
         }
     }
 
@@ -79,63 +154,15 @@ impl World {
         let running: Vec<ContainerId> = self.nodes[node].host.running().map(|(id, _)| id.clone()).collect();
         running.iter().for_each(|id| drop(self.volumes.users.remove(id)));
         if self.cx.has(Bug::UnmountedVolumes) {
-            self.volumes.copies.retain(|_, (on, _)| *on != node);
+            self.volumes.copies.retain(|_, directory| directory.node != node);
         }
     }
 
-    pub(crate) fn volumes_ordered(&mut self, node: usize, incarnation: u32, orders: VolumeOrders) {
-        if let Some(agent) = self.nodes[node].agent_of(incarnation) {
-            agent.volume_orders = orders;
-            self.cx.after_between(1, 1_500, SimEvent::VolumesDue { node, incarnation });
-        }
-    }
-
-    /// Executes the latest orders, and reports the result.
-    pub(crate) fn volumes_due(&mut self, node: usize, incarnation: u32) {
-        let Some(agent) = self.nodes[node].agent_of(incarnation) else { return };
-        let (orders, session) = (agent.volume_orders.clone(), agent.session);
-        let mut report = VolumeReport::default();
-        for order in &orders.incoming {
-            let is_reachable = self
-                .nodes
-                .iter()
-                .any(|other| other.info.id == order.from.node && other.unreachable_until <= self.cx.now);
-            let content = self.volumes.copies.get(&order.from.id).copied().filter(|_| is_reachable);
-            let Some((_, write)) = content else { continue };
-            if order.is_final && self.volumes.is_used(order.from.id) {
-                let detail = format!("copy {} of {}", order.from.id, order.volume);
-                self.cx.violate("the last pass begins after the replica has ended", detail);
-            }
-            let is_complete = order.is_final || self.cx.has(Bug::IncompleteCopy);
-            let state = if is_complete { CopyState::Complete } else { CopyState::NearlyComplete };
-            if order.is_final && self.cx.has(Bug::IncompleteCopy) {
-                // The earlier content stays.
-                self.volumes.copies.entry(order.id).or_insert((node, write));
-            } else {
-                self.volumes.copies.insert(order.id, (node, write));
-            }
-            let progress = CopyProgress {
-                state,
-                total_bytes: write,
-                copied_bytes: write,
-                problem: None,
-                has_failed: false,
-            };
-            report.incoming.insert(order.id, progress);
-        }
-        for id in orders.unwanted {
-            if self.volumes.is_used(id) {
-                self.cx.violate("copies in use are not deleted", id.to_string());
-            }
-            self.volumes.copies.remove(&id);
-            report.removed.push(id);
-        }
-        if !report.incoming.is_empty() {
-            self.cx.after_between(500, 3_000, SimEvent::VolumesDue { node, incarnation });
-        }
-        if let Some(session) = session {
-            self.send_to_server(session, AgentMessage::Volumes(report));
-        }
+    /// Returns the node with the first volume of the plan's database, according to the committed state.
+    pub(crate) fn node_of_database(&self) -> Option<usize> {
+        let volume = first_volume(self.plan.database.as_ref()?);
+        let volume = self.logs.state_at(self.agreement.newest())?.volumes().get(&volume)?;
+        self.nodes.iter().position(|node| node.info.id == volume.current.node)
     }
 }
 

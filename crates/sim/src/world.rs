@@ -28,12 +28,13 @@ use crate::{
     plan::{Fault, Plan},
     queue::Queue,
     random::Random,
+    restore::Backups,
     server::{PeerNetwork, Server},
     sessions::Sessions,
     trace::{BEGINNING, Trace},
     users::Users,
     values::NodeValues,
-    volumes::Volumes,
+    volumes::{DiskFill, Volumes},
 };
 
 /// The interval of periodic checks.
@@ -68,6 +69,7 @@ pub(crate) enum SimEvent {
     Balanced { node: usize, incarnation: u32 },
     ExitTold { node: usize, incarnation: u32, event: Box<AgentEvent> },
     ProcessEnds { node: usize, id: ContainerId, cause: ExitCause, by_itself: bool },
+    ClockIsSet { server: usize, by_ms: i64 },
     Fault(usize),
     Calm,
     Check,
@@ -151,6 +153,7 @@ pub(crate) struct World {
     pub(crate) losses: NodeLosses,
     pub(crate) volumes: Volumes,
     pub(crate) values: NodeValues,
+    pub(crate) backups: Backups,
 }
 
 impl World {
@@ -201,6 +204,7 @@ impl World {
             losses: NodeLosses::default(),
             volumes: Volumes::default(),
             values: NodeValues::default(),
+            backups: Backups::default(),
             plan,
         }
     }
@@ -258,9 +262,11 @@ impl World {
                 self.process_ends(node, &id, cause, by_itself)
             }
             SimEvent::Fault(fault) => self.inject(self.plan.faults[fault].1),
+            SimEvent::ClockIsSet { server, by_ms } => self.servers[server].wall.jump(by_ms),
             SimEvent::Calm => self.end_fault_injection(),
             SimEvent::Check => {
                 self.check_periodically();
+                self.user_follows_advice();
                 self.cx.after(CHECK_INTERVAL, SimEvent::Check);
             }
         }
@@ -309,16 +315,33 @@ impl World {
             Fault::AgentStop { node } => self.agent_stops(node),
             Fault::NodeReboot { node } => self.reboot(node),
             Fault::SessionCut { node } => self.cut_session(node),
-            Fault::Partition { node, lasts } => {
-                self.nodes[node].unreachable_until = self.cx.now + lasts;
-                self.cut_session(node);
+            Fault::Partition { node, lasts } => self.partition(node, lasts),
+            Fault::DiskFills { pass } => self.volumes.next_fill = Some(DiskFill::In(pass)),
+            Fault::LeaderClockSpike { by_ms, lasts } => {
+                if let Some(server) = self.leading() {
+                    self.servers[server].wall.jump(by_ms);
+                    self.cx.after(lasts, SimEvent::ClockIsSet { server, by_ms: -by_ms });
+                }
             }
+            Fault::DatabasePartition { lasts } => {
+                if let Some(node) = self.node_of_database() {
+                    self.partition(node, lasts);
+                }
+            }
+            Fault::Backup => self.back_up(),
+            Fault::BackupInTransfer { reports } => self.backups.due_after_reports = Some(reports),
+            Fault::Restore => self.restore_cluster(),
             Fault::SlowDisk { server, lasts } => self.servers[server].slow_until = self.cx.now + lasts,
             Fault::BothCrash { server, node } => {
                 self.server_crashes(server);
                 self.agent_crashes(node);
             }
         }
+    }
+
+    fn partition(&mut self, node: usize, lasts: Millis) {
+        self.nodes[node].unreachable_until = self.cx.now + lasts;
+        self.cut_session(node);
     }
 
     fn end_fault_injection(&mut self) {

@@ -83,10 +83,11 @@ impl Campaign {
                     return;
                 }
                 let seed = self.first + number;
-                let failed = run(seed, None, Detail::Hash).violation.is_some();
+                let violation = run(seed, None, Detail::Hash).violation;
                 let (outcome, reported_at) = &mut *outcome.lock().unwrap();
                 outcome.done += 1;
-                if failed {
+                if let Some(violation) = violation {
+                    println!("seed {seed}: {violation}");
                     outcome.failed.push(seed);
                 }
                 if reported_at.elapsed() >= PROGRESS_INTERVAL {

@@ -118,6 +118,11 @@ impl World {
         if let Err(error) = self.values_fetch(node, assignment) {
             return Event::Prepared { replica, result: Err(error) };
         }
+        // A restored cluster assigns replicas again that the node has forgotten, with their attempts.
+        if self.backups.was_restored() {
+            self.nodes[node].host.forget_starts(replica);
+        }
+        self.volumes_prepare(node, assignment);
         let address = self.nodes[node].host.prepare(replica, address);
         let prepared = Prepared { address, image_probes: Vec::new() };
         Event::Prepared { replica, result: Ok(prepared) }
@@ -130,7 +135,10 @@ impl World {
                 if id.attempt.is_multiple_of(2) { ActionError::of_node } else { ActionError::of_replica };
             return Event::Started { id, result: Err(error("no luck".to_owned())) };
         }
-        if let Err(detail) = self.nodes[node].host.may_start(&id, &assignment.template) {
+        let host = &self.nodes[node].host;
+        let is_accounted = host.running().all(|(other, _)| !self.is_lost_in_restore(other.replica));
+        let has_room = || if is_accounted { host.has_room(&id, &assignment.template) } else { Ok(()) };
+        if let Err(detail) = host.may_start(&id).and_then(|()| has_room()) {
             self.cx.violate("containers start only once, alone and with enough resources", detail);
         }
         let (now, calm) = (self.cx.now, self.cx.calm);

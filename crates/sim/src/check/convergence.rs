@@ -80,6 +80,7 @@ impl World {
         let services = view.state.services().find_map(|service| self.unsettled_service(view, service));
         services
             .or_else(|| unplaced(view))
+            .or_else(|| self.interrupted_volume())
             .or_else(|| self.nodes.iter().find_map(|node| self.unsettled_node(view, node)))
     }
 

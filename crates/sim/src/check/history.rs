@@ -20,6 +20,8 @@ pub(crate) struct History {
     /// A counter that orders all requests and responses.
     moment: u64,
     histories: BTreeMap<ServiceKey, Vec<Operation<Action>>>,
+    /// The services that exist before the first request, because a backup was restored.
+    initial: BTreeMap<ServiceKey, ServiceState>,
 }
 
 /// The position of a request in the history of its service.
@@ -40,6 +42,11 @@ struct Acknowledged {
 }
 
 impl History {
+    pub(crate) fn beginning_with(state: &State) -> History {
+        let initial = state.services().map(|service| (service.key.clone(), ServiceState::of(service)));
+        History { initial: initial.collect(), ..History::default() }
+    }
+
     pub(crate) fn acknowledged_version(&self) -> Version {
         Version(self.acknowledged_index)
     }
@@ -143,7 +150,8 @@ impl History {
     /// Checks the whole history at the end of a run.
     pub(crate) fn check_linearizable(&self, cx: &mut Context) {
         for (service, history) in &self.histories {
-            if !is_linearizable(history, ServiceState::Absent) {
+            let initial = self.initial.get(service).cloned().unwrap_or(ServiceState::Absent);
+            if !is_linearizable(history, initial) {
                 cx.violate("histories are linearizable", format!("{service}:\n{}", DirectoryEntry(history)));
             }
         }

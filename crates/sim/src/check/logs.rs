@@ -176,6 +176,17 @@ impl Logs {
         self.servers[server] = Some(ServerLog { durable: found.clone(), written: found, left: Vec::new() });
     }
 
+    /// Records the snapshot with which a restored cluster begins.
+    pub(crate) fn begin_with(&mut self, cx: &mut Context, snapshot: &Snapshot) {
+        let at = Position { index: snapshot.meta.index, term: snapshot.meta.term };
+        match WireCodec.decode_snapshot(&snapshot.data) {
+            Ok(state) => {
+                self.known.insert(at, KnownEntry { entry: None, before: Position::default(), state });
+            }
+            Err(error) => cx.violate("snapshots can be decoded", error.to_string()),
+        }
+    }
+
     /// Checks that a snapshot contains exactly the state at its index.
     pub(crate) fn check_snapshot(&mut self, cx: &mut Context, snapshot: &Snapshot) {
         let at = Position { index: snapshot.meta.index, term: snapshot.meta.term };

@@ -126,7 +126,7 @@ impl SequentialModel<ServiceState> for Action {
 }
 
 impl ServiceState {
-    fn of(service: &Service) -> ServiceState {
+    pub(super) fn of(service: &Service) -> ServiceState {
         let note = service.annotations.get(NOTE).map(|note| note_of(note)).unwrap_or_default();
         let (generation, replicas) = (service.generation.0, service.spec.replicas);
         let seen = VisibleState { generation, note, replicas };

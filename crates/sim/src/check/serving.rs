@@ -16,6 +16,7 @@ impl World {
         for node in 0..self.nodes.len() {
             self.check_serving(node);
         }
+        self.check_interruptions();
         self.check_convergence();
     }
 

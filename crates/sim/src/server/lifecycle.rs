@@ -87,7 +87,7 @@ impl World {
     /// Returns the feature level of a server. Some servers start with an older version, and are upgraded when they
     /// restart.
     fn level_in(&self, server: usize, incarnation: u32) -> FeatureLevel {
-        let begins_older = server < self.plan.servers && self.plan.seed >> (server % 8) & 1 == 1;
+        let begins_older = server < self.plan.servers && self.plan.older_servers >> server & 1 == 1;
         if begins_older && incarnation == 1 { FeatureLevel::FIRST } else { FeatureLevel::NEWEST }
     }
 

@@ -1,0 +1,175 @@
+//! The parts of a plan that put the data of volumes at risk. Each is a sequence that independent draws would hardly ever
+//! produce, and follows the rest of the plan.
+
+use std::num::NonZeroU32;
+
+use model::{Millis, OnDrain, ServiceKey, Settings, Slot, Timestamp, VolumeKey};
+
+use super::{Fault, Plan, ServiceDraft, UserRequest, draw_node, moment};
+use crate::{behaviour::Behaviour, clocks::HOUR_MS, random::Random, trace::BEGINNING, volumes::Pass};
+
+const FIRST_SLOT: Slot = Slot(NonZeroU32::MIN);
+
+/// Returns the volume that these sequences concern.
+pub(crate) fn first_volume(service: &ServiceKey) -> VolumeKey {
+    VolumeKey::of_slot(service, FIRST_SLOT, &service.name)
+}
+
+/// Appends to a plan.
+struct Sequence<'a> {
+    plan: &'a mut Plan,
+    random: &'a mut Random,
+    service: ServiceKey,
+    draft: ServiceDraft,
+}
+
+impl Plan {
+    /// Continues some of the plans that have a service with a volume.
+    pub(super) fn add_risks_for_data(&mut self, random: &mut Random) {
+        let Some((service, draft)) = self.database() else { return };
+        let add_risk = match random.between(1, 16) {
+            1 | 2 => Sequence::outage,
+            3..=6 => Sequence::restore,
+            7 | 8 => Sequence::full_disk,
+            9 => Sequence::cancellation,
+            10 => Sequence::move_while_unused,
+            11 => Sequence::clock_spike,
+            _ => return,
+        };
+        // Older servers would refuse the volumes, and a move needs a second node.
+        self.older_servers = 0;
+        if self.nodes.len() == 1 {
+            self.nodes.push(draw_node(random));
+        }
+        self.database = Some(service.clone());
+        let mut sequence = Sequence { plan: self, random, service, draft };
+        sequence.apply();
+        sequence.pause(3_000, 10_000);
+        add_risk(&mut sequence);
+    }
+
+    /// Returns a declaration of a service with a volume, changed to a sound database with one or two replicas.
+    fn database(&self) -> Option<(ServiceKey, ServiceDraft)> {
+        let mut declared = self.requests.iter().flat_map(|(_, request)| match request {
+            UserRequest::Apply(drafts) => &drafts[..],
+            _ => &[],
+        });
+        let (service, mut draft) =
+            declared.find(|(_, draft)| !draft.spec.template.volumes().is_empty())?.clone();
+        draft.behaviour = Behaviour::Lingering;
+        draft.spec.template.main.args = Some(vec![draft.behaviour.as_str().to_owned()]);
+        draft.spec.replicas = draft.spec.replicas.clamp(1, 2);
+        draft.spec.depends_on.clear();
+        draft.spec.on_drain = OnDrain::Move;
+        Some((service, draft))
+    }
+}
+
+impl Sequence<'_> {
+    /// Removes the replicas and asks for new ones, while the node with their volume is down.
+    fn outage(&mut self) {
+        let (began, lost_after) = (self.now(), Settings::default().node_lost_after.0);
+        self.pause(lost_after, lost_after + 5_000);
+        self.remove_replicas();
+        self.pause(200, 3_000);
+        self.apply();
+        self.pause(200, 3_000);
+        self.plan.faults.push((began, Fault::DatabasePartition { lasts: self.now().since(began) }));
+    }
+
+    /// Restores a backup from before the volume was created or moved, or from the middle of its move.
+    fn restore(&mut self) {
+        let backup = match self.random.between(1, 3) {
+            1 => (moment(self.now().since(BEGINNING).0 / 2, self.random), Fault::Backup),
+            2 => (self.now(), Fault::Backup),
+            _ => (self.now(), Fault::BackupInTransfer { reports: self.random.between(0, 3) as u32 }),
+        };
+        self.plan.faults.push(backup);
+        if self.random.one_in(4) {
+            self.fill_disk();
+        }
+        self.move_volume();
+        self.pause(1_000, 15_000);
+        self.fault(Fault::Restore);
+        self.pause(1_000, 10_000);
+        self.apply();
+    }
+
+    /// Fills the target's disk during a move that a user or a drain has started.
+    fn full_disk(&mut self) {
+        self.fill_disk();
+        if self.random.one_in(2) {
+            self.move_volume();
+            return self.pause(1_000, 5_000);
+        }
+        self.ask(UserRequest::DrainDatabase);
+        self.pause(30_000, 35_000);
+        (0..self.plan.nodes.len()).for_each(|node| self.ask(UserRequest::Uncordon(node)));
+    }
+
+    fn cancellation(&mut self) {
+        self.move_volume();
+        self.pause(0, 6_000);
+        self.ask(UserRequest::CancelTransfer(first_volume(&self.service)));
+    }
+
+    /// Moves the volume without a replica. The service returns during or after the move.
+    fn move_while_unused(&mut self) {
+        self.remove_replicas();
+        self.pause(2_000, 7_000);
+        self.move_volume();
+        self.pause(0, 5_000);
+        self.apply();
+    }
+
+    /// Sets the leader's clock a day or years ahead or back for five seconds, during or after a move.
+    fn clock_spike(&mut self) {
+        self.move_volume();
+        self.pause(3_000, 15_000);
+        let hours: i64 = self.random.pick(&[25, 25, -25, 3 * 365 * 24]);
+        self.fault(Fault::LeaderClockSpike { by_ms: hours * HOUR_MS as i64, lasts: Millis(5_000) });
+        self.pause(0, 5_000);
+        if self.random.one_in(2) {
+            let effects = self.random.between(0, 12) as u32;
+            self.fault(Fault::LeaderCrash { effects });
+        }
+        self.pause(5_000, 6_000);
+    }
+
+    fn fill_disk(&mut self) {
+        let pass = self.random.pick(&[Pass::First, Pass::Repeated, Pass::Last, Pass::Last]);
+        self.fault(Fault::DiskFills { pass });
+    }
+
+    fn move_volume(&mut self) {
+        self.pause(1, 1);
+        self.ask(UserRequest::MoveVolume(self.service.clone(), FIRST_SLOT));
+    }
+
+    fn remove_replicas(&mut self) {
+        let service = self.service.clone();
+        let request =
+            if self.random.one_in(2) { UserRequest::Scale(service, 0) } else { UserRequest::Delete(service) };
+        self.ask(request);
+    }
+
+    fn apply(&mut self) {
+        self.ask(UserRequest::Apply(vec![(self.service.clone(), self.draft.clone())]));
+    }
+
+    fn now(&self) -> Timestamp {
+        self.plan.calm_at
+    }
+
+    fn pause(&mut self, low_ms: u64, high_ms: u64) {
+        self.plan.calm_at = self.now() + self.random.millis(low_ms, high_ms);
+    }
+
+    fn ask(&mut self, request: UserRequest) {
+        self.plan.requests.push((self.now(), request));
+    }
+
+    fn fault(&mut self, fault: Fault) {
+        self.plan.faults.push((self.now(), fault));
+    }
+}

@@ -1,0 +1,98 @@
+//! Backups of the cluster, and their restore after the loss of all servers.
+//!
+//! A restore takes the control plane back in time, while nodes keep their processes and their data. The checkers of the
+//! log and of the history begin again with the state of the backup. Those of volumes continue.
+
+use consensus::{HardState, Recovered};
+use manager::force_new_cluster::single_member_snapshot;
+use model::{Member, MemberId, MemberPart, ReplicaId};
+use server::codec::WireCodec;
+use store::State;
+
+use crate::{
+    check::{agreement::Agreement, history::History, logs::Logs, node_loss::NodeLosses},
+    members::name_and_address,
+    server::Server,
+    world::{SimEvent, World},
+};
+
+/// The distance between the last version of the lost cluster and the first of the restored one.
+const VERSION_GAP: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Backups {
+    latest: Option<State>,
+    /// The number of further reports about a transfer after which a backup is made.
+    pub(crate) due_after_reports: Option<u32>,
+    /// The server that was restored from the backup. All servers before it are lost.
+    pub(crate) restored_server: Option<usize>,
+}
+
+impl Backups {
+    pub(crate) fn was_restored(&self) -> bool {
+        self.restored_server.is_some()
+    }
+
+    /// Whether a server belonged to the cluster before the restore.
+    pub(crate) fn has_replaced(&self, server: usize) -> bool {
+        self.restored_server.is_some_and(|first| server < first)
+    }
+}
+
+impl World {
+    pub(crate) fn back_up(&mut self) {
+        let Some(state) = self.logs.state_at(self.agreement.newest()) else { return };
+        self.cx.log(format_args!("user: backs up version {}", state.version()));
+        self.backups.latest = Some(state.clone());
+    }
+
+    /// Makes the backup that waits for a transfer, if it is due.
+    pub(crate) fn transfer_is_reported(&mut self) {
+        match self.backups.due_after_reports.take() {
+            Some(0) => self.back_up(),
+            Some(left) => self.backups.due_after_reports = Some(left - 1),
+            None => {}
+        }
+    }
+
+    /// Destroys all servers, and creates a new one from the backup, as `wharf cluster restore` does.
+    pub(crate) fn restore_cluster(&mut self) {
+        let Some(state) = self.backups.latest.take() else { return };
+        let server = self.servers.len();
+        self.cx.log(format_args!("user: restores version {} on server {server}", state.version()));
+        for lost in 0..server {
+            self.servers[lost].is_gone = true;
+            self.server_crashes(lost);
+        }
+        let last = self.agreement.newest().index + VERSION_GAP;
+        self.restart_checkers(&state);
+
+        let (id, now) = (MemberId(server as u64 + 1), self.cx.now);
+        let (name, address) = name_and_address(server);
+        let itself = Member { id, name, address, part: MemberPart::Voter, since: now };
+        let snapshot = single_member_snapshot(&WireCodec, state, (last, 1), id, Some(itself), now);
+        self.logs.begin_with(&mut self.cx, &snapshot);
+        let hard_state = HardState { term: snapshot.meta.term, vote: 0, commit: snapshot.meta.index };
+        let begins = Recovered { id: id.0, hard_state, snapshot: Some(snapshot), entries: Vec::new() };
+        self.servers.push(Server::new(begins, self.cx.random.fork(), false));
+        self.backups.restored_server = Some(server);
+        self.cx.after_between(0, 5_000, SimEvent::ServerStarts { server });
+    }
+
+    /// Whether a restored cluster does not know a replica. It cannot wait for its end, nor count its resources.
+    pub(crate) fn is_lost_in_restore(&self, replica: ReplicaId) -> bool {
+        let state = self.logs.state_at(self.agreement.newest());
+        self.backups.was_restored() && state.is_none_or(|state| state.replica(replica).is_none())
+    }
+
+    fn restart_checkers(&mut self, state: &State) {
+        self.history.check_linearizable(&mut self.cx);
+        self.history = History::beginning_with(state);
+        self.logs = Logs::default();
+        self.agreement = Agreement::default();
+        self.losses = NodeLosses::default();
+        self.values.forget_acknowledged();
+        // Replicas of the backup may have been stopped since, which is no fault of the restored cluster.
+        self.plan.gentle = false;
+    }
+}

@@ -1,0 +1,89 @@
+//! The return of a service to its data: by itself after a transfer has failed, and through a user after a restore.
+
+use model::{Desired, Millis, Phase, Service, VolumeKey, WaitingOn};
+
+use crate::{behaviour::Behaviour, plan::UserRequest, world::World};
+
+/// The time in which a replica runs again after the failure of a transfer, if all nodes are connected. It includes the
+/// grace period of its predecessor, and retries of failed actions.
+const MAX_INTERRUPTION: Millis = Millis(20_000);
+
+impl World {
+    /// Notes that a transfer has failed or was cancelled. From now on the volume needs a writer, if its slot is wanted.
+    pub(crate) fn transfer_is_interrupted(&mut self, volume: &VolumeKey) {
+        self.volumes.interrupted.insert(volume.clone(), self.cx.now);
+    }
+
+    /// Returns a volume that still waits for its replica after the failure of a transfer.
+    pub(crate) fn interrupted_volume(&self) -> Option<String> {
+        self.volumes.interrupted.keys().next().map(|volume| format!("{volume} waits for its replica"))
+    }
+
+    pub(crate) fn check_interruptions(&mut self) {
+        let mut interrupted = std::mem::take(&mut self.volumes.interrupted);
+        interrupted.retain(|volume, _| !self.has_resumed(volume) && !self.lacks_resources(volume));
+        let are_connected =
+            (0..self.nodes.len()).all(|node| self.connected_server(node, MAX_INTERRUPTION).is_some());
+        let late = interrupted.iter().find(|(_, since)| self.cx.now.since(**since) > MAX_INTERRUPTION);
+        if let Some((volume, since)) = late.filter(|_| are_connected) {
+            let detail = format!("{volume} has had no replica for {}", self.cx.now.since(*since));
+            self.cx.violate("services continue within seconds after a transfer has failed", detail);
+        }
+        self.volumes.interrupted = interrupted;
+    }
+
+    /// Whether a replica that the cluster wants uses a volume, or the volume needs none.
+    fn has_resumed(&self, volume: &VolumeKey) -> bool {
+        let Some(state) = self.logs.state_at(self.agreement.newest()) else { return false };
+        // A rollback may have returned to a program that cannot run.
+        let can_run = |service: &&Service| {
+            let revision = state.revision(&service.key, service.revision);
+            revision.is_some_and(|revision| Behaviour::of(&revision.template.main).converges())
+        };
+        let service = state.mounting_service(volume).map(|service| &**service).filter(can_run);
+        let is_wanted = service.is_some_and(|service| volume.slot.get() <= service.wanted());
+        // A replica that has failed by itself is replaced only after a pause.
+        let slot = service.into_iter().flat_map(|service| state.replicas_of(&service.key));
+        let ids = slot.filter(|replica| replica.slot == volume.slot).map(|replica| replica.id);
+        let mut records = ids.flat_map(|id| self.nodes.iter().filter_map(move |node| node.ledger.get(id)));
+        if records.any(|record| record.phase == Phase::Failed) {
+            return true;
+        }
+        let is_switching =
+            state.volumes().transfer_of(volume).is_some_and(|transfer| transfer.is_switching());
+        let mut writers = self.volumes.writers_of(volume).filter_map(|id| state.replica(id.replica));
+        !is_wanted || !is_switching && writers.any(|replica| replica.desired == Desired::Running)
+    }
+
+    /// Whether the node of a volume is ready and open to its replica, but has no room for it.
+    fn lacks_resources(&self, volume: &VolumeKey) -> bool {
+        let Some(view) = self.leading().and_then(|leader| self.servers[leader].published.as_ref()) else {
+            return false;
+        };
+        let Some(service) = view.state.mounting_service(volume) else { return false };
+        view.waiting_on(&service.key).iter().any(|waiting| {
+            let WaitingOn::Placement { slot, reason } = waiting else { return false };
+            *slot == volume.slot
+                && reason.cordoned + reason.not_ready == 0
+                && reason.volume_conflict.is_none()
+        })
+    }
+
+    /// Lets a user follow the advice to adopt a copy. As the manual says, the user first waits for all nodes.
+    pub(crate) fn user_follows_advice(&mut self) {
+        let are_ready =
+            (0..self.nodes.len()).all(|node| self.connected_server(node, super::REACTION).is_some());
+        let leader = self.leading().filter(|_| are_ready && !self.users.are_waiting());
+        let Some(view) = leader.and_then(|leader| self.servers[leader].published.as_ref()) else { return };
+        let advised = view.state.services().find_map(|service| {
+            view.waiting_on(&service.key).iter().find_map(|waiting| {
+                let WaitingOn::Placement { slot, reason } = waiting else { return None };
+                let volume = VolumeKey::of_slot(&service.key, *slot, &service.key.name);
+                reason.to_string().contains(&format!("`wharf volume adopt {volume}`")).then_some(volume)
+            })
+        });
+        if let Some(volume) = advised {
+            self.user_asks_now(UserRequest::Adopt(volume));
+        }
+    }
+}
