@@ -109,6 +109,8 @@ enum SessionEnd {
     Nonsense(#[from] proto::DecodeError),
     #[error("cannot list the images")]
     Images(#[from] image::Error),
+    #[error("cannot list the copies of volumes")]
+    Volumes(#[from] volumes::Error),
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error("the server does not identify its cluster; run the same version of wharf")]
@@ -242,7 +244,7 @@ impl Session {
         &mut self,
     ) -> Result<(Channel, mpsc::Sender<v1::AgentMessage>, Streaming<v1::ServerMessage>), SessionEnd> {
         let channel = dial(self.endpoints.next(), DIAL_TIMEOUTS).await.map_err(SessionEnd::Dial)?;
-        let volumes = crate::volumes::list(&self.host).await.unwrap_or_default();
+        let volumes = crate::volumes::list(&self.host).await?;
         let observed = self.collect_observed().await?;
         let tls = self.endpoints.tls().filter(|_| self.host.can_encrypt());
         self.tunnel_key = tls.map(|tls| tls.tunnel_key.subscribe());

@@ -88,7 +88,7 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
             let (host, unwanted) = (host.clone(), unwanted.clone());
             removal.spawn_blocking(move || remove(&host, unwanted));
         }
-        let inventory = list(&host).await.filter(|listed| reported.as_ref() != Some(listed));
+        let inventory = list(&host).await.ok().filter(|listed| reported.as_ref() != Some(listed));
         if inventory.is_some() {
             reported.clone_from(&inventory);
         } else if is_idle && copies.is_empty() {
@@ -103,13 +103,13 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
 }
 
 /// Returns the inventory of this node. Saves its history if that failed before.
-pub(crate) async fn list(host: &Host) -> Option<VolumeInventory> {
+pub(crate) async fn list(host: &Host) -> Result<VolumeInventory, volumes::Error> {
     let host = host.clone();
     let listed = spawn_blocking(move || {
         host.volume_inventory.learn(&BTreeMap::new());
         host.volume_inventory.list(&host)
     });
-    listed.await.ok()
+    listed.await.map_err(volumes::Error::source)?
 }
 
 /// Starts, updates and ends copies, so that they are those that the leader wants.

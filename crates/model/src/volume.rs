@@ -2,8 +2,7 @@
 //!
 //! The data is in a directory of one node, a [`VolumeCopy`]. The first replica of a slot determines the node, and later
 //! ones are placed there. A [`Transfer`] makes another copy while the service runs, and then stops the replica for the
-//! short time that the last changes take. This moves a volume to another node, restores a backup, or makes a snapshot
-//! for one.
+//! short time that the last changes take. This moves a volume to another node, or restores a backup.
 //!
 //! At most one replica uses a copy at a time: services with a volume replace the replica of a slot only after
 //! it has ended ([`crate::ReplicaTemplate::runs_once`]), and a volume belongs to one service.
@@ -139,7 +138,8 @@ pub struct Transfer {
 pub enum TransferPurpose {
     /// Replicas use the new copies afterwards. The earlier ones are kept for a while.
     Move,
-    /// Replicas continue to use the present copies. The new ones are kept until they are in a backup.
+    /// Replicas continue to use the present copies. The new ones are kept until they are in a backup. Only for
+    /// agents that cannot freeze a replica.
     Snapshot,
     /// Like `Move`, but the node has the data already.
     Restore,

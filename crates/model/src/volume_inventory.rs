@@ -61,7 +61,7 @@ pub struct HeldCopy {
     pub id: CopyId,
     /// Whether a transfer or a restore has begun to write it, and has not finished.
     pub is_partial: bool,
-    /// Why the node could not delete it as ordered. It tries again.
+    /// Why the node cannot use it, or could not delete it as ordered.
     pub removal_problem: Option<String>,
 }
 

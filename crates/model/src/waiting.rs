@@ -157,7 +157,8 @@ impl Unplaceable {
         if self.nodes == 0 {
             return write!(
                 f,
-                "was removed from the cluster; `wharf volume restore {volume}` brings back a backup"
+                "was removed from the cluster; `wharf volume restore {volume} FILE --node NODE` restores a backup, and \
+                 `wharf join --again` on that host brings back its data"
             );
         }
         f.write_str(&self.of_one_node())?;

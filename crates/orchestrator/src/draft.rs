@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use model::{
     Desired, IdSource, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service, Slot,
-    StopReason, Timestamp, UpdateOrder,
+    StopReason, Timestamp, UpdateOrder, VolumeCopy,
 };
 use store::{Observations, State, Step};
 
@@ -52,6 +52,9 @@ impl<'a> Draft<'a> {
             let eviction = Eviction::of(state, observations, service, replica, now);
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
             slot_replica.ended_early = ended_early(state, service, &slot_replica, now);
+            slot_replica.has_discarded_copy = replica.node.is_some_and(|node| {
+                replica.volumes.values().any(|id| state.volumes().is_unwanted(VolumeCopy { id: *id, node }))
+            });
             slots.entry(replica.slot).or_default().push(slot_replica);
         }
         for replicas in slots.values_mut() {
@@ -180,12 +183,13 @@ impl<'a> Draft<'a> {
         revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
     }
 
-    /// Whether none of the slot's replicas runs, except those that were given up with their node. A prepared replica
+    /// Whether none of the slot's replicas runs, except those that were given up with their node or their data. A prepared replica
     /// may start only then, even if the service uses start-first now: its node reserved the resources of its
     /// predecessor for it.
     pub(crate) fn is_vacated(&self, slot: Slot) -> bool {
         let is_out_of_the_way = |replica: &SlotReplica<'_>| {
-            let is_given_up = !replica.is_kept() && replica.eviction.is_lost();
+            let is_given_up =
+                !replica.is_kept() && (replica.eviction.is_lost() || replica.has_discarded_copy);
             replica.has_ended() || replica.desired == Desired::Prepared || is_given_up
         };
         self.slot(slot).iter().all(is_out_of_the_way)

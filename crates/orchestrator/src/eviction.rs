@@ -17,7 +17,7 @@
 
 use model::{
     CopyId, Desired, Millis, Name, NodeId, OnPartition, Replica, RolloutPhase, Scheduling, Service, Settings,
-    StopReason, Timestamp, VolumeKey,
+    StopReason, Timestamp,
 };
 use store::{Observations, ReportedCopies, State};
 
@@ -156,8 +156,7 @@ impl Eviction {
 /// Whether a newer copy of one of the replica's volumes exists, or a user has adopted another copy while it runs.
 fn has_wrong_copy(state: &State, observed: &Observations, replica: &Replica) -> bool {
     let is_replaced = |(name, id): (&Name, &CopyId)| {
-        let volume = state.volumes().get(&VolumeKey::of_slot(&replica.service, replica.slot, name));
-        volume.is_some_and(|volume| volume.current.id != *id)
+        state.volumes().current_of(replica, name).is_some_and(|current| current.id != *id)
     };
     replica.desired == Desired::Running && replica.volumes.iter().any(is_replaced)
         || ReportedCopies { state, observed }.is_outdated(replica)

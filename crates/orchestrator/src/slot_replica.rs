@@ -27,6 +27,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) observed: Option<&'a Observed>,
     /// The replica is meant to answer requests, but ended by itself and was never available.
     pub(crate) ended_early: bool,
+    /// The replica has a copy of a volume that is being deleted: it was prepared for a transfer that has failed.
+    pub(crate) has_discarded_copy: bool,
     /// The node could not prepare the replica, and another node should try.
     pub(crate) needs_other_node: bool,
     /// The reason why no node can take the replica, after nodes have refused its revision.
@@ -54,6 +56,7 @@ impl<'a> SlotReplica<'a> {
             observed: observations.replica(replica.id).map(|observed| &**observed),
             needs_other_node: refusals::needs_other_node(replica, observations),
             exhausted: observations.refusals().exhausted(replica.id),
+            has_discarded_copy: false,
             ended_early: false,
         }
     }
@@ -79,6 +82,7 @@ impl<'a> SlotReplica<'a> {
             observed: None,
             needs_other_node: false,
             exhausted: None,
+            has_discarded_copy: false,
             ended_early: false,
         }
     }

@@ -50,22 +50,46 @@ impl<'a> ReportedCopies<'a> {
 
     /// Returns the copy with the highest generation that any node has heard of.
     pub fn latest(self, volume: &VolumeKey) -> Option<CurrentCopy> {
-        self.observed
-            .inventories()
-            .filter_map(|(_, inventory)| inventory.history.0.get(volume).copied())
-            .max()
+        self.remembered(volume).max()
+    }
+
+    fn remembered(self, volume: &VolumeKey) -> impl Iterator<Item = CurrentCopy> {
+        self.observed.inventories().filter_map(move |(_, inventory)| inventory.history.0.get(volume).copied())
     }
 
     /// Returns the newer copy of an existing volume. Its node may not have reported it.
     pub fn newer(self, volume: &VolumeKey) -> Option<CopyId> {
         let known = self.state.volumes().get(volume)?;
-        let latest = self.latest(volume).filter(|latest| latest.id != known.current.id)?;
+        let latest = self.latest(volume)?;
+        if latest.generation > known.generation {
+            return Some(latest.id).filter(|id| *id != known.current.id);
+        }
         // Moves from before generations left the generation at 0.
-        let was_moved_before = || {
-            latest.generation == known.generation
-                && self.unknown(volume).iter().any(|unknown| unknown.copy.id == latest.id)
-        };
-        (latest.generation > known.generation || was_moved_before()).then_some(latest.id)
+        let others = self.remembered(volume).filter(|copy| copy.generation == known.generation);
+        let mut others = others.map(|copy| copy.id).filter(|id| *id != known.current.id);
+        others.find(|id| self.unknown(volume).iter().any(|unknown| unknown.copy.id == *id))
+    }
+
+    /// Returns the complete unknown copies of a volume that has no data on a node of the cluster.
+    pub fn replacements(self, volume: &VolumeKey) -> Vec<VolumeCopy> {
+        let current = self.state.volumes().get(volume).map(|known| known.current);
+        if current.is_some_and(|current| self.state.node(current.node).is_some()) {
+            return Vec::new();
+        }
+        let complete = self.unknown(volume).into_iter().filter(|unknown| !unknown.is_partial);
+        complete.map(|unknown| unknown.copy).collect()
+    }
+
+    /// Returns the copy that has the last data of a volume, if that is not the current one and there is no doubt.
+    pub fn to_adopt(self, volume: &VolumeKey) -> Option<CopyId> {
+        self.newer(volume).or_else(|| {
+            let ids: Vec<CopyId> = self.replacements(volume).into_iter().map(|copy| copy.id).collect();
+            let last = self.state.volumes().get(volume).map(|known| known.current.id);
+            match last.or_else(|| Some(self.latest(volume)?.id)) {
+                Some(last) => Some(last).filter(|last| ids.contains(last)),
+                None => ids.first().copied().filter(|_| ids.len() == 1),
+            }
+        })
     }
 
     /// Whether a replica has a copy that a newer one has replaced.

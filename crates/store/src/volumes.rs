@@ -88,13 +88,21 @@ impl Volumes {
         including.max_by_key(|transfer| (!transfer.has_failed(), transfer.started_at))
     }
 
+    /// Returns the current copy of a volume that a replica mounts. The replica can have another one.
+    pub fn current_of(&self, replica: &Replica, name: &Name) -> Option<VolumeCopy> {
+        self.get(&VolumeKey::of_slot(&replica.service, replica.slot, name)).map(|volume| volume.current)
+    }
+
+    /// Whether a transfer that has not failed makes this copy.
+    pub fn is_incoming(&self, copy: CopyId) -> bool {
+        self.transfers()
+            .any(|transfer| !transfer.has_failed() && transfer.copies.values().any(|id| *id == copy))
+    }
+
     /// Whether a copy is the current or a kept one of its volume, is being made, or is being deleted.
     pub fn knows(&self, volume: &VolumeKey, copy: VolumeCopy) -> bool {
-        let is_incoming = |transfer: &Arc<Transfer>| {
-            !transfer.has_failed() && transfer.new_copies().any(|(_, new)| new == copy)
-        };
         self.get(volume).is_some_and(|volume| volume.copies().any(|known| known == copy))
-            || self.transfer_of(volume).is_some_and(is_incoming)
+            || self.is_incoming(copy.id)
             || self.is_unwanted(copy)
     }
 

@@ -1,6 +1,10 @@
 //! Freezes the containers that use a copy, and tells probes about it.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use model::{CopyId, ReplicaId};
 use runtime::{Freeze, FreezeError};
@@ -14,7 +18,11 @@ pub(crate) const MAX_FREEZE: Duration = Duration::from_secs(60);
 
 /// The freezes of each replica that has had one.
 #[derive(Debug, Default)]
-pub(crate) struct Freezes(watch::Sender<HashMap<ReplicaId, Count>>);
+pub(crate) struct Freezes {
+    counts: watch::Sender<HashMap<ReplicaId, Count>>,
+    /// Held during a freeze. The backups of two volumes of one container would otherwise thaw it for each other.
+    turn: Mutex<()>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
@@ -35,26 +43,32 @@ pub(crate) struct Frozen<'a> {
     pub(crate) freeze: Freeze,
     /// Dropped after the freeze.
     _announcement: Announcement<'a>,
+    _turn: MutexGuard<'a, ()>,
 }
 
 impl Host {
-    /// Freezes all running containers with a copy. The caller holds [`Host::lock_exclusively`].
+    /// Freezes all running containers with a copy, after other freezes have ended. The caller holds [`Host::lock_exclusively`].
     pub(crate) fn freeze_users(&self, id: CopyId) -> Result<Frozen<'_>, FreezeError> {
+        let turn = self.freezes.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let containers = self.containers_with(id)?;
         let replicas = containers.iter().filter_map(|id| id.as_str().parse::<ContainerId>().ok());
         let announcement = self.freezes.announce(replicas.map(|id| id.replica).collect());
-        Ok(Frozen { freeze: self.runtime.freeze(&containers, MAX_FREEZE)?, _announcement: announcement })
+        Ok(Frozen {
+            freeze: self.runtime.freeze(&containers, MAX_FREEZE)?,
+            _announcement: announcement,
+            _turn: turn,
+        })
     }
 }
 
 impl Freezes {
     fn announce(&self, replicas: Vec<ReplicaId>) -> Announcement<'_> {
-        self.0.send_modify(|all| replicas.iter().for_each(|id| all.entry(*id).or_default().begun += 1));
+        self.counts.send_modify(|all| replicas.iter().for_each(|id| all.entry(*id).or_default().begun += 1));
         Announcement { freezes: self, replicas }
     }
 
     pub(super) fn forget(&self, replica: ReplicaId) {
-        self.0.send_if_modified(|all| all.remove(&replica).is_some());
+        self.counts.send_if_modified(|all| all.remove(&replica).is_some());
     }
 
     /// Runs a check while the replica is not frozen. Repeats it if it fails and a freeze has begun meanwhile.
@@ -64,7 +78,7 @@ impl Freezes {
         check: impl Fn() -> F,
     ) -> Result<(), E> {
         let count = |all: &HashMap<ReplicaId, Count>| all.get(&replica).copied().unwrap_or_default();
-        let mut changes = self.0.subscribe();
+        let mut changes = self.counts.subscribe();
         loop {
             // After the limit, the replica runs again even if the backup hangs.
             let thawed = changes.wait_for(|all| count(all).begun == count(all).ended);
@@ -81,7 +95,7 @@ impl Freezes {
 
 impl Drop for Announcement<'_> {
     fn drop(&mut self) {
-        self.freezes.0.send_modify(|all| {
+        self.freezes.counts.send_modify(|all| {
             for replica in &self.replicas {
                 all.entry(*replica).and_modify(|count| count.ended += 1);
             }

@@ -34,8 +34,7 @@ impl Host {
             let Mount::Volume { name, target, .. } = mount else { continue };
             let id =
                 assignment.volumes.get(name).ok_or_else(|| Failure::NoCopy { volume: name.to_string() })?;
-            let (namespace, slot) = (assignment.service.namespace.clone(), assignment.slot);
-            let key = VolumeKey { namespace, name: name.clone(), slot };
+            let key = VolumeKey::of_slot(&assignment.service, assignment.slot, name);
             // The successor of a moving replica can be prepared before the first pass, and must not make a new volume.
             let is_incoming = self.volume_orders.borrow().incoming.iter().any(|copy| copy.id == *id);
             if is_incoming {
@@ -71,8 +70,7 @@ impl Host {
     /// Records that a replica uses its copies, and keeps backups from freezing it during the start of a container.
     pub(super) fn lock_for_start(&self, assignment: &Assignment) -> Result<Vec<CopyLock<'_>>, Error> {
         let lock = |(name, id): (&model::Name, &CopyId)| {
-            let (namespace, slot) = (assignment.service.namespace.clone(), assignment.slot);
-            let key = VolumeKey { namespace, name: name.clone(), slot };
+            let key = VolumeKey::of_slot(&assignment.service, assignment.slot, name);
             let lock = self.lock_copy(&key, *id, Access::Start)?;
             self.set_stage(&key, *id, Stage::Used)?;
             Ok(lock)

@@ -29,6 +29,9 @@ use super::{Peers, remote::RemoteVolume};
 use crate::host::{Host, chain};
 use pace::{Attempt, Next, Pace};
 
+/// The pause before a failed copy begins again. Only leaders below feature level 15 keep its order for so long.
+const RESTART_AFTER: Duration = Duration::from_secs(15);
+
 #[derive(Debug)]
 pub(super) struct Incoming {
     order: watch::Sender<IncomingCopy>,
@@ -137,13 +140,16 @@ impl Copy {
                 }
             };
             self.status.set(&next);
-            match next {
-                Next::Continue { wait, .. } => {
-                    // The condition of the loop notices an order that was withdrawn.
-                    let _ = Handle::current().block_on(async { timeout(wait, self.order.changed()).await });
+            let wait = match next {
+                Next::Continue { wait, .. } => wait,
+                Next::Fail { .. } => {
+                    self.free(&order);
+                    (copying, pace) = (None, Pace::default());
+                    RESTART_AFTER
                 }
-                Next::Fail { .. } => return self.free(&order),
-            }
+            };
+            // The condition of the loop notices an order that was withdrawn.
+            let _ = Handle::current().block_on(async { timeout(wait, self.order.changed()).await });
         }
     }
 

@@ -30,6 +30,8 @@ struct Known {
     is_unsaved: bool,
     /// The copies that could not be deleted at the last attempt, with the reasons.
     removal_problems: BTreeMap<CopyId, String>,
+    /// The last list of the directories.
+    listed: Option<Vec<volumes::Listed>>,
 }
 
 impl Inventory {
@@ -63,24 +65,32 @@ impl Inventory {
         self.known().removal_problems = problems;
     }
 
-    /// Lists the copies on this node. Blocking.
-    pub(crate) fn list(&self, host: &Host) -> VolumeInventory {
-        let listed = host.list_copies().unwrap_or_else(|error| {
-            tracing::warn!(error = chain(&error), "cannot list the copies of volumes");
-            Vec::new()
-        });
-        let known = self.known();
+    /// Lists the copies on this node. After an error, the last list counts, because an empty one would let the leader
+    /// create volumes again. Blocking.
+    pub(crate) fn list(&self, host: &Host) -> Result<VolumeInventory, volumes::Error> {
+        let listed = host.list_copies();
+        let mut known = self.known();
+        let listed = match (listed, &known.listed) {
+            (Ok(listed), _) => known.listed.insert(listed).clone(),
+            (Err(error), Some(last)) => {
+                tracing::warn!(error = chain(&error), "cannot list the copies of volumes");
+                last.clone()
+            }
+            (Err(error), None) => return Err(error),
+        };
         let mut copies: BTreeMap<VolumeKey, Vec<HeldCopy>> = BTreeMap::new();
         for listed in listed {
             let Some((volume, id)) = VolumeKey::of_directory(listed.name.as_str()) else { continue };
-            let removal_problem = known.removal_problems.get(&id).cloned();
+            let missing =
+                listed.is_missing.then(|| "its directory is missing; is its disk mounted?".to_owned());
+            let removal_problem = known.removal_problems.get(&id).cloned().or(missing);
             copies.entry(volume).or_default().push(HeldCopy {
                 id,
                 is_partial: listed.is_partial,
                 removal_problem,
             });
         }
-        VolumeInventory { copies, history: known.history.clone() }
+        Ok(VolumeInventory { copies, history: known.history.clone() })
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

@@ -42,7 +42,7 @@ pub enum Volume {
         #[arg(short, long)]
         wait: bool,
     },
-    /// End a move or a restore; the service continues with its present data
+    /// End a move; the service continues with its present data
     Cancel {
         /// Name, such as db-data, db-data.2 or shop/db-data
         #[arg(add = completion::volumes())]
@@ -57,7 +57,7 @@ pub enum Volume {
         /// Name, such as db-data, db-data.2 or shop/db-data
         #[arg(add = completion::volumes())]
         name: Target,
-        /// Id of the copy, from `wharf volume describe`. By default, the newest unknown one
+        /// Id of the copy, from `wharf volume describe`. By default, the one that is known to have the last data
         #[arg(long, value_name = "ID", value_parser = copy_id)]
         copy: Option<CopyId>,
     },

@@ -158,7 +158,8 @@ pub enum VolumeError {
     #[error("volume {0} is not being copied, so there is nothing to cancel")]
     NoTransfer(VolumeKey),
     #[error(
-        "volume {0} has no unknown copy, or several: name one with --copy; `wharf volume describe {0}` lists them"
+        "no copy of volume {0} is known to have newer data; to use another one all the same, name it with --copy: \
+         `wharf volume describe {0}` lists them"
     )]
     NameCopy(VolumeKey),
     #[error(
@@ -170,6 +171,12 @@ pub enum VolumeError {
         "copy {copy} of volume {volume} is incomplete: the transfer or restore that wrote it has not finished"
     )]
     Partial { volume: VolumeKey, copy: CopyId },
+    #[error("copy {copy} of volume {volume} cannot be used: {problem}")]
+    Unusable { volume: VolumeKey, copy: CopyId, problem: String },
+    #[error(
+        "the restored data, copy {0}, was deleted with `wharf volume rm` meanwhile; restore the backup again"
+    )]
+    DeletedMeanwhile(CopyId),
     #[error("copy {copy} has the present data of volume {volume}; omit --copy to delete the whole volume")]
     Current { volume: VolumeKey, copy: CopyId },
 }

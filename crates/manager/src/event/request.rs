@@ -96,7 +96,7 @@ pub enum VolumeRequest {
     Restore { volume: VolumeKey, copy: VolumeCopy },
     /// Ends the transfer of a volume. The service continues with the present copy.
     Cancel { volume: VolumeKey },
-    /// Uses a copy that a node has reported. `None`: the newer copy, or else the newest unknown one.
+    /// Uses a copy that a node has reported. `None`: the one with the last data, if that is certain.
     Adopt { volume: VolumeKey, copy: Option<CopyId> },
     /// Deletes an earlier or unknown copy.
     RemoveCopy { volume: VolumeKey, copy: CopyId },

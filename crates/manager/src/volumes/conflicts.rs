@@ -24,16 +24,21 @@ pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Optio
             ),
         });
     }
-    if current.is_some_and(|current| state.node(current.node).is_some()) {
-        return None;
-    }
-    let unknown = copies.unknown(volume).into_iter().find(|unknown| !unknown.is_partial)?.copy;
-    Some(format!(
-        "volume {volume} has data that the cluster does not know, in {}: `wharf volume adopt {volume}` uses it, and \
-         `wharf volume rm {volume} --copy {}` deletes it",
-        place(unknown),
-        unknown.id
-    ))
+    let replacements = copies.replacements(volume);
+    let to_adopt = copies.to_adopt(volume);
+    let unknown = format!("volume {volume} has data that the cluster does not know");
+    Some(match replacements.iter().find(|copy| Some(copy.id) == to_adopt) {
+        Some(last) => format!(
+            "{unknown}, in {}: `wharf volume adopt {volume}` uses it, and `wharf volume rm {volume} --copy {}` deletes it",
+            place(*last),
+            last.id
+        ),
+        None => format!(
+            "{unknown}, in {}, which may be outdated: `wharf volume describe {volume}` lists all copies, with the commands \
+             that use or delete them",
+            place(*replacements.first()?)
+        ),
+    })
 }
 
 /// Returns the reason why a replica has to wait for a decision or a report about its volumes.

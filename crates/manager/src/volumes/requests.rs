@@ -39,6 +39,9 @@ impl<C: Codec> Manager<C> {
                 let transfer = active.ok_or(VolumeError::NoTransfer(volume))?.key.clone();
                 VolumeChange::Fail { transfer, reason: "a user cancelled it".to_owned() }
             }
+            VolumeRequest::Restore { copy, .. } if self.proposed_state().volumes().is_unwanted(copy) => {
+                return Err(VolumeError::DeletedMeanwhile(copy.id).into());
+            }
             VolumeRequest::Restore { volume, copy } => VolumeChange::Restore { volume, copy },
             VolumeRequest::Adopt { volume, copy } => self.adoption(volume, copy)?,
             VolumeRequest::Remove { volume } => VolumeChange::Remove { volume },
@@ -188,26 +191,19 @@ impl<C: Codec> Manager<C> {
         }
     }
 
-    /// Chooses the copy to adopt: the named one, or else the newer one, or else the only unknown one.
+    /// Checks the adoption of the named copy, or else of the one with the last data.
     fn adoption(&self, volume: VolumeKey, named: Option<CopyId>) -> Result<VolumeChange, VolumeError> {
         let (copies, state) = (self.proposed_copies(), self.proposed_state());
-        let id = match named.or_else(|| copies.newer(&volume)) {
-            Some(id) => id,
-            None => {
-                let complete = copies.unknown(&volume).into_iter().filter(|unknown| !unknown.is_partial);
-                let ids: Vec<CopyId> = complete.map(|unknown| unknown.copy.id).collect();
-                // The newest that any node has heard of, or the only one.
-                let latest = copies.latest(&volume).map(|latest| latest.id).filter(|id| ids.contains(id));
-                let only = ids.first().copied().filter(|_| ids.len() == 1);
-                latest.or(only).ok_or_else(|| VolumeError::NameCopy(volume.clone()))?
-            }
-        };
+        let id = named
+            .or_else(|| copies.to_adopt(&volume))
+            .ok_or_else(|| VolumeError::NameCopy(volume.clone()))?;
         let found =
             copies.held(&volume).find(|(copy, _)| copy.id == id && !state.volumes().is_unwanted(*copy));
         let (copy, held) = found.ok_or_else(|| VolumeError::NoCopy { volume: volume.clone(), copy: id })?;
-        let incoming = state.volumes().transfer_of(&volume).filter(|last| !last.has_failed());
-        if held.is_partial || incoming.is_some_and(|transfer| transfer.copies.values().any(|new| *new == id))
-        {
+        if let Some(problem) = held.removal_problem.clone() {
+            return Err(VolumeError::Unusable { volume, copy: id, problem });
+        }
+        if held.is_partial || state.volumes().is_incoming(id) {
             return Err(VolumeError::Partial { volume, copy: id });
         }
         // A replica that runs stops for the adoption, so its successor has to be able to start.

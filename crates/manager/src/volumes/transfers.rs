@@ -5,7 +5,7 @@
 //! (`orchestrator::eviction`). When all replicas have ended, the node copies the last changes, the transfer ends, and the
 //! successor starts. If anything fails before that, the service continues with the copies that it has.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
     CopyId, CopyProgress, CopyState, Desired, Millis, Name, NodeId, Replica, RolloutPhase, Scheduling,
@@ -96,7 +96,12 @@ fn next_change(copies: ReportedCopies<'_>, transfer: &Transfer, now: Timestamp) 
     let next = match transfer.phase {
         TransferPhase::Copying => {
             let service = key.service().and_then(|service| copies.state.service(service));
-            let may_stop = is_released || service.is_some_and(|service| service.rollout.phase.is_over());
+            // A rollout can wait for this very move, if its replica does not fit the present node.
+            let is_unplaced = |replica: &Arc<Replica>| replica.slot == key.slot() && replica.node.is_none();
+            let may_stop = is_released
+                || service.is_some_and(|service| {
+                    service.rollout.phase.is_over() || copies.state.replicas_of(&service.key).any(is_unplaced)
+                });
             if !may_stop || !have(CopyState::NearlyComplete) {
                 return None;
             }
@@ -206,8 +211,15 @@ pub(super) fn is_released(copies: ReportedCopies<'_>, key: &TransferKey, purpose
         purpose == TransferPurpose::Restore && node.is_none_or(|node| node.down_since.is_some())
     };
     let has_ended = |replica: &Replica| observed.replica(replica.id).is_some_and(|seen| seen.has_ended());
+    // Others can stay in the state for long, such as the successor on the lost target of an earlier transfer.
+    let has_present_copy = |replica: &Replica| {
+        let mut volumes = replica.volumes.iter();
+        volumes.any(|(name, id)| state.volumes().current_of(replica, name).is_some_and(|copy| copy.id == *id))
+    };
     let replicas = key.service().into_iter().flat_map(|service| state.replicas_of(service));
-    let mut running =
+    let running =
         replicas.filter(|replica| replica.slot == key.slot() && replica.desired != Desired::Prepared);
-    running.all(|replica| replica.node.is_none() || has_ended(replica) || is_given_up(replica))
+    running
+        .filter(|replica| has_present_copy(replica))
+        .all(|replica| has_ended(replica) || is_given_up(replica))
 }

@@ -160,6 +160,7 @@ fn continues_with_the_older_copy_on_request_and_keeps_the_newer_one() {
     test.run("hello n1; hello n2; hello n3");
     test.adopt(Some(older.id));
     test.pass_hours(100);
+    assert_contains(&test.adopt(None), "name it with --copy");
     assert_eq!((test.writers(), test.unknown()), (vec![older], vec![newer]));
     test.ask(VolumeRequest::RemoveCopy { volume: data(), copy: newer.id });
     assert_eq!(test.directories(), [older]);
@@ -232,7 +233,7 @@ fn returns_to_an_earlier_copy_that_is_adopted() {
     let mut test = Test::new("");
     let earlier = test.volume().current;
     test.move_to(2);
-    assert_contains(&test.adopt(None), "no unknown copy");
+    assert_contains(&test.adopt(None), "name it with --copy");
     test.adopt(Some(earlier.id));
     test.pass_hours(25);
     assert_eq!((test.writers(), test.directories()), (vec![earlier], vec![earlier]));
@@ -337,4 +338,43 @@ fn ends_the_move_of_an_unused_volume_if_a_service_mounts_it() {
     test.set_last_pass(2, LastPass::Succeeds);
     test.run("tick");
     assert_eq!((test.writers(), test.directories()), (vec![source], vec![source]));
+}
+
+#[test]
+fn a_lost_target_delays_neither_the_return_to_the_source_nor_the_next_move() {
+    let mut test = Test::new("");
+    let source = test.volume().current;
+    test.set_last_pass(2, LastPass::Hangs);
+    test.move_to(2);
+    test.run("bye n2");
+    test.ask(VolumeRequest::Cancel { volume: data() });
+    assert_eq!(test.writers(), [source]);
+    test.move_to(3);
+    assert_eq!(test.writers().iter().map(|copy| copy.node).collect::<Vec<_>>(), [NodeId(3)]);
+}
+
+#[test]
+fn a_move_completes_a_rollout_that_does_not_fit_the_present_node() {
+    let mut test = Test::new("");
+    test.run("hello n1 memory=100Mi; apply # db volume=data memory=200Mi");
+    assert_contains(&test.waiting_on(), "which has too little memory");
+    test.move_to(2);
+    assert_eq!(test.writers().iter().map(|copy| copy.node).collect::<Vec<_>>(), [NodeId(2)]);
+    assert_eq!(test.waiting_on(), "");
+}
+
+#[test]
+fn protects_volumes_and_backups_of_level_14_after_an_upgrade() {
+    let mut test = Test { script: Script::new(), requests: 0 };
+    test.run("install 1 level 14; tick 30; hello n1 level=14; apply # db volume=data; hello n2 level=14");
+    let backup = test.backup();
+    test.move_to(2);
+    let newer = test.volume().current;
+    test.run("install 1 level 15; tick 30; hello n1 level=15; hello n2 level=15");
+    assert_eq!((test.view().state.level(), test.writers()), (FeatureLevel(15), vec![newer]));
+    test.script.cluster.restore(backup);
+    test.run("tick 30; hello n1; hello n2");
+    assert_eq!((test.writers(), test.unknown()), (vec![], vec![newer]));
+    test.adopt(None);
+    assert_eq!(test.writers(), [newer]);
 }

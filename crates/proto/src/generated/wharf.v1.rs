@@ -2093,7 +2093,7 @@ pub mod volume_inventory {
         /// A transfer or a restore has begun to write it, and has not finished.
         #[prost(bool, tag = "3")]
         pub is_partial: bool,
-        /// Why the node could not delete it as ordered. It tries again.
+        /// Why the node cannot use it, or could not delete it as ordered.
         #[prost(string, optional, tag = "4")]
         pub removal_problem: ::core::option::Option<::prost::alloc::string::String>,
     }
@@ -2268,7 +2268,7 @@ pub mod change_volume_request {
     pub struct Cancel {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Adopt {
-        /// Absent: the newer copy, or else the newest unknown one.
+        /// Absent: the copy with the last data, if that is certain.
         #[prost(fixed64, optional, tag = "1")]
         pub copy: ::core::option::Option<u64>,
     }

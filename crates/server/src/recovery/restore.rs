@@ -19,7 +19,8 @@ use crate::{
 };
 
 /// The distance between the last version in the backup and the first of the restored cluster. The lost servers cannot
-/// have written so many log entries after the backup, so no version is used twice.
+/// have written so many log entries after the backup, so no version is used twice. Versions are also at least the
+/// time in milliseconds, so that a second restore begins after the first: nodes compare the generations of volumes.
 const VERSION_GAP: u64 = 1_000_000_000;
 
 /// The identity of the new server, for a cluster that other servers can join.
@@ -79,7 +80,7 @@ pub fn restore(
         accepts_members: itself.is_some(),
         gone: removed_members(&state, member),
     };
-    let last = state.version().0 + VERSION_GAP;
+    let last = (state.version().0 + VERSION_GAP).max(now.0);
     let snapshot =
         manager::force_new_cluster::single_member_snapshot(&WireCodec, state, (last, 1), member, itself, now);
     let hard_state = HardState { term: snapshot.meta.term, vote: 0, commit: snapshot.meta.index };

@@ -185,11 +185,7 @@ impl State {
     /// Discards those of the copies that no volume uses at present.
     fn discard_unused(&mut self, copies: &[VolumeCopy]) -> Changes {
         let is_used = |copy: &VolumeCopy| {
-            let is_incoming = |transfer: &Arc<Transfer>| {
-                !transfer.has_failed() && transfer.copies.values().any(|id| *id == copy.id)
-            };
-            self.volumes.iter().any(|volume| volume.current == *copy)
-                || self.volumes.transfers().any(is_incoming)
+            self.volumes.iter().any(|volume| volume.current == *copy) || self.volumes.is_incoming(copy.id)
         };
         let unused: Vec<VolumeCopy> = copies.iter().filter(|copy| !is_used(copy)).copied().collect();
         self.drop_kept(|copy| unused.contains(copy));

@@ -90,8 +90,8 @@ impl Backup<'_> {
             return Err(Error::TooBusy(last));
         }
         let _no_starts = self.lock_exclusively()?;
-        let begun = Instant::now();
         let frozen = self.host.freeze_users(self.id)?;
+        let begun = Instant::now();
         let watch =
             |_| if begun.elapsed() > MAX_FREEZE { Err(volumes::Error::Cancelled) } else { self.check() };
         let copied = copying.pass(&Watched { source: &directory, watch: &watch }, Writers::Stopped);

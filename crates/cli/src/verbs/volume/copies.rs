@@ -6,7 +6,7 @@ use proto::v1::{
     change_volume_request::{Adopt, Change},
 };
 
-use super::{get, list_again};
+use super::list_again;
 use crate::{
     connect::Client,
     exit::Failure,
@@ -20,8 +20,19 @@ pub(super) async fn change(client: &mut Client, key: &VolumeKey, change: Change)
 
 pub(super) async fn adopt(client: &mut Client, key: &VolumeKey, copy: Option<CopyId>) -> Result<(), Failure> {
     change(client, key, Change::Adopt(Adopt { copy: copy.map(|id| id.0) })).await?;
-    let shown = get(client, key).await?;
+    let listing = list_again(client, Some(&key.namespace)).await?;
+    let shown =
+        listing.volume(key).ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))?;
     say(format_args!("volume {key} is copy {} on node {} now", shown.volume.current.id, shown.node));
+    let of_replica = listing.volumes.iter().filter(|other| {
+        shown.service.is_some() && other.service == shown.service && other.volume.key.slot == key.slot
+    });
+    for other in of_replica.filter(|other| other.node != shown.node || other.conflict.is_some()) {
+        eprint(&format!(
+            "note: the replica also needs volume {0} on node {1}; `wharf volume describe {0}` lists the copies to adopt\n",
+            other.volume.key, shown.node
+        ));
+    }
     Ok(())
 }
 

@@ -145,7 +145,7 @@ impl Unknown {
     pub(super) fn advice(&self) -> String {
         let copy = format!("{} --copy {}", self.volume, self.id);
         match (self.is_partial, self.is_newer) {
-            (true, _) => format!("`wharf volume rm {copy}` deletes it"),
+            (true, _) => format!("unless a restore is writing it, `wharf volume rm {copy}` deletes it"),
             (false, true) => format!("`wharf volume adopt {copy}` uses it"),
             (false, false) => {
                 format!("`wharf volume adopt {copy}` uses it, and `wharf volume rm {copy}` deletes it")

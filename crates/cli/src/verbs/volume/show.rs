@@ -82,9 +82,7 @@ pub(super) fn show_list(listing: &Listing, options: &ListOptions) -> Result<(), 
     if keys.is_empty() {
         eprint("no volumes; a service gets them with `mounts: [{ target: /data, volume: NAME }]`\n");
     } else if !listing.unknown.is_empty() {
-        eprint(
-            "note: `wharf volume adopt NAME` uses an unknown copy, and `wharf volume rm NAME --copy ID` deletes one\n",
-        );
+        eprint("note: `wharf volume describe NAME` shows the commands that use or delete an unknown copy\n");
     }
     Ok(())
 }
