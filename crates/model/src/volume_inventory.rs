@@ -62,7 +62,7 @@ pub struct HeldCopy {
     /// Whether a transfer or a restore has begun to write it, and has not finished.
     pub is_partial: bool,
     /// Why the node cannot use it, or could not delete it as ordered.
-    pub removal_problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// Everything that a node knows about volumes. Empty for agents below feature level 15.

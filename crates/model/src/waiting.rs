@@ -78,7 +78,7 @@ impl fmt::Display for WaitingOn {
 /// A volume of a replica, and the node with its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundVolume {
-    /// The volume, such as `db-data.1`.
+    /// The volume, such as `db-data.1` or `shop/db-data.1`.
     pub volume: String,
     /// The node's name, or its id if it was removed.
     pub node: String,
@@ -162,7 +162,7 @@ impl Unplaceable {
             );
         }
         f.write_str(&self.of_one_node())?;
-        match self.cordoned {
+        match self.cordoned + self.too_little_cpu + self.too_little_memory + self.lacking.len() as u32 {
             0 => Ok(()),
             _ => write!(f, "; `wharf volume move {volume}` moves it to another node"),
         }

@@ -11,7 +11,7 @@ use std::{
 
 use model::{
     BoundVolume, Desired, FeatureLevel, MilliCpu, Name, Node, NodeId, PlacementRules, Replica, ReplicaId,
-    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, Unplaceable, VolumeCopy,
+    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, Unplaceable, VolumeCopy, VolumeKey,
 };
 use store::{Observations, State};
 
@@ -104,7 +104,13 @@ fn volumes(state: &State, replica: &Replica) -> Vec<(NodeId, BoundVolume)> {
     let copies = state.volumes().next_copies(&replica.service, replica.slot, &revision.template);
     let place = |(name, copy): (Name, VolumeCopy)| {
         let node = state.node_name(copy.node);
-        (copy.node, BoundVolume { volume: format!("{name}.{}", replica.slot), node })
+        (
+            copy.node,
+            BoundVolume {
+                volume: VolumeKey::of_slot(&replica.service, replica.slot, &name).to_string(),
+                node,
+            },
+        )
     };
     copies.into_iter().map(place).collect()
 }

@@ -4,7 +4,7 @@
 //! current one in a part of the cluster's history that was lost (`model::volume_inventory`). No replica runs with a volume
 //! that has a newer copy, and no volume is created beside an unknown one. Only users adopt or delete such copies.
 
-use model::{CopyId, CurrentCopy, HeldCopy, Name, Replica, VolumeCopy, VolumeKey};
+use model::{CopyId, CurrentCopy, HeldCopy, Name, NodeId, Replica, VolumeCopy, VolumeKey};
 
 use crate::{Observations, State};
 
@@ -35,7 +35,12 @@ impl<'a> ReportedCopies<'a> {
 
     /// Returns the unknown copies of a volume, which need not exist.
     pub fn unknown(self, volume: &VolumeKey) -> Vec<UnknownCopy> {
-        let unknown = self.held(volume).filter(|(copy, _)| !self.state.volumes().knows(volume, *copy));
+        let current = self.state.volumes().get(volume).map(|known| known.current.id);
+        // A host that has joined again is in the reports under its former id as well.
+        let is_former = |copy: &VolumeCopy| Some(copy.id) == current && self.is_lost(copy.node);
+        let unknown = self
+            .held(volume)
+            .filter(|(copy, _)| !self.state.volumes().knows(volume, *copy) && !is_former(copy));
         unknown
             .map(|(copy, held)| UnknownCopy { volume: volume.clone(), copy, is_partial: held.is_partial })
             .collect()
@@ -70,14 +75,23 @@ impl<'a> ReportedCopies<'a> {
         others.find(|id| self.unknown(volume).iter().any(|unknown| unknown.copy.id == *id))
     }
 
-    /// Returns the complete unknown copies of a volume that has no data on a node of the cluster.
+    /// Returns the complete unknown copies of a volume that has no data on a node of the cluster. If its node is only
+    /// down, the same directory on another node counts: the host has joined again.
     pub fn replacements(self, volume: &VolumeKey) -> Vec<VolumeCopy> {
         let current = self.state.volumes().get(volume).map(|known| known.current);
-        if current.is_some_and(|current| self.state.node(current.node).is_some()) {
+        let current = current.filter(|current| self.state.node(current.node).is_some());
+        if current.is_some_and(|current| !self.is_lost(current.node)) {
             return Vec::new();
         }
         let complete = self.unknown(volume).into_iter().filter(|unknown| !unknown.is_partial);
-        complete.map(|unknown| unknown.copy).collect()
+        complete
+            .map(|unknown| unknown.copy)
+            .filter(|copy| current.is_none_or(|current| current.id == copy.id))
+            .collect()
+    }
+
+    fn is_lost(self, node: NodeId) -> bool {
+        self.state.node(node).is_none_or(|node| node.down_since.is_some())
     }
 
     /// Returns the copy that has the last data of a volume, if that is not the current one and there is no doubt.

@@ -83,12 +83,8 @@ impl Inventory {
             let Some((volume, id)) = VolumeKey::of_directory(listed.name.as_str()) else { continue };
             let missing =
                 listed.is_missing.then(|| "its directory is missing; is its disk mounted?".to_owned());
-            let removal_problem = known.removal_problems.get(&id).cloned().or(missing);
-            copies.entry(volume).or_default().push(HeldCopy {
-                id,
-                is_partial: listed.is_partial,
-                removal_problem,
-            });
+            let problem = known.removal_problems.get(&id).cloned().or(missing);
+            copies.entry(volume).or_default().push(HeldCopy { id, is_partial: listed.is_partial, problem });
         }
         Ok(VolumeInventory { copies, history: known.history.clone() })
     }

@@ -130,7 +130,7 @@ pub enum VolumeError {
     )]
     Paused(ServiceKey),
     #[error(
-        "node {0}, which has the data, is down: wait for it, or use `wharf volume restore` with `--node`"
+        "node {0}, which has the data, is down or was removed: bring it back, or use `wharf volume restore` with `--node`"
     )]
     SourceDown(String),
     #[error("node {0} has the data already")]
@@ -155,7 +155,9 @@ pub enum VolumeError {
     /// The text of `explain_conflict`.
     #[error("{0}")]
     Conflict(String),
-    #[error("volume {0} is not being copied, so there is nothing to cancel")]
+    #[error(
+        "volume {0} is not being copied, so there is nothing to cancel; Ctrl-C ends the upload of a restore"
+    )]
     NoTransfer(VolumeKey),
     #[error(
         "no copy of volume {0} is known to have newer data; to use another one all the same, name it with --copy: \

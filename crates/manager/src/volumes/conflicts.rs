@@ -10,17 +10,20 @@ pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Optio
     let place = |copy: VolumeCopy| format!("copy {} on node {}", copy.id, state.node_name(copy.node));
     let current = state.volumes().get(volume).map(|known| known.current);
     if let (Some(current), Some(newer)) = (current, copies.newer(volume)) {
-        let older =
-            format!("`wharf volume adopt {volume} --copy {}` continues with the older data", current.id);
+        let older = match copies.held(volume).any(|(copy, _)| copy == current) {
+            true => {
+                format!("; `wharf volume adopt {volume} --copy {}` continues with the older data", current.id)
+            }
+            false => String::new(),
+        };
         return Some(match copies.held(volume).find(|(copy, _)| copy.id == newer) {
             Some((copy, _)) => format!(
-                "volume {volume} has newer data than the cluster knows, in {}: `wharf volume adopt {volume}` uses it, \
-                 and {older}",
+                "volume {volume} has newer data than the cluster knows, in {}: `wharf volume adopt {volume}` uses it{older}",
                 place(copy)
             ),
             None => format!(
                 "volume {volume} has newer data than the cluster knows, in copy {newer}, which no connected node has: \
-                 start its node, or restore a backup of the volume; {older}"
+                 start its node, or restore a backup of the volume{older}"
             ),
         });
     }
@@ -28,6 +31,9 @@ pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Optio
     let to_adopt = copies.to_adopt(volume);
     let unknown = format!("volume {volume} has data that the cluster does not know");
     Some(match replacements.iter().find(|copy| Some(copy.id) == to_adopt) {
+        Some(last) if current.is_some() => {
+            format!("{unknown}, in {}: `wharf volume adopt {volume}` uses it", place(*last))
+        }
         Some(last) => format!(
             "{unknown}, in {}: `wharf volume adopt {volume}` uses it, and `wharf volume rm {volume} --copy {}` deletes it",
             place(*last),

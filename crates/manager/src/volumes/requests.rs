@@ -197,10 +197,11 @@ impl<C: Codec> Manager<C> {
         let id = named
             .or_else(|| copies.to_adopt(&volume))
             .ok_or_else(|| VolumeError::NameCopy(volume.clone()))?;
-        let found =
-            copies.held(&volume).find(|(copy, _)| copy.id == id && !state.volumes().is_unwanted(*copy));
+        let is_usable =
+            |copy: &VolumeCopy| self.observed.is_ready(copy.node) && !state.volumes().is_unwanted(*copy);
+        let found = copies.held(&volume).find(|(copy, _)| copy.id == id && is_usable(copy));
         let (copy, held) = found.ok_or_else(|| VolumeError::NoCopy { volume: volume.clone(), copy: id })?;
-        if let Some(problem) = held.removal_problem.clone() {
+        if let Some(problem) = held.problem.clone() {
             return Err(VolumeError::Unusable { volume, copy: id, problem });
         }
         if held.is_partial || state.volumes().is_incoming(id) {
@@ -221,17 +222,15 @@ impl<C: Codec> Manager<C> {
     fn removable_copy(&self, volume: VolumeKey, id: CopyId) -> Result<VolumeCopy, VolumeError> {
         let (copies, state) = (self.proposed_copies(), self.proposed_state());
         let known = state.volumes().get(&volume);
+        // A node that is in the cluster under two ids reports the present data as an unknown copy.
+        if known.is_some_and(|known| known.current.id == id && state.node(known.current.node).is_some()) {
+            return Err(VolumeError::Current { volume, copy: id });
+        }
+        if copies.newer(&volume) == Some(id) {
+            return Err(VolumeError::Conflict(explain_conflict(copies, &volume).unwrap_or_default()));
+        }
         let kept = known.into_iter().flat_map(|known| &known.kept).map(|kept| kept.copy);
         let unknown = copies.unknown(&volume).into_iter().map(|unknown| unknown.copy);
-        match unknown.chain(kept).find(|copy| copy.id == id) {
-            Some(_) if copies.newer(&volume) == Some(id) => {
-                Err(VolumeError::Conflict(explain_conflict(copies, &volume).unwrap_or_default()))
-            }
-            Some(copy) => Ok(copy),
-            None if known.is_some_and(|known| known.current.id == id) => {
-                Err(VolumeError::Current { volume, copy: id })
-            }
-            None => Err(VolumeError::NoCopy { volume, copy: id }),
-        }
+        unknown.chain(kept).find(|copy| copy.id == id).ok_or(VolumeError::NoCopy { volume, copy: id })
     }
 }

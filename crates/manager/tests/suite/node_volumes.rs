@@ -37,7 +37,7 @@ impl NodeVolumes {
     fn directory(&mut self, volume: VolumeKey, id: CopyId) -> &mut HeldCopy {
         let held = self.inventory.copies.entry(volume).or_default();
         if !held.iter().any(|held| held.id == id) {
-            held.push(HeldCopy { id, is_partial: false, removal_problem: None });
+            held.push(HeldCopy { id, is_partial: false, problem: None });
         }
         held.iter_mut().find(|held| held.id == id).unwrap()
     }

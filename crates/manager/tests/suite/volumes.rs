@@ -378,3 +378,20 @@ fn protects_volumes_and_backups_of_level_14_after_an_upgrade() {
     test.adopt(None);
     assert_eq!(test.writers(), [newer]);
 }
+
+#[test]
+fn the_data_of_a_host_that_has_joined_again_without_its_removal_is_adopted_and_not_deleted() {
+    let mut test = Test::new("");
+    let id = test.volume().current.id;
+    test.run(&format!("hello n4 level={}; bye n4; bye n1", FeatureLevel::NEWEST.0));
+    let agents = &mut test.script.cluster.agents;
+    agents.get_mut(&NodeId(4)).unwrap().volumes = agents.remove(&NodeId(1)).unwrap().volumes;
+    test.run("hello n4; advance 60s");
+    assert_contains(&test.waiting_on(), &format!("copy {id} on node n4: `wharf volume adopt data.1`"));
+    assert_contains(
+        &test.ask(VolumeRequest::RemoveCopy { volume: data(), copy: id }),
+        "has the present data",
+    );
+    test.adopt(None);
+    assert_eq!((test.writers(), test.unknown()), (vec![VolumeCopy { id, node: NodeId(4) }], vec![]));
+}

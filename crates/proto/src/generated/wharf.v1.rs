@@ -1332,7 +1332,7 @@ pub struct Unplaceable {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BoundVolume {
-    /// The name and slot, such as `db-data.1`.
+    /// The name and slot, such as `db-data.1` or `shop/db-data.1`.
     #[prost(string, tag = "1")]
     pub volume: ::prost::alloc::string::String,
     /// The node's name, or its id if it was removed.
@@ -2095,7 +2095,7 @@ pub mod volume_inventory {
         pub is_partial: bool,
         /// Why the node cannot use it, or could not delete it as ordered.
         #[prost(string, optional, tag = "4")]
-        pub removal_problem: ::core::option::Option<::prost::alloc::string::String>,
+        pub problem: ::core::option::Option<::prost::alloc::string::String>,
     }
 }
 /// The state of a node's work for volumes. Complete.
@@ -2239,6 +2239,9 @@ pub struct VolumeStatus {
     /// Its node is drained, and its service has `onDrain: move`.
     #[prost(bool, tag = "8")]
     pub is_moved_by_drain: bool,
+    /// The name of a service that mounts the volume, even if it has no replica in this slot.
+    #[prost(string, optional, tag = "9")]
+    pub mounted_by: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Moves the data of a slot to another node: this volume and all others that the same replica uses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -50,7 +50,7 @@ fn current() -> impl Strategy<Value = BTreeMap<VolumeKey, CurrentCopy>> {
 
 pub(super) fn inventory() -> impl Strategy<Value = VolumeInventory> {
     let held = (copy_id(), any::<bool>(), option::of(text()))
-        .prop_map(|(id, is_partial, removal_problem)| HeldCopy { id, is_partial, removal_problem });
+        .prop_map(|(id, is_partial, problem)| HeldCopy { id, is_partial, problem });
     (btree_map(volume_key(), vec(held, 1..3), 0..3), current())
         .prop_map(|(copies, history)| VolumeInventory { copies, history: CopyHistory(history) })
 }

@@ -141,7 +141,7 @@ impl From<&VolumeInventory> for v1::VolumeInventory {
                 volume: Some(volume.into()),
                 id: held.id.0,
                 is_partial: held.is_partial,
-                removal_problem: held.removal_problem.clone(),
+                problem: held.problem.clone(),
             })
         });
         v1::VolumeInventory { copies: copies.collect(), history: current_to_wire(&of.history.0) }
@@ -152,8 +152,8 @@ impl TryFrom<v1::VolumeInventory> for VolumeInventory {
     type Error = DecodeError;
     fn try_from(wire: v1::VolumeInventory) -> Result<Self, DecodeError> {
         let mut copies: BTreeMap<VolumeKey, Vec<HeldCopy>> = BTreeMap::new();
-        for inventory::HeldCopy { volume, id, is_partial, removal_problem } in wire.copies {
-            let held = HeldCopy { id: CopyId(id), is_partial, removal_problem };
+        for inventory::HeldCopy { volume, id, is_partial, problem } in wire.copies {
+            let held = HeldCopy { id: CopyId(id), is_partial, problem };
             copies.entry(field::required(volume, "copies.volume")?).or_default().push(held);
         }
         Ok(VolumeInventory {

@@ -98,7 +98,7 @@ pub(super) fn limit_volumes(report: &mut VolumeReport) {
 }
 
 pub(super) fn limit_inventory(inventory: &mut VolumeInventory) {
-    let problems = inventory.copies.values_mut().flatten().filter_map(|held| held.removal_problem.as_mut());
+    let problems = inventory.copies.values_mut().flatten().filter_map(|held| held.problem.as_mut());
     problems.for_each(|problem| truncate(problem, MAX_REPLICA_MESSAGE_BYTES));
 }
 

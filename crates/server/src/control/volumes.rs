@@ -166,7 +166,7 @@ fn removal_obstacle(view: &View, key: &VolumeKey, copy: VolumeCopy) -> Option<St
         return Some(format!("{left}: the node is down, and deletes it when it returns"));
     }
     let (_, held) = reported(view).held(key).find(|(held, _)| *held == copy)?;
-    Some(format!("{left}, which keeps trying to delete it: {}", held.removal_problem.as_ref()?))
+    Some(format!("{left}, which keeps trying to delete it: {}", held.problem.as_ref()?))
 }
 
 fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
@@ -184,6 +184,7 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
         transfer_to: transfer.map(|transfer| view.state.node_name(transfer.to)),
         progress,
         conflict: explain_conflict(reported(view), &volume.key),
+        mounted_by: view.state.mounting_service(&volume.key).map(|service| service.key.name.to_string()),
         is_moved_by_drain: view.state.is_moved_by_drain(volume),
     }
 }

@@ -43,7 +43,7 @@ impl World {
             return inventory;
         }
         for (id, directory) in self.volumes.copies.iter().filter(|(_, directory)| directory.node == node) {
-            let held = HeldCopy { id: *id, is_partial: directory.is_partial, removal_problem: None };
+            let held = HeldCopy { id: *id, is_partial: directory.is_partial, problem: None };
             inventory.copies.entry(directory.volume.clone()).or_default().push(held);
         }
         if !self.cx.has(Bug::HideHistory) {

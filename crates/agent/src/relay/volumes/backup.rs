@@ -24,18 +24,18 @@ const MAX_PASSES: u32 = 6;
 pub(super) enum Error {
     #[error(
         "the backup of a running service needs room for a second copy: {shortage}; free space there, move the volume \
-         to a larger disk with `wharf volume move`, or stop the service with `wharf scale SERVICE 0`, after which a \
+         to a larger disk with `wharf volume move`, or stop the service with `wharf scale SERVICE 0 --wait`, after which a \
          backup needs no space"
     )]
     NoRoom { shortage: String },
     #[error(
         "the service changes so much that it would be frozen for about {} s, and the limit is {} s; try again when it \
-         writes less, or stop it with `wharf scale SERVICE 0` first",
+         writes less, or stop it with `wharf scale SERVICE 0 --wait` first",
         .0.as_secs(),
         MAX_FREEZE.as_secs()
     )]
     TooBusy(Duration),
-    #[error("the replica did not stay frozen for the last changes; try again, or stop the service first")]
+    #[error("the replica did not stay frozen for the last changes; try again when it runs, or has stopped")]
     Freeze(#[from] FreezeError),
     #[error("a replica has started with the volume while it was read; try again")]
     Started,

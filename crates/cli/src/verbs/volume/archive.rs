@@ -125,7 +125,19 @@ pub(super) async fn restore(
     let counter = Arc::clone(&sent);
     let reader = tokio::task::spawn_blocking(move || send(input, &sender, &counter));
     let restoring = client.restore_volume(ReceiverStream::new(messages));
-    let answer = transfer::show(&key.to_string(), || transfer::sent(&sent, total), restoring).await;
+    let name = key.to_string();
+    let answer = tokio::select! {
+        answer = transfer::show(&name, || transfer::sent(&sent, total), restoring) => answer,
+        () = interrupted(true) => {
+            let failure = match reader.is_finished() {
+                false => Failure::new("interrupted during the upload; the volume keeps its data"),
+                true => Failure::new("interrupted after the upload; the restore may still replace the data").help(format!(
+                    "`wharf volume cancel {key}` ends it; afterwards, `wharf volume describe {key}` names the earlier copy"
+                )),
+            };
+            return Err(failure.code(Code::Interrupted));
+        }
+    };
     // If the file could not be read, that error explains more than the answer to the truncated stream.
     let read = reader.await.map_err(|error| Failure::new("cannot read the archive").caused_by(error))?;
     read.map_err(unreadable)?;

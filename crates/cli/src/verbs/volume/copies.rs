@@ -6,7 +6,7 @@ use proto::v1::{
     change_volume_request::{Adopt, Change},
 };
 
-use super::list_again;
+use super::{get, list_again};
 use crate::{
     connect::Client,
     exit::Failure,
@@ -45,9 +45,13 @@ pub(super) async fn remove_copy(client: &mut Client, key: &VolumeKey, copy: Copy
 
 /// Deletes a volume with the copies that the cluster knows, and names the others.
 pub(super) async fn remove_volume(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
+    let before = get(client, key).await?;
     let removing = client.remove_volume(v1::RemoveVolumeRequest { volume: Some(key.into()) });
     transfer::show(&key.to_string(), || "deleting its data".to_owned(), removing).await?;
     say(format_args!("volume {key} deleted"));
+    if before.is_on_removed_node() {
+        eprint("note: its node was removed from the cluster, so the data stays on the disk of that host\n");
+    }
     for unknown in list_again(client, Some(&key.namespace)).await?.unknown_of(key) {
         eprint(&format!("note: node {} keeps an unknown copy of it: {}\n", unknown.node, unknown.advice()));
     }

@@ -25,6 +25,8 @@ pub struct Shown {
     /// Why no replica may use the volume, with advice.
     pub conflict: Option<String>,
     pub is_moved_by_drain: bool,
+    /// The service that uses the volume again when it is scaled up.
+    pub scaled_down: Option<String>,
     progress: Option<CopyProgress>,
     nodes: BTreeMap<u64, String>,
 }
@@ -77,6 +79,7 @@ impl Shown {
         Ok(Shown {
             node: name(&nodes, volume.current.node),
             volume,
+            scaled_down: wire.mounted_by.filter(|_| wire.service.is_none()),
             service: wire.service.map(|service| service.name),
             transfer: wire.transfer.map(Transfer::try_from).transpose().map_err(unreadable)?,
             transfer_to: wire.transfer_to.unwrap_or_default(),
@@ -90,6 +93,10 @@ impl Shown {
     /// Returns the name of a node with one of the copies, or its id if it was removed.
     pub(super) fn node_name(&self, id: NodeId) -> String {
         name(&self.nodes, id)
+    }
+
+    pub(super) fn is_on_removed_node(&self) -> bool {
+        !self.nodes.contains_key(&self.volume.current.node.0)
     }
 
     /// Describes what happens to the volume at present.

@@ -55,14 +55,18 @@ fn json(key: &VolumeKey, listing: &Listing) -> Json {
     })
 }
 
+/// Returns the service of a volume for people, who must not take the data of a stopped service for garbage.
+fn service(shown: &Shown) -> Option<String> {
+    shown.service.clone().or_else(|| Some(format!("{} (scaled down)", shown.scaled_down.as_ref()?)))
+}
+
 /// Prints a row for each volume, followed by a row for each of its unknown copies.
 pub(super) fn show_list(listing: &Listing, options: &ListOptions) -> Result<(), Failure> {
     let mut keys: Vec<&VolumeKey> = listing.keys().into_iter().collect();
     options.sort(&mut keys, |key| json(key, listing))?;
     let rows = |key: &&VolumeKey| {
-        let known = |shown: &Shown| {
-            vec![key.to_string(), shown.node.clone(), or_dash(shown.service.as_ref()), shown.state()]
-        };
+        let known =
+            |shown: &Shown| vec![key.to_string(), shown.node.clone(), or_dash(service(shown)), shown.state()];
         let unknown = |copy: &Unknown| vec![key.to_string(), copy.node.clone(), "-".to_owned(), copy.state()];
         listing
             .volume(key)
@@ -94,7 +98,7 @@ pub(super) fn show_details(key: &VolumeKey, listing: &Listing, output: &Output) 
         rows.extend([
             ("Node", shown.node.clone()),
             ("Directory", key.directory(shown.volume.current.id)),
-            ("Service", shown.service.clone().unwrap_or_else(|| "none".to_owned())),
+            ("Service", service(shown).unwrap_or_else(|| "none".to_owned())),
             ("State", shown.state()),
             ("Created", clock.time(shown.volume.created_at)),
         ]);

@@ -35,10 +35,12 @@ impl Control {
         if let Some(conflict) = explain_conflict(reported(&view), &key) {
             return Err(request_error(VolumeError::Conflict(conflict).into()));
         }
-        let Some(report) = view.observed.node(present.node) else {
+        let Some(report) = view.observed.node(present.node).filter(|_| view.observed.is_ready(present.node))
+        else {
             let node = view.state.node_name(present.node);
-            let message =
-                format!("volume {key} is on node {node}, which is not ready; see `wharf get nodes`");
+            let message = format!(
+                "volume {key} is on node {node}, which is not ready or was removed; see `wharf get nodes`"
+            );
             return Err(refuse(Reason::NodeSilent, message));
         };
         let needs_snapshot =
