@@ -356,7 +356,7 @@ fn a_lost_target_delays_neither_the_return_to_the_source_nor_the_next_move() {
 #[test]
 fn a_move_completes_a_rollout_that_does_not_fit_the_present_node() {
     let mut test = Test::new("");
-    test.run("hello n1 memory=100Mi; apply # db volume=data memory=200Mi");
+    test.run("hello n1 memory=1000Mi; apply # db volume=data memory=2000Mi");
     assert_contains(&test.waiting_on(), "which has too little memory");
     test.move_to(2);
     assert_eq!(test.writers().iter().map(|copy| copy.node).collect::<Vec<_>>(), [NodeId(2)]);
