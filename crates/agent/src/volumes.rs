@@ -1,7 +1,8 @@
 //! The work that the leader orders for volumes: copying them from other nodes, and deleting copies that are not needed.
 //!
 //! Each incoming copy has a thread of its own (`incoming`), which reads the source through `remote` or directly.
-//! `serve` answers the other nodes, and `inventory` lists the copies for the leader. The crate `volumes` does the work on directories.
+//! `serve` answers the other nodes, and `inventory` lists the copies for the leader. The crate `volumes` does the work
+//! on directories.
 
 mod incoming;
 mod inventory;

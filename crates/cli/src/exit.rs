@@ -134,6 +134,11 @@ impl From<tonic::Status> for Failure {
                     "the request may or may not have been executed; check the server with `wharf version`";
                 Failure::new("the connection to the server was lost").because(status.message()).help(help)
             }
+            // Servers answer unknown calls without a message.
+            None if status.code() == tonic::Code::Unimplemented && status.message().is_empty() => {
+                Failure::new("the server is too old for this command")
+                    .help("upgrade the servers; `wharf version` shows both versions")
+            }
             None => Failure::new(status.message()),
         }
     }
@@ -155,6 +160,12 @@ pub fn usage(error: &clap::Error, code: Code) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn explains_the_empty_answer_of_an_older_server_to_an_unknown_call() {
+        let failure = Failure::from(tonic::Status::unimplemented(""));
+        assert!(failure.render().contains("the server is too old for this command"), "{failure:?}");
+    }
 
     #[test]
     fn renders_message_causes_and_help_without_repetitions() {

@@ -47,7 +47,8 @@ pub(crate) struct Frozen<'a> {
 }
 
 impl Host {
-    /// Freezes all running containers with a copy, after other freezes have ended. The caller holds [`Host::lock_exclusively`].
+    /// Freezes all running containers with a copy, after other freezes have ended. The caller holds
+    /// [`Host::lock_exclusively`].
     pub(crate) fn freeze_users(&self, id: CopyId) -> Result<Frozen<'_>, FreezeError> {
         let turn = self.freezes.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let containers = self.containers_with(id)?;
