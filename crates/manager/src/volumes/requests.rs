@@ -107,7 +107,7 @@ impl<C: Codec> Manager<C> {
                 self.choose_target(&key, &avoided).or_else(|_| self.choose_target(&key, &present))?
             }
         };
-        if !self.observed.node(to).is_some_and(|report| report.level >= FeatureLevel::VOLUMES) {
+        if self.observed.node(to).is_none_or(|report| report.level < FeatureLevel::VOLUMES) {
             return Err(VolumeError::NotReady(state.node_name(to)));
         }
         Ok(PlannedTransfer { key, to, volumes: sources.into_keys().collect() })
