@@ -19,6 +19,8 @@ use crate::{
     process_lock::ProcessLock,
 };
 
+/// How long SIGTERM waits for a SIGPWR that was sent before it.
+const SIGPWR_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
 /// The resources that replicas cannot use, because the system and wharf need them.
 const RESERVED_CPU: MilliCpu = MilliCpu(100);
 const RESERVED_MEMORY: Bytes = Bytes(256 << 20);
@@ -80,7 +82,11 @@ async fn shutdown() -> agent::Shutdown {
     tokio::select! {
         biased;
         _ = power.recv() => agent::Shutdown::Host,
-        () = stop_signal() => agent::Shutdown::Agent,
+        // If both signals arrive before the agent runs again, tokio announces SIGTERM first, and SIGPWR just afterwards.
+        () = stop_signal() => match tokio::time::timeout(SIGPWR_WAIT, power.recv()).await {
+            Ok(_) => agent::Shutdown::Host,
+            Err(_) => agent::Shutdown::Agent,
+        },
     }
 }
 
