@@ -61,4 +61,11 @@ fn check_limits(host: &Host) {
     assert_eq!([fits("second", 4), fits("second", 1)], [false, true], "{}", host.ok("describe db"));
     apply("");
     assert!(fits("second", 4));
+
+    // The freeze of a backup works on a host that has only cgroup v2.
+    let pids = host.pids("db");
+    host.ok("volume backup data /root/data.tar.zst");
+    assert_eq!(host.pids("db"), pids);
+    assert!(fits("third", 1));
+    host.machine.ok("rm /root/data.tar.zst");
 }
