@@ -110,7 +110,7 @@ fn make_document() -> Record<Document> {
         )
         .observed("status", "The status that `wharf get -o yaml` adds. It is ignored.");
     let base = Document::new(Metadata::base(), template::base_service());
-    Record::new("Manifest", "A wharf manifest: one service.", base, fields)
+    Record::new("Manifest", "A document that declares a service.", base, fields)
 }
 
 fn metadata() -> Record<Metadata> {

@@ -1,4 +1,4 @@
-//! The lines of a source in error messages.
+//! Quotes the lines of a manifest in error messages, except lines that contain secrets.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -7,7 +7,7 @@ use crate::errors::{Place, Problem};
 use crate::reader::Fault;
 use crate::tree::{self, MANY_LINES, Span};
 
-/// The lines of a source, for error messages.
+/// The text of a manifest, split into the lines that error messages quote.
 pub(crate) struct Lines<'a> {
     pub(crate) source_name: &'a str,
     /// The text without the byte-order marks of its documents.

@@ -1,4 +1,4 @@
-//! Makes TCP sockets send a packet.
+//! Provokes a packet on idle TCP connections to a lost host, so that the firewall can reset them.
 //!
 //! A program that waits for its peer sends nothing, and would not notice that the peer is lost. A `SYN` in an open
 //! connection causes a challenge ACK (RFC 5961, section 4), which the firewall then answers with a reset

@@ -1,4 +1,4 @@
-//! Logs in at a registry on its request, and caches the accepted `Authorization` headers.
+//! Authenticates when a registry answers with 401, and caches the `Authorization` headers that it accepted.
 //!
 //! This is the token authentication of the distribution project: the registry names a token server in its challenge.
 //! That server issues a short-lived token for a repository, in exchange for the credentials if there are any.

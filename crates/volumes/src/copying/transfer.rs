@@ -1,4 +1,4 @@
-//! Executes the jobs of a pass with a few threads, so that reading, hashing and the network overlap.
+//! Copies the changed files of one pass over a volume, in parallel, so that reading, hashing and sending overlap.
 
 use std::fs::File;
 use std::sync::atomic::Ordering;
