@@ -1,17 +1,17 @@
-# The smallest service worth running: three replicas of a web server behind one port.
+# A small but complete service: three replicas of a web server behind one port.
 #
 #   wharf apply --wait -f manifests/hello.yaml
 #   curl http://localhost:8080/
 #
-# Change anything below `spec` and apply it again: the replicas are replaced one after the other, without a request lost.
+# Change the image and apply it again: the replicas are replaced one after the other, and no request is lost.
 apiVersion: wharf/v1
 kind: Service
 metadata:
-  name: hello            # what it is called, a DNS label; the namespace is `default` unless you write one
+  name: hello            # a DNS label; the namespace is `default` unless you name another one
   labels:
     app: hello
 spec:
-  replicas: 3            # the only field, beside `update`, that can change without a new revision
+  replicas: 3            # can change without a new revision
   image: wharf.local/hello:1
 
   env:
@@ -19,9 +19,9 @@ spec:
     PORT: "8080"         # environment variables are text: numbers need quotes
 
   ports:
-    - name: http         # what the probes below call it
-      port: 8080         # where the program listens, inside the replica
-      publish: 8080      # where every node answers, balanced over the replicas that are ready
+    - name: http         # the probes below use this name
+      port: 8080         # the program listens on this port, inside the replica
+      publish: 8080      # every node answers on this port, and balances over the ready replicas
 
   resources:
     cpu: 200m            # a fifth of a core: a limit, and what is reserved on a node
@@ -29,7 +29,7 @@ spec:
     pids: 64
 
   health:
-    readiness:           # only a ready replica gets traffic; asked every second
+    readiness:           # only a ready replica gets traffic; probed every second
       http: { port: http, path: /healthz }
     liveness:            # fails three times in a row: the container is restarted
       http: { port: http, path: /healthz }

@@ -1,5 +1,5 @@
-# The admin backend: one replica for the people of the warehouse, on a port of its own. Being away for a second during a
-# rollout hurts nobody; two of them at once might.
+# The admin backend: one replica for the warehouse staff, on a port of its own. A second of downtime during a rollout is
+# acceptable, but two replicas must not run at once.
 apiVersion: wharf/v1
 kind: Service
 metadata:
@@ -31,7 +31,7 @@ spec:
       timeout: 2s
   mounts:
     - target: /node/log
-      hostPath: { path: /var/log }  # of the node, and only to read
+      hostPath: { path: /var/log }  # a folder of the node, read-only
   readOnlyRootfs: true
   capabilities:
     drop: [ALL]

@@ -1,5 +1,5 @@
-# The public API: what the outside world talks to. Always enough replicas, never an answer lost in a rollout, no more
-# rights than it needs, and a sidecar that offers metrics beside it.
+# The public API: it keeps enough replicas during a rollout and loses no request. It has only the privileges that it
+# needs, and a sidecar that serves metrics.
 apiVersion: wharf/v1
 kind: Service
 metadata:
@@ -15,7 +15,7 @@ spec:
   image: wharf.local/hello:1
   env:
     HELLO_MODE: server
-    HELLO_START_DELAY: 2s  # as a program that warms its caches
+    HELLO_START_DELAY: 2s  # simulates a program that warms its caches
     PORT: "8080"
   ports:
     - name: http
@@ -29,7 +29,7 @@ spec:
     memory: 64Mi
     pids: 64
   health:
-    startup:               # holds the other two back while the program warms up
+    startup:               # delays the other two probes while the program warms up
       http: { port: http, path: /healthz }
       failures: 30
     readiness:
@@ -43,7 +43,7 @@ spec:
   readOnlyRootfs: true
   capabilities:
     drop: [ALL]            # it listens above 1024 and owns nothing: no capability is needed
-  stopGrace: 15s           # time to answer what was asked before
+  stopGrace: 15s           # time to finish the requests in flight
   update:
     maxSurge: 25%
     minReady: 3s

@@ -1,5 +1,5 @@
-# The image worker: makes thumbnails of what the API stores. It needs cpu and memory, serves nobody, and may be fewer
-# for a while: a rollout stops an old worker first instead of needing room for one more.
+# The image worker: makes thumbnails of the pictures that the API stores. It has no ports, and can run with fewer
+# replicas for a while. So a rollout stops an old worker first, and needs no capacity for an additional one.
 apiVersion: wharf/v1
 kind: Service
 metadata:
@@ -20,7 +20,7 @@ spec:
   mounts:
     - target: /var/tmp/scratch
       tmpfs: { size: 64Mi }  # counts against the 256Mi above
-  stopGrace: 1m              # a picture that was begun is finished
+  stopGrace: 1m              # time to finish the current picture
   restart:
     policy: always
     backoff:
@@ -29,4 +29,4 @@ spec:
   update:
     order: stop-first
     maxUnavailable: 1
-    onFailure: pause         # nobody waits for it; let a person look before anything else changes
+    onFailure: pause         # no user waits for this service, so a person can investigate first

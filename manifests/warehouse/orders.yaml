@@ -19,11 +19,11 @@ spec:
     memory: 64Mi
     pids: 64
   stopSignal: SIGTERM
-  stopGrace: 30s       # to put back what it has taken and not finished
+  stopGrace: 30s       # time to return unfinished orders to the queue
   restart:
     policy: always
     backoff:
-      base: 2s         # a queue that is away for a moment comes back soon
+      base: 2s         # outages of the queue are usually short
       max: 30s
       resetAfter: 5m
   update:
