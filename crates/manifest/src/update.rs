@@ -65,21 +65,21 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
         )
         .field(
             "healthyDeadline",
-            "From the start of a replica's containers to being ready; past it the replica has failed. Fetching images \
+            "A replica fails if it is not ready this long after its containers started. Fetching images \
              is not counted.",
             deadline(),
             lens!(rest.healthy_deadline),
         )
         .field(
             "progressDeadline",
-            "How long a rollout may go on without any replica becoming available before it has failed.",
+            "A rollout fails if no replica becomes available for this long.",
             deadline(),
             lens!(rest.progress_deadline),
         )
         .field(
             "onFailure",
             "`rollback`: go back to the last stable revision. `pause`: keep all replicas as they are and wait for a user. \
-             `continue`: go on with the other replicas.",
+             `continue`: update the other replicas.",
             ON_FAILURE,
             lens!(rest.on_failure),
         );

@@ -40,7 +40,7 @@ pub(crate) fn program() -> Fields<ContainerSpec> {
         )
         .field(
             "env",
-            "Environment variables, added to the image's; the same name replaces. Numbers and booleans need quotes. Values can come from configs and secrets.",
+            "Environment variables, added to the image's; they override those with the same name. Numbers and booleans need quotes. Values can come from configs and secrets.",
             env(),
             lens!(env),
         )
@@ -120,7 +120,7 @@ pub(crate) fn rights() -> Fields<ContainerSpec> {
         .field("capabilities", "Changes to the default set of capabilities.", capabilities(), lens!(capabilities))
         .field(
             "init",
-            "Whether wharf's init is PID 1, to reap processes and forward signals, and the command its child. An entrypoint that is an init itself, such as tini or that of s6-overlay, is PID 1 in any case.",
+            "Whether wharf's init runs as PID 1 and starts the command. It reaps processes and forwards signals. An entrypoint that is an init itself, such as tini or that of s6-overlay, is PID 1 in any case.",
             BOOLEAN,
             lens!(init),
         )

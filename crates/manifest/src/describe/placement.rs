@@ -19,7 +19,7 @@ pub(crate) fn rules() -> Record<PlacementRules> {
         )
         .optional(
             "spread",
-            "A label of the nodes, such as `zone`: replicas are spread as evenly over its values as there is room.",
+            "A label of the nodes, such as `zone`: replicas are spread evenly over its values, as far as capacity allows.",
             LABEL_NAME,
             lens!(spread),
         );
@@ -33,11 +33,11 @@ pub(crate) const ON_DRAIN: OneOf<OnDrain> = OneOf(&[("wait", OnDrain::Wait), ("m
 pub(crate) fn node_loss() -> Record<NodeLoss> {
     let fields = Fields::<NodeLoss>::new().field(
         "replaceAfter",
-        "How long a node that is down may take to return before its replicas are replaced. One that returns in time \
-         goes on with them; one that returns later stops them.",
+        "How long a node that is down may take to return before its replicas are replaced. A node that returns in \
+         time keeps them; a node that returns later stops them.",
         Span { min: Millis::ZERO, max: DAY },
         lens!(replace_after),
     );
-    let about = "What becomes of replicas whose node is lost. A change of it is no new revision.";
+    let about = "The replacement of replicas whose node is lost. A change creates no new revision.";
     Record::new("NodeLoss", about, NodeLoss::default(), fields)
 }

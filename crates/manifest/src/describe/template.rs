@@ -139,9 +139,9 @@ pub(crate) fn lifecycle() -> Fields<ReplicaTemplate> {
         .field("restart", "When a container that has ended is restarted.", restart(), lens!(restart))
         .field(
             "onPartition",
-            "`continue`: a replica goes on running while its node cannot reach the servers; when it is replaced \
-             elsewhere, two may run for a while. `stop`: its node stops it when no server has heard the node for as long \
-             as it takes to count as lost (15s by default), and only then is it replaced, so that at most one runs.",
+            "`continue`: a replica continues to run while its node cannot reach the servers; when it is replaced \
+             elsewhere, two may run for a while. `stop`: its node stops it once the node has been unreachable long \
+             enough to count as lost (15s by default). It is replaced only after that, so that at most one runs.",
             ON_PARTITION,
             lens!(on_partition),
         )
