@@ -1,4 +1,4 @@
-//! Owners, modes, times and extended attributes: reads them from an entry, and gives them to its copy.
+//! Owners, modes, times and extended attributes: reads them from a file, and sets them on its copy.
 
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, Statx, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
@@ -29,7 +29,7 @@ pub(crate) fn read(entry: &Handle) -> Result<Attributes, Errno> {
     })
 }
 
-/// Gives an entry exactly these attributes. Most entries have them, so only differences are written.
+/// Sets exactly these attributes on an entry. Most entries already have them, so only differences are written.
 pub(crate) fn apply(entry: &Handle, wanted: &Attributes) -> Result<(), Errno> {
     let (path, stat) = (entry.path(), &entry.stat);
     // The owner is set first, because a change clears setuid bits and file capabilities.
@@ -73,7 +73,7 @@ fn read_xattrs(path: &str) -> Result<Vec<Xattr>, Errno> {
     let mut total = 0;
     for name in list.split(|byte| *byte == 0).filter(|name| is_copied(name)) {
         let value = match read_growing(|buffer| rustix::fs::getxattr(path, name, buffer)) {
-            // It was removed meanwhile.
+            // The attribute was removed after it was listed.
             Err(Errno::NODATA) => continue,
             value => value?,
         };

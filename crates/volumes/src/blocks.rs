@@ -63,7 +63,8 @@ pub(crate) fn data_ranges(file: &File, range: Range<u64>) -> Result<Vec<Range<u6
     Ok(found)
 }
 
-/// The parts of `ranges` that are inside of `block`. Both ascend, so `ranges` loses those that end before it.
+/// Returns the parts of `ranges` that lie inside `block`. Blocks and ranges are visited in ascending order, so ranges
+/// that end before the block are removed from `ranges`.
 pub(crate) fn inside(ranges: &mut &[Range<u64>], block: &Range<u64>) -> Vec<Range<u64>> {
     while let Some((first, rest)) = ranges.split_first()
         && first.end <= block.start

@@ -22,8 +22,8 @@
 //! `directory` subtracts a margin from T for the granularity of the clocks, and for calls of write(2) in progress. All
 //! times are of the file system of the source.
 //!
-//! The final pass needs no syncfs(2), because nothing writes after it. What it reads is not settled, in case that the
-//! service continues on the source.
+//! The final pass needs no syncfs(2), because nothing writes after it. The files that it reads do not count as settled,
+//! in case the service continues on the source.
 //!
 //! # What is equal afterwards
 //!
@@ -33,7 +33,7 @@
 //!
 //! # Space
 //!
-//! A pass fails before it copies any content if the changed files do not fit, and whenever a write would take a part
+//! A pass fails before it copies any content if the changed files do not fit, and whenever a write would use part
 //! of the reserve (see `space`).
 //!
 //! # Costs
@@ -75,7 +75,7 @@ pub struct Copying {
 /// The work of one pass. Repeat passes until one is cheap, then stop the service and run the final one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PassReport {
-    /// Files, directories and all others in the source.
+    /// The number of entries in the source: files, directories and all other types.
     pub entries: u64,
     /// Entries that were new, or changed since the last pass.
     pub changed: u64,
@@ -100,7 +100,7 @@ impl Progress {
         self.total.load(Ordering::Relaxed)
     }
 
-    /// The bytes of [`Progress::bytes_total`] that are equal now.
+    /// The part of [`Progress::bytes_total`] that this pass has compared and copied so far.
     pub fn bytes_compared(&self) -> u64 {
         self.compared.load(Ordering::Relaxed)
     }
@@ -151,7 +151,7 @@ impl Copying {
         let changed = self.known.compare(&listing);
         self.arrange(&listing, &changed)?;
         let mut jobs = jobs::plan(&listing, &changed);
-        // A name with hard links can get the file of another name.
+        // Hashes are reused only for files with one name: a path with hard links may be linked to another file now.
         for job in jobs.iter_mut().filter(|job| job.names.len() == 1) {
             job.hashes = hashes.remove(&job.entry().path).unwrap_or_default();
         }
@@ -222,7 +222,7 @@ fn receive(source: &dyn Source, writers: Writers) -> Result<Vec<Entry>, Error> {
         listing.extend(batch);
         Ok(())
     })?;
-    // Everything else is below this directory, so an empty answer cannot empty the target.
+    // The listing must begin with the root directory, so that an empty answer cannot delete the target's content.
     match listing.first() {
         Some(root) if root.path.is_empty() => Ok(listing),
         _ => Err(Error::unexpected("no directory", b"")),

@@ -176,11 +176,11 @@ fn size_of_message(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.path.len() + link + xattrs.sum::<usize>()
 }
 
-/// A time before all others.
+/// A timestamp that is earlier than any ctime.
 const NEVER: Time = Time { seconds: i64::MIN, nanoseconds: 0 };
 
 /// Whether a file system sets a new ctime when a clean page of a mapped file is written. tmpfs does not, and network file
-/// systems do it late. Files of others are compared in every pass, which is slower and as correct.
+/// systems do it late. On such file systems, every pass compares all files, which is slower but equally correct.
 fn tracks_mapped_writes(magic: impl TryInto<u64>) -> bool {
     // ext2 to ext4, XFS, btrfs, f2fs (statfs(2)).
     const KNOWN: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
@@ -213,7 +213,7 @@ impl Outbox<'_> {
         self.send(Piece { wanted, offset: range.start, content: Content::Hole(range.end - range.start) })
     }
 
-    /// Sends a message from time to time. Equal blocks cause none.
+    /// Sends a keep-alive message when one is due, because comparing equal blocks produces no output.
     fn show_progress(&mut self) -> Result<(), Error> {
         if self.shown_at.elapsed() < MESSAGE_INTERVAL {
             return Ok(());

@@ -75,7 +75,7 @@ impl Entry {
         self.kind == Kind::Directory
     }
 
-    /// Refuses values that another node must not send, because system calls would give them another meaning.
+    /// Refuses values from another node that have a special meaning in system calls.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let unexpected = |what| Err(Error::unexpected(what, &self.path));
         check_path(&self.path)?;

@@ -22,7 +22,7 @@ pub(crate) fn remove(directory: impl AsFd, name: &[u8]) -> Result<(), Errno> {
 /// A directory on the way from the top to the open one.
 struct Level {
     inode: u64,
-    /// The names of the directories in it that are left.
+    /// The names of its subdirectories that are not removed yet.
     directories: Vec<Vec<u8>>,
 }
 

@@ -22,7 +22,7 @@ pub enum Writers {
     Stopped,
 }
 
-/// A range of a file that the target wants to make equal to the source.
+/// A range of a file for which the target requests the blocks that differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
     pub path: Vec<u8>,
@@ -78,7 +78,7 @@ pub trait Source: Sync {
 /// A step of a pass that [`Watched`] announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
-    /// The source was asked, or has answered without content.
+    /// A request to the source is about to start, or its last answer contained no data.
     Comparing,
     /// The source has sent content, which the target writes next.
     Writing,

@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::error::{At, Error};
 
-/// The reserve is this part of the file system, but at most [`MAX_RESERVE_BYTES`].
+/// The reserve is the size of the file system divided by this number, but at most [`MAX_RESERVE_BYTES`].
 const RESERVE_DIVISOR: u64 = 10;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 
@@ -28,7 +28,7 @@ pub(crate) struct Space {
 pub struct Shortage {
     /// A directory on the file system.
     pub path: PathBuf,
-    /// The bytes that the copy needs at least, beyond those that it has.
+    /// The minimum number of additional bytes that the copy needs.
     pub needed_bytes: u64,
     pub free_bytes: u64,
     pub reserve_bytes: u64,
@@ -66,12 +66,12 @@ impl Space {
         Ok(())
     }
 
-    /// Fails if a write of this size could take a part of the reserve.
+    /// Fails if a write of this size could use part of the reserve.
     pub(crate) fn allow_write(&self, bytes: u64) -> Result<(), Error> {
         self.take(bytes, bytes)
     }
 
-    /// Fails if a new directory or file could take a part of the reserve.
+    /// Fails if a new directory or file could use part of the reserve.
     pub(crate) fn allow_entry(&self) -> Result<(), Error> {
         self.take(4096, 0)
     }

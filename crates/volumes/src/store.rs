@@ -214,7 +214,7 @@ impl VolumeStore {
         }
     }
 
-    /// Creates a directory completely before it gets its name.
+    /// Creates and fills a directory under a temporary name, and then renames it.
     fn make(&self, path: &Path, fill: impl FnOnce(&Path) -> io::Result<Owner>) -> Result<(), Error> {
         let new = self.root.join(NEW);
         let root = File::open(&self.root).at("open", &self.root)?;
@@ -232,10 +232,10 @@ impl VolumeStore {
     }
 }
 
-/// Creates a directory for root only, if it does not exist.
+/// Creates a directory that only root can access, if it does not exist.
 fn make_private(path: &Path) -> Result<(), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).at("create", path)?;
-    // The new name is durable once its parent is.
+    // The new name is durable once the parent directory is synced.
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).map_or(Ok(()), sync)
 }
 

@@ -1,4 +1,4 @@
-//! The directory that becomes equal to a source. All changes of it are made here.
+//! The destination directory of a copy. All writes to it go through this module.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -24,7 +24,7 @@ pub(crate) struct Target {
 
 /// An existing entry.
 struct Found {
-    /// Whether it can become the copy of the wanted one.
+    /// Whether it can be reused as the copy of the source's entry.
     fits: bool,
     inode: u64,
     links: u32,
@@ -91,8 +91,8 @@ impl Target {
     /// Prepares the copy of a file, which has several names if it has hard links. Then all these names, and no others,
     /// lead to one file of the right kind. Returns the number of bytes whose current content can be reused.
     ///
-    /// An existing file is only kept if none of its links has another meaning in the source, because writing to it would
-    /// change those as well.
+    /// An existing file is kept only if all its hard links are among these names, because writing to it would also
+    /// change the files at its other paths.
     pub(crate) fn claim(&self, names: &[&Entry]) -> Result<u64, Error> {
         let Some(first) = names.first() else { return Ok(0) };
         let found = names.iter().map(|entry| self.look(entry)).collect::<Result<Vec<_>, _>>()?;
@@ -199,14 +199,14 @@ impl Target {
         if entry.kind == Kind::File && handle.stat.stx_size != entry.version.size {
             let sized = self.file(&entry.path)?.set_len(entry.version.size);
             sized.at("set the size of", &self.shown(&entry.path))?;
-            // This changed its time.
+            // Resizing changed the modification time, so the attributes are read again.
             handle = self.existing(&entry.path)?;
         }
         attributes::apply(&handle, &entry.attributes)
             .at("set the owner, mode or attributes of", &self.shown(&entry.path))
     }
 
-    /// Whether the time of a directory differs, which changes with its content.
+    /// Whether a directory's modification time differs from the source's. Adding or removing entries changes it.
     pub(crate) fn has_other_time(&self, entry: &Entry) -> Result<bool, Error> {
         Ok(attributes::mtime(&self.existing(&entry.path)?.stat) != entry.attributes.mtime)
     }

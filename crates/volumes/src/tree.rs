@@ -152,7 +152,7 @@ pub(crate) fn find(directory: impl AsFd, path: &[u8]) -> Result<Option<Handle>, 
     located.map(|fd| Ok(Handle { stat: stat(&fd)?, fd })).transpose()
 }
 
-/// Opens an entry as a location only.
+/// Opens an entry with `O_PATH`, without access to its content.
 pub(crate) fn locate(directory: impl AsFd, path: &[u8]) -> Result<Option<OwnedFd>, Errno> {
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;

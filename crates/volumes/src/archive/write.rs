@@ -16,9 +16,9 @@ use crate::error::{At, Error};
 use crate::source::{Source, Writers};
 use crate::tree;
 
-/// A file in more parts is stored with its holes, so that its map stays small.
+/// The limit of data ranges in a sparse file. A file with more is stored densely, so that no sparse map gets large.
 const MAX_PARTS: usize = 100_000;
-/// The largest owner and size that an octal field can hold. POSIX requires a record for others.
+/// The largest owner and size that an octal field can hold. POSIX requires a PAX record for larger values.
 const MAX_OWNER: u32 = 0o7_777_777;
 const MAX_SIZE: u64 = 0o77_777_777_777;
 
@@ -69,7 +69,7 @@ struct Archive<'a, W> {
     directory: &'a Directory,
     writers: Writers,
     output: W,
-    /// The first path of each file with several.
+    /// The first path of each file that has several hard links.
     linked: HashMap<u64, Vec<u8>>,
 }
 
@@ -211,7 +211,7 @@ impl<W: Write> Archive<'_, W> {
     }
 }
 
-/// The number of bytes after data of this length.
+/// Returns the number of padding bytes that fill the last block of data of this length.
 pub(super) fn padding(length: u64) -> usize {
     (length.next_multiple_of(512) - length) as usize
 }

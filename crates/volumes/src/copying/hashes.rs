@@ -1,4 +1,4 @@
-//! The hashes of the target's blocks, which one pass leaves for the next.
+//! Caches the hashes of the target's blocks from one pass to the next.
 //!
 //! A database changes a few blocks of the same large files in every pass. With these hashes, the last pass reads such
 //! files only on the source, which halves the time for which the service is stopped or frozen.

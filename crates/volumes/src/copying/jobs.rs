@@ -7,7 +7,7 @@ use super::hashes::Hashes;
 use crate::entry::{Entry, Kind};
 use crate::source::BLOCK_BYTES;
 
-/// The largest number of files in one request. Small files need no round trip each.
+/// The largest number of files in one request. Batching saves a round trip for each small file.
 const MAX_PARTS: usize = 256;
 /// The largest number of blocks in one request: 64 MiB, or 16 KiB of hashes.
 const MAX_BLOCKS: u64 = 512;
@@ -26,7 +26,7 @@ pub(super) struct Job<'a> {
     pub(super) is_stale: AtomicBool,
 }
 
-/// A range of a job. Jobs without content have one empty part.
+/// A byte range of one job's file. Jobs without content have one empty part.
 #[derive(Debug)]
 pub(super) struct Part<'a> {
     pub(super) job: &'a Job<'a>,
@@ -47,7 +47,8 @@ impl<'a> Job<'a> {
         job
     }
 
-    /// The name that describes the file. Others can be a little newer.
+    /// Returns the entry of the file's first name. Its other hard links were listed later, and can show a newer
+    /// version.
     pub(super) fn entry(&self) -> &'a Entry {
         self.names[0]
     }

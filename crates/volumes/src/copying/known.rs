@@ -1,4 +1,4 @@
-//! The memory of earlier passes: the version of each entry that the target has.
+//! Remembers which version of each entry the earlier passes have copied to the target.
 
 use std::collections::HashMap;
 
@@ -33,7 +33,7 @@ impl Known {
             let copied = self.entries.entry(key(&entry.path)).or_insert_with(new);
             let is_changed = copied.version != Some(entry.version);
             if is_changed {
-                // It is forgotten first, because an interrupted pass leaves a mixture of two versions.
+                // The copied version is forgotten now, because an interrupted pass leaves a mixture of two versions.
                 copied.version = None;
             }
             copied.pass = pass;

@@ -127,7 +127,7 @@ impl Transfer<'_> {
     }
 }
 
-/// Executes `work` for each item with several threads. The first error ends all.
+/// Executes `work` for each item with several threads. The first error stops all threads.
 fn in_parallel<T: Send>(
     items: impl Iterator<Item = T> + Send,
     work: impl Fn(T) -> Result<(), Error> + Sync,
@@ -145,7 +145,7 @@ fn in_parallel<T: Send>(
     };
     thread::scope(|scope| {
         for _ in 1..THREADS {
-            // Without this thread, the others do its work.
+            // If a thread cannot be started, the others do its work.
             let _ = thread::Builder::new().name("volume-copy".to_owned()).spawn_scoped(scope, run);
         }
         run();

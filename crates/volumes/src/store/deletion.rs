@@ -1,4 +1,4 @@
-//! The deletion of copies, and temporary copies, which are deleted by themselves.
+//! Deletes copies of volumes, and provides temporary copies that are deleted automatically.
 //!
 //! Users delete volumes to free a full disk, so nothing here needs space before it has freed some.
 
@@ -20,7 +20,8 @@ const TEMPORARY: &str = ".temporary-";
 /// The directory to which earlier versions of wharf moved copies before they deleted them.
 const REMOVED: &str = ".removed";
 
-/// A directory for a copy that no list shows. It is deleted when this is dropped, or when the store is opened again.
+/// A directory for a temporary copy, which the store does not list. It is deleted on drop, or when the store is opened
+/// again.
 #[derive(Debug)]
 pub struct Temporary(PathBuf);
 
@@ -60,9 +61,9 @@ impl VolumeStore {
             (None, true) => {}
             (Some(mark), _) if mark.is_removing => {}
             (Some(_), false) => return Err(Error::Missing { path }),
-            // From here on, the directory may disappear without being missed.
+            // Once the mark says so, a missing directory is no longer an error.
             (Some(mark), true) => match self.marks.overwrite(name, &Mark { is_removing: true, ..mark }) {
-                // Some file systems need space even to overwrite. Without a mark, nothing is missed either.
+                // Some file systems need space even to overwrite. Removing the mark has the same effect.
                 Err(error) if error.is_out_of_space() => self.marks.remove(name)?,
                 written => written?,
             },

@@ -2,7 +2,7 @@
 //!
 //! A directory gets a project id, which new entries inherit (chattr(1), attribute `P`), and the id gets a limit
 //! (setquota(8)). Both are system calls without a safe interface, and this crate has no unsafe code, so the programs of
-//! e2fsprogs and quota-tools make them.
+//! e2fsprogs and quota-tools are run instead.
 //!
 //! The file system counts only entries that were created after the directory got its id. So every directory gets one
 //! while it is empty: before it receives the files of an image, a move or a backup, and whether or not it has a limit yet.
@@ -144,7 +144,7 @@ fn run(program: &str, package: &str, arguments: &[&str], path: &Path) -> Result<
     Err(error).at("set a quota on", path).map_err(Refusal::Failed)
 }
 
-/// Whether the error message of a program contains a refusal by the kernel that a retry would get again.
+/// Whether the error message of a program names a permanent error of the kernel, so that a retry is useless.
 fn is_lasting(message: &str) -> bool {
     ["not supported", "not permitted", "Invalid argument", "Inappropriate ioctl"]
         .iter()

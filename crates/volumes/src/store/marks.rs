@@ -1,7 +1,7 @@
 //! Durable records of the directories that were created: one small file for each.
 //!
 //! The first line of a mark is its state. It is overwritten in place, which works on a full disk. Earlier versions of
-//! wharf know only `created` and `removing`, and take all other states for `created`.
+//! wharf know only `created` and `removing`, and treat all other states as `created`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,7 +51,7 @@ impl Marks {
         let mut marks = BTreeMap::new();
         for entry in fs::read_dir(&self.directory).at("list", &self.directory)? {
             let name = entry.at("list", &self.directory)?.file_name();
-            // Others are drafts that a crash left.
+            // Files with other names are temporary files that a crash left behind.
             if let Some(name) = name.to_str().and_then(|name| name.parse().ok())
                 && let Some(mark) = self.read(&name)?
             {
@@ -82,7 +82,7 @@ impl Marks {
 
 impl Mark {
     fn to_text(self) -> String {
-        // The stages have names of one length, so that a change of the stage moves no other line.
+        // The names of all stages have the same length, so that overwriting one does not shift the following lines.
         let state = match self.stage {
             _ if self.is_removing => "removing",
             Stage::Partial => "partial",

@@ -1,7 +1,7 @@
-//! The stages of a copy that is filled from another one or from an archive.
+//! The stages of a copy that a move or a restore fills: partial, complete, and used.
 //!
-//! The orders of a cluster can be older than the data on a node. So the node records which directories it may overwrite
-//! or delete by itself, and which ones replicas may use.
+//! A node can receive outdated orders, for example after the cluster was restored from a backup. So the node records
+//! which directories it may overwrite or delete by itself, and which ones replicas may use.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -36,7 +36,8 @@ impl VolumeStore {
 
     /// Changes the stage durably. [`Stage::Used`] is final, and a partial copy cannot reach it.
     pub fn set_stage(&self, name: &CopyName, stage: Stage) -> Result<(), Error> {
-        // Every start of a container comes here, and should not wait for the creation of another volume.
+        // Checked without the lock: every container start calls this, and should not wait while another volume is
+        // created.
         if stage == Stage::Used && self.mark(name)?.stage == Stage::Used {
             return Ok(());
         }
