@@ -1,4 +1,4 @@
-//! One query to one upstream.
+//! Sends one query to one upstream resolver, over UDP and if necessary over TCP.
 
 use std::{
     io,
@@ -35,7 +35,7 @@ pub async fn ask(server: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
     if !is_truncated {
         return Ok(answer);
     }
-    // The first records are better than none, if the server has cut the message between two of them.
+    // A truncated answer is better than none, if the server has cut it at a record boundary.
     let is_usable = Message::parse(&answer).is_ok();
     ask_over_tcp(server, query).await.or_else(|error| if is_usable { Ok(answer) } else { Err(error) })
 }

@@ -1,4 +1,4 @@
-//! Queries for the host's resolvers: cached, shared between clients, and limited in number.
+//! Forwards queries to the host's resolvers, with a cache, deduplication of equal queries, and concurrency limits.
 
 use std::{
     collections::HashMap,
@@ -31,7 +31,7 @@ const MAX_WAITING: usize = 256;
 const MAX_WAITING_OF_CLIENT: usize = 32;
 const MAX_CACHED_ANSWERS: usize = 4096;
 const MAX_CACHED_BYTES: usize = 2 << 20;
-/// All upstreams are asked in turn, and if none answers, once more.
+/// How many times the list of upstreams is tried before a query fails.
 const ROUNDS: usize = 2;
 /// After this time no further upstream is asked. Clients usually give up after 5 seconds.
 const MAX_DURATION: Duration = Duration::from_secs(4);
@@ -130,13 +130,13 @@ async fn ask(server: SocketAddr, query: &Query) -> Answer {
     }
 }
 
-/// Whether another upstream may know more: the answer is SERVFAIL, NOTIMP or REFUSED.
+/// Whether the answer is SERVFAIL, NOTIMP or REFUSED, so that the next upstream should be tried.
 fn is_refusal(answer: &[u8]) -> bool {
     let codes = [Code::ServerFailure, Code::NotImplemented, Code::Refused].map(|code| code as u16);
     read_u16(answer, 2).is_none_or(|flags| codes.contains(&(flags & RCODE)))
 }
 
-/// One of the waiting queries of a client.
+/// A permit that counts one waiting query against the limit of its client.
 struct Turn<'a> {
     clients: &'a Mutex<HashMap<Ipv4Addr, usize>>,
     client: Ipv4Addr,
@@ -162,7 +162,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// The place of one client among those that wait for the same answer. The last one removes the pending query.
+/// The handle of a client on a shared pending query. Dropping the last handle removes the query.
 struct Waiting<'a> {
     pending: &'a Mutex<HashMap<Vec<u8>, Pending>>,
     key: &'a [u8],

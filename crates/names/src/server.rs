@@ -24,7 +24,7 @@ use crate::{
 
 /// The longest query that is read. Queries have one name and a few options.
 pub const MAX_QUERY_LEN: usize = 4096;
-/// The pause after an error of a socket, so that a lasting one does not use the whole processor.
+/// The pause after an error of a socket, so that a persistent error does not cause a busy loop.
 pub const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 /// The sockets of a resolver. Queries wait in them until [`serve`] is called.
@@ -71,8 +71,8 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Decides about a message. After a panic it gets no answer, because a defect that one message triggers must not
-    /// stop the resolver of the whole node.
+    /// Decides how to answer a message. If that panics, the message is ignored, because a defect that one message
+    /// triggers must not stop the resolver of the whole node.
     pub fn decide(&self, client: Ipv4Addr, message: &[u8], transport: Transport) -> Decision {
         let zone = Arc::clone(&self.zone.borrow());
         let random = fastrand::usize(..);

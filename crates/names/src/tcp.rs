@@ -21,9 +21,9 @@ use crate::{
     server::{ERROR_PAUSE, MAX_QUERY_LEN, Resolver},
 };
 
-/// Further connections wait until one of these ends.
+/// The limit of open connections. Further ones wait until one is closed.
 const MAX_CONNECTIONS: usize = 128;
-/// One replica cannot take all connections from the others.
+/// The per-client limit, so that one replica cannot use all connections.
 const MAX_CONNECTIONS_PER_CLIENT: usize = 16;
 /// The time for one whole query to arrive, and for the client to accept the reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -31,7 +31,7 @@ struct Current {
     servers: Arc<[SocketAddr]>,
 }
 
-/// Changes with the file: modification time, size, and inode, because new files can have old times.
+/// Detects changes of the file by modification time, size and inode, because a new file can have an old time.
 type Version = (SystemTime, u64, u64);
 
 impl Upstreams {

@@ -1,4 +1,4 @@
-//! Answers of upstreams, kept as long as the TTLs of their records allow.
+//! Caches the answers of upstream resolvers for as long as the TTLs of their records allow.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -8,12 +8,12 @@ use std::{
 
 use super::message::{Message, RCODE, TRUNCATED, TYPE_OPT, TYPE_SOA};
 
-/// Longer TTLs are cut. The upstream is near and has a cache itself, so asking it again costs little.
+/// Longer TTLs are capped at this value. The upstream is near and has a cache itself, so asking it again costs little.
 const MAX_TTL_S: u32 = 300;
-/// A name that does not exist yet is often asked for shortly before it is created.
+/// The cap for negative answers. It is low, because a name is often queried shortly before it is created.
 const MAX_NEGATIVE_TTL_S: u32 = 60;
 
-/// A cache with a limited number of answers and bytes. Times are counted from any fixed moment.
+/// A cache with a limited number of answers and bytes. Times are relative to an arbitrary epoch.
 #[derive(Debug)]
 pub struct Cache {
     max_entries: usize,
@@ -53,7 +53,7 @@ impl Cache {
         Some((Arc::clone(&entry.answer), u32::try_from(age).unwrap_or(u32::MAX)))
     }
 
-    /// Stores an answer if its TTLs allow it. The oldest entries make room.
+    /// Stores an answer if its TTLs allow it. A full cache evicts its oldest entries.
     pub fn insert(&mut self, key: &[u8], answer: &Arc<[u8]>, now: Duration) {
         let Some(ttl) = Message::parse(answer).ok().and_then(|message| ttl_s(&message, answer)) else {
             return;

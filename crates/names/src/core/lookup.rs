@@ -17,11 +17,11 @@ pub enum Subject<'z> {
     Port(Service<'z>, Option<u32>, &'z ServicePort),
     /// An address of the zone, as a name in `in-addr.arpa` or `ip6.arpa`.
     Address(&'z Owner),
-    /// A name without records that other names end with, such as a namespace.
+    /// An empty non-terminal: a name that has subdomains but no records, such as a namespace.
     Empty,
     /// A name that this resolver is responsible for, and that does not exist.
     Missing,
-    /// A name for the host's resolvers.
+    /// A name outside the cluster, which is forwarded to the host's resolvers.
     Foreign,
 }
 
@@ -106,7 +106,7 @@ fn at_port<'z>(service: Service<'z>, slot: Option<u32>, prefix: PortPrefix<'_>) 
     }
 }
 
-/// Reads a slot in its only spelling: without signs and leading zeros.
+/// Parses a slot number in its canonical form: without signs and leading zeros.
 fn slot_number(label: &str) -> Option<u32> {
     label.parse().ok().filter(|slot: &u32| slot.to_string() == label)
 }

@@ -123,7 +123,7 @@ impl Question {
         (!is_too_long).then_some(question)
     }
 
-    /// Whether both ask the same, ignoring the case of the name.
+    /// Whether two questions are equal, ignoring the case of the name.
     pub fn is_same(&self, other: &Question) -> bool {
         let same_name = self.labels.len() == other.labels.len()
             && self.labels.iter().zip(&other.labels).all(|(a, b)| a.eq_ignore_ascii_case(b));

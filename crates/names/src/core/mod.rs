@@ -29,13 +29,13 @@ pub enum Transport {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
     Reply(Vec<u8>),
-    /// The host's resolvers have the answer.
+    /// The query is forwarded to the host's resolvers.
     Forward(Query),
-    /// The message gets no answer, because it is no query.
+    /// The message gets no answer, because it is not a query.
     Ignore,
 }
 
-/// Decides about the message `bytes`, which `caller` sent. `random` chooses the order of the addresses.
+/// Decides how to answer the message `bytes` from `caller`. `random` chooses the order of the addresses.
 pub fn decide(zone: &Zone, caller: Ipv4Addr, bytes: &[u8], transport: Transport, random: usize) -> Decision {
     let Some(flags) = message::read_u16(bytes, 2).filter(|_| bytes.len() >= message::HEADER_LEN) else {
         return Decision::Ignore;

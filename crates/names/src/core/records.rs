@@ -31,7 +31,7 @@ pub struct Answer {
 
 /// Returns the records that answer the question, or `None` if the subject is foreign.
 ///
-/// Queries for all types get those of the type that the name is for, which is a minimal answer (RFC 8482, section 4.1).
+/// ANY queries get only the records of the name's main type, which is a minimal answer (RFC 8482, section 4.1).
 pub fn answer(subject: &Subject<'_>, question: &Question, random: usize) -> Option<Answer> {
     let name = spelled_name(question);
     let asks = |kind: u16| [kind, TYPE_ANY].contains(&question.kind);

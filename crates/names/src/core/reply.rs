@@ -35,11 +35,11 @@ pub enum Response {
     Truncated,
     /// The upstream answered, but not in a usable way.
     Failed,
-    /// Another query's answer, or a forged one.
+    /// The message answers another query, or is forged.
     Unrelated,
 }
 
-/// A query, with what its reply depends on.
+/// A parsed query, with all fields that affect its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
     pub id: u16,
@@ -129,7 +129,7 @@ impl Query {
     }
 
     /// Returns the query for an upstream. It has the client's question and flags, but none of its EDNS options, which
-    /// are for one hop only, and would prevent that clients share an answer.
+    /// are for one hop only, and would prevent clients from sharing an answer.
     pub fn for_upstream(&self, id: u16) -> Vec<u8> {
         let mut query = header(id, self.flags & (RECURSION_DESIRED | AUTHENTIC_DATA | CHECKING_DISABLED), 1);
         query.extend(&self.question_bytes);
@@ -163,7 +163,7 @@ impl Query {
     pub fn key(&self) -> Vec<u8> {
         let mut key = self.for_upstream(0);
         let name_end = self.question.end - 4;
-        // The lengths of labels are less than any letter, so they do not change.
+        // The length bytes of labels are below the code of any letter, so lowercasing does not change them.
         key[HEADER_LEN..name_end].make_ascii_lowercase();
         key
     }
@@ -223,7 +223,7 @@ fn header(id: u16, flags: u16, questions: u16) -> Vec<u8> {
     [id, flags, questions, 0, 0, 0].iter().flat_map(|word| word.to_be_bytes()).collect()
 }
 
-/// The flags of a reply: the opcode and the wishes of the query are repeated.
+/// Returns the flags of a reply, which repeat the opcode and the request flags of the query.
 fn reply_flags(query: u16) -> u16 {
     RESPONSE | RECURSION_AVAILABLE | query & (OPCODE | RECURSION_DESIRED | CHECKING_DISABLED)
 }

@@ -8,7 +8,7 @@ use std::{
 
 use model::{Name, Protocol, ServiceKey};
 
-/// The names that the resolver knows. Copies share the services, so a change of the callers is cheap.
+/// The names that the resolver knows. Clones share the services, so changing only the callers is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Zone {
     /// The services by namespace and name.
@@ -81,7 +81,7 @@ impl Zone {
         Zone { namespaces: Arc::new(namespaces), callers, owners: Arc::new(owners) }
     }
 
-    /// Returns the same services for the callers of another zone.
+    /// Returns this zone with its callers replaced by those of `other`.
     pub fn with_callers_of(self, other: &Zone) -> Zone {
         Zone { callers: other.callers.clone(), ..self }
     }
