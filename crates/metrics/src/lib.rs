@@ -22,7 +22,7 @@ pub use prometheus_client::{
 
 pub type Labels = Vec<(&'static str, String)>;
 
-/// Metrics with the values of one moment.
+/// A snapshot of metrics, collected for one request.
 #[derive(Debug, Default)]
 pub struct Page(Registry);
 

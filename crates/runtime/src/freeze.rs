@@ -1,7 +1,7 @@
 //! Freezes containers for a moment: their processes do not run, and their connections stay open.
 //!
 //! A process of its own (`keeper/freezer.rs`) freezes and thaws the groups, so that a freeze ends even if the caller
-//! dies or hangs. It needs nothing of the keepers, which may be those of an earlier version. Stops and kills thaw a
+//! dies or hangs. It does not depend on the keepers, which may be those of an earlier version. Stops and kills thaw a
 //! container as well. So a freeze can end at any time, and callers ask [`Freeze::check`] whether it has lasted.
 
 use std::ffi::CString;
@@ -96,12 +96,12 @@ impl Freeze {
 
 impl Drop for Freeze {
     fn drop(&mut self) {
-        // The freezer process may have been killed. If these writes fail, it is the second chance.
+        // The freezer process may have been killed. If it is alive, it is the fallback for these writes.
         for (_, freezer) in &self.groups {
             let [_, thawed] = freezer.texts();
             let _thawed = std::fs::write(freezer.control_file(), thawed);
         }
-        // It thaws the groups again when it ends, which must not hit the next freeze.
+        // Wait for the freezer process: it thaws the groups when it ends, which must not undo the next freeze.
         if let Some(process) = &self.process {
             let _closed = rustix::net::shutdown(process, rustix::net::Shutdown::Write);
             let _ended = sys::wait_readable(process.as_fd(), THAW_TIMEOUT_MS);

@@ -1,5 +1,5 @@
 //! A range of IPv4 addresses. Clusters assign one to each host, and hosts assign its addresses to sandboxes.
-//! [`AddressRange`] also has IPv6 addresses, for callers.
+//! [`AddressRange`] is a range of IPv4 or IPv6 addresses, as used in network policies.
 
 mod ipv6;
 mod range;

@@ -11,7 +11,7 @@ use listenfd::ListenFd;
 use sd_notify::NotifyState;
 
 const NAME: NotifyState<'_> = NotifyState::FdName("wharf");
-/// Without this, systemd closes a socket that has an error.
+/// Disables polling by systemd, which would close a stored socket that has an error.
 const ALWAYS: NotifyState<'_> = NotifyState::Custom("FDPOLL=0");
 
 /// The sockets of the previous process. A daemon keeps one for UDP and one for TCP.

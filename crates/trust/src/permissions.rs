@@ -50,7 +50,7 @@ pub enum RequestScope<'a> {
 enum ResourceScope {
     Namespace,
     Cluster,
-    /// The cluster, but without risk, so the namespaces of a token do not restrict it.
+    /// Cluster-wide information that is harmless, so the namespaces of a token do not restrict it.
     Unrestricted,
 }
 

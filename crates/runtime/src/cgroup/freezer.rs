@@ -1,4 +1,4 @@
-//! The freezer of a container: that of its cgroup2 group, or without cgroup2, its group of the v1 controller.
+//! Freezes and thaws a container, through its cgroup2 group or, without cgroup2, through the v1 freezer controller.
 //!
 //! Both include child groups, and processes that enter a frozen group. Source: cgroup-v2.rst and freezer-subsystem.rst
 //! of the kernel's documentation.
@@ -43,7 +43,7 @@ impl Freezer {
         })
     }
 
-    /// Returns the contents of the control file that freeze and that thaw the group.
+    /// Returns the two values to write to the control file: the first freezes the group, the second thaws it.
     pub(crate) fn texts(&self) -> [&'static str; 2] {
         match self.version {
             Version::V1 => ["FROZEN", "THAWED"],
@@ -51,7 +51,7 @@ impl Freezer {
         }
     }
 
-    /// Whether the group is frozen, or on the way there.
+    /// Whether the group is frozen or freezing.
     pub(crate) fn is_requested(&self) -> io::Result<bool> {
         let [_, thawed] = self.texts();
         Ok(fs::read_to_string(self.control_file())?.trim() != thawed)

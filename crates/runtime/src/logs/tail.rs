@@ -11,7 +11,7 @@ pub(super) struct Tail {
     stderr: Newer,
 }
 
-/// The decision for the next newer entry of the same stream.
+/// Whether the previously visited entry of the same stream, which is the next newer one, was selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Newer {
     None,

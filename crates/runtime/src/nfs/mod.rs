@@ -1,13 +1,13 @@
 //! Mounts from NFS servers, without the package `nfs-common`.
 //!
 //! - `mount.rs` creates the mount that a container gets, and the directory on the server.
-//! - `server.rs` finds the address of a server, and asks whether it answers.
+//! - `server.rs` finds the address of a server, and checks that it answers.
 //! - `release.rs` ends processes that wait for a server that is gone.
 //!
 //! A server that does not answer blocks every process that uses its files, for minutes or forever. All code here
 //! therefore runs in forks of the launcher, and each wait has a limit.
 //!
-//! Text of users never becomes a mount option: fsconfig(2) takes the server's address and the path as separate values.
+//! User input never becomes a mount option: fsconfig(2) takes the server's address and the path as separate values.
 
 mod mount;
 pub(crate) mod release;

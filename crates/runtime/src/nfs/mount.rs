@@ -15,7 +15,7 @@ use crate::frame::{self, Refusal, Reply};
 use crate::start::{filesystems, rootfs::with_fs_ids};
 use crate::sys;
 
-/// The time limit for all of it. A server on the same network needs some milliseconds.
+/// The time limit for finding the server and mounting. A server on the same network needs some milliseconds.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// The permissions of a new directory, which are those of a new volume.
@@ -48,7 +48,7 @@ pub(crate) fn mount(source: &NfsSource, attributes: u64) -> Result<OwnedFd, Fail
     let deadline = Instant::now() + LIMIT;
     while !sys::wait_readable(ours.as_fd(), 100).at(Step::Nfs, source)? {
         if Instant::now() > deadline {
-            // It is not awaited, because it may be waiting for the kernel. This process ends after the failure.
+            // The helper is not reaped, because it may be blocked in the kernel. This process ends after the failure.
             let _ended = rustix::process::kill_process(helper, Signal::KILL);
             return Err(failed("takes too long; check the server, and the name servers of this node"));
         }
@@ -92,7 +92,8 @@ fn mount_path(Connection { server, client }: Connection, path: &str, attributes:
         ]
         .map(|(name, value)| (name.to_owned(), value));
         match filesystems::make("nfs4", &parameters, attributes) {
-            // A kernel without one of the versions may report either. Source: mount.nfs, which tries them in this way.
+            // A kernel without one of the versions may report either error. Source: mount.nfs, which tries them in this
+            // way.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EPROTONOSUPPORT | libc::EINVAL)) => {
                 refused = error;
             }
@@ -104,7 +105,7 @@ fn mount_path(Connection { server, client }: Connection, path: &str, attributes:
 
 /// Creates the last directory of the path.
 ///
-/// Servers usually treat root as `nobody`, so the owner creates it. If he may not, root tries it.
+/// Servers usually treat root as `nobody`, so the owner creates it. If that is denied, root tries it.
 fn create(server: Connection, source: &NfsSource, owner: (u32, u32)) -> Result<(), Failure> {
     let path = source.path.trim_end_matches('/');
     let (parent, name) = path.rsplit_once('/').unwrap_or_default();
@@ -126,7 +127,7 @@ fn create(server: Connection, source: &NfsSource, owner: (u32, u32)) -> Result<(
         other => other,
     };
     match outcome {
-        // Another replica was faster.
+        // Another replica has created the directory meanwhile.
         Ok(()) | Err(Errno::EXIST) => Ok(()),
         Err(error) => {
             let error = io::Error::from(error);

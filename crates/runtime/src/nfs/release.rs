@@ -20,7 +20,7 @@ use crate::frame::{self, Reply};
 use crate::process_id::has_ended;
 use crate::sys;
 
-/// The time that killed processes need at most, unless they wait.
+/// The time within which killed processes end, unless they are blocked on an NFS server.
 const END: Duration = Duration::from_secs(1);
 /// The time limit for cancelling requests. The caller repeats the kill.
 const LIMIT: Duration = Duration::from_secs(4);
@@ -63,7 +63,7 @@ fn release(pids: &[i32]) -> io::Result<()> {
     }
     let namespace = fs::File::open(format!("/proc/{pid}/ns/mnt"))?;
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Mount))?;
-    // Each time, a process may go on to its next request.
+    // Cancelling is repeated, because a process may send its next request after each cancelled one.
     await_end(&mut processes, LIMIT, || {
         for mount in &lost {
             // Cancels the requests, and then fails, because the mount is in use.

@@ -1,4 +1,4 @@
-//! Finds an NFS server, and asks whether it answers.
+//! Finds an NFS server, and checks that it answers.
 //!
 //! The kernel retries requests to a server that is gone, instead of reporting an error. It also creates the state of
 //! only one server at a time, so a mount from such a server would delay those from others.

@@ -14,7 +14,8 @@ use crate::plan::{MountKind, MountPlan};
 use crate::stop;
 
 impl Runtime {
-    /// Returns the running containers that mount certain paths of the host, including those of earlier callers.
+    /// Returns the running containers that mount certain paths of the host, including containers that an earlier agent
+    /// process started.
     pub fn running_with(&self, is_meant: impl Fn(&Path) -> bool) -> Result<Vec<ContainerId>, Error> {
         let is_meant =
             |mount: &MountPlan| matches!(&mount.kind, MountKind::Bind { source, .. } if is_meant(source));

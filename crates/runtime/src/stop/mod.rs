@@ -83,7 +83,7 @@ impl Stop {
         Ok(Some(Stop { target, rules, begun: Instant::now(), first, ended, watched: BTreeMap::new() }))
     }
 
-    /// Signals the processes that are due.
+    /// Sends the stop signal to the processes that should get it now.
     pub fn look(&mut self) -> io::Result<StopLook> {
         if has_ended(&self.first)? {
             return Ok(StopLook::Ended);

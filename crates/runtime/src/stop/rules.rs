@@ -108,7 +108,7 @@ pub(super) struct Next {
     pub(super) signal: Vec<ProcessId>,
     /// Whether no remaining process can end by itself.
     pub(super) kill: bool,
-    /// The time of the next look, if no process ends before.
+    /// The time of the next check, unless a process ends earlier.
     pub(super) again_at_ms: Option<u64>,
 }
 
@@ -172,7 +172,7 @@ impl Rules {
         next
     }
 
-    /// Signals the process, or others instead of it.
+    /// Signals the process, or the children that should get the signal in its place.
     fn visit(&mut self, process: &Process, now_ms: u64, tree: &Tree, next: &mut Next) {
         if self.progress.signalled.contains(&process.id) {
             return;
