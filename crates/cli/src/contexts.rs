@@ -12,11 +12,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use client::RemoteCluster;
 use serde::{Deserialize, Serialize};
 use trust::token::access::AccessTokenText;
 use zeroize::Zeroizing;
 
-use crate::{connection_target::RemoteCluster, exit::Failure};
+use crate::exit::{Failure, OrFail as _};
 
 /// The content of the file.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -81,13 +82,12 @@ impl Contexts {
     }
 
     fn read_from(path: &Path) -> Result<Contexts, Failure> {
-        let failed = |error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);
         let file = match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contexts::default()),
-            opened => opened.map_err(failed)?,
+            opened => opened.or_cannot("read", path)?,
         };
         check_private(path, &file)?;
-        let text = Zeroizing::new(io::read_to_string(file).map_err(failed)?);
+        let text = Zeroizing::new(io::read_to_string(file).or_cannot("read", path)?);
         // Messages of the parser may quote a line, which may contain a secret.
         serde_yaml::from_str(&text).map_err(|error| {
             let at = error.location().map(|at| format!(" at line {}", at.line())).unwrap_or_default();
@@ -109,12 +109,8 @@ impl Contexts {
     pub fn get(&self, name: &str) -> Result<&Context, Failure> {
         self.contexts.get(name).ok_or_else(|| {
             let failure = Failure::new(format!("there is no context {name}"));
-            match crate::output::text::nearest(name, self.contexts.keys().map(String::as_str)) {
-                Some(near) => failure.help(format!("did you mean {near}?")),
-                None => {
-                    failure.help("list contexts with `wharf context ls`, add one with `wharf context add`")
-                }
-            }
+            let help = "list contexts with `wharf context ls`, add one with `wharf context add`";
+            failure.help(help).suggest(name, self.contexts.keys().map(String::as_str))
         })
     }
 }
@@ -150,11 +146,10 @@ impl Context {
 
 /// Reads an access token from a file that only its owner can read.
 pub fn read_private(path: &Path) -> Result<Zeroizing<String>, Failure> {
-    let failed = |error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);
-    let file = File::open(path).map_err(failed)?;
+    let file = File::open(path).or_cannot("read", path)?;
     check_private(path, &file)?;
     let mut bytes = Zeroizing::new(Vec::with_capacity(4 << 10));
-    file.take(MAX_TOKEN_FILE).read_to_end(&mut bytes).map_err(failed)?;
+    file.take(MAX_TOKEN_FILE).read_to_end(&mut bytes).or_cannot("read", path)?;
     Ok(token_text(&bytes))
 }
 
@@ -170,9 +165,7 @@ pub fn token_text(bytes: &[u8]) -> Zeroizing<String> {
 
 /// Refuses regular files that other users can read. Pipes such as `/dev/fd/3` are private to the process.
 fn check_private(path: &Path, file: &File) -> Result<(), Failure> {
-    let found = file.metadata();
-    let found =
-        found.map_err(|error| Failure::new(format!("cannot read {}", path.display())).caused_by(error))?;
+    let found = file.metadata().or_cannot("read", path)?;
     if found.is_file() && found.mode() & 0o077 != 0 {
         let path = path.display();
         let failure = Failure::new(format!("{path} contains a secret and can be read by other users"));

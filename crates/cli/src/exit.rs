@@ -3,12 +3,10 @@
 //! A command returns a [`Failure`], which `main` prints once with all causes and a suggestion. Scripts and CI jobs rely
 //! on the exit codes: see [`Code`].
 
-use std::{error::Error, process::ExitCode};
+use std::{error::Error, path::Path, process::ExitCode};
 
 use owo_colors::OwoColorize;
 use proto::v1::Reason;
-
-use crate::output;
 
 /// The exit codes of commands. They are a stable interface: never renumber them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,18 +47,16 @@ impl From<Code> for ExitCode {
     }
 }
 
-/// An error for the user: a message, its causes, a suggestion and the exit code.
+/// An error for the user, with the exit code of the command.
 #[derive(Debug)]
 pub struct Failure {
-    message: String,
-    causes: Vec<String>,
-    help: Option<String>,
+    error: client::Error,
     code: Code,
 }
 
 impl Failure {
     pub fn new(message: impl Into<String>) -> Failure {
-        Failure { message: message.into(), causes: Vec::new(), help: None, code: Code::UsageOrConnection }
+        client::Error::new(message).into()
     }
 
     /// The reader of the output has closed the pipe, as in `wharf get services | head -1`. Ends the command
@@ -69,42 +65,39 @@ impl Failure {
         Failure::new("").code(Code::Done)
     }
 
-    /// Adds an error and its sources as causes. A cause that repeats the previous one is omitted.
-    pub fn caused_by(mut self, cause: impl Into<Box<dyn Error + Send + Sync>>) -> Failure {
-        let cause = cause.into();
-        let mut next: Option<&(dyn Error + 'static)> = Some(cause.as_ref());
-        while let Some(error) = next {
-            self = self.because(error.to_string());
-            next = error.source();
-        }
-        self
+    /// Adds an error and its sources as causes.
+    pub fn caused_by(self, cause: impl Into<Box<dyn Error + Send + Sync>>) -> Failure {
+        Failure { error: self.error.caused_by(cause), ..self }
     }
 
-    /// Adds a cause that is a text.
-    pub fn because(mut self, cause: impl Into<String>) -> Failure {
-        let cause = cause.into();
-        if self.causes.last() != Some(&cause) {
-            self.causes.push(cause);
-        }
-        self
+    pub fn because(self, cause: impl Into<String>) -> Failure {
+        Failure { error: self.error.because(cause), ..self }
     }
 
-    /// Sets the suggestion for the user.
     pub fn help(self, help: impl Into<String>) -> Failure {
-        Failure { help: Some(help.into()), ..self }
+        Failure { error: self.error.help(help), ..self }
+    }
+
+    /// Replaces the help by the name in `known` that is similar to `wanted`, if there is one.
+    pub fn suggest<'a>(self, wanted: &str, known: impl IntoIterator<Item = &'a str>) -> Failure {
+        Failure { error: self.error.suggest(wanted, known), ..self }
     }
 
     pub fn code(self, code: Code) -> Failure {
         Failure { code, ..self }
     }
 
-    /// Returns the message, each cause and the suggestion, on a line each.
+    /// Returns the message, each cause and the suggestion, on a line each. Empty for a broken pipe.
     pub fn render(&self) -> String {
-        let mut text = format!("{} {}\n", "error:".red().bold(), self.message);
-        for cause in &self.causes {
+        let client::Error { message, causes, help, .. } = &self.error;
+        if message.is_empty() {
+            return String::new();
+        }
+        let mut text = format!("{} {message}\n", "error:".red().bold());
+        for cause in causes {
             text.push_str(&format!("  {} {cause}\n", "because:".dimmed()));
         }
-        if let Some(help) = &self.help {
+        if let Some(help) = help {
             text.push_str(&format!("{} {help}\n", "help:".cyan()));
         }
         text
@@ -113,41 +106,37 @@ impl Failure {
     pub fn exit_code(&self) -> Code {
         self.code
     }
+}
 
-    pub fn report(&self) -> ExitCode {
-        if !self.message.is_empty() {
-            output::report(&self.render());
-        }
-        self.code.into()
+/// Turns the error of a result into the cause of a [`Failure`].
+pub trait OrFail<T> {
+    fn or_fail(self, message: impl Into<String>) -> Result<T, Failure>;
+
+    /// Fails with a message such as `cannot read /etc/hosts`.
+    fn or_cannot(self, verb: &str, path: &Path) -> Result<T, Failure>;
+}
+
+impl<T, E: Into<Box<dyn Error + Send + Sync>>> OrFail<T> for Result<T, E> {
+    fn or_fail(self, message: impl Into<String>) -> Result<T, Failure> {
+        self.map_err(|error| Failure::new(message).caused_by(error))
+    }
+
+    fn or_cannot(self, verb: &str, path: &Path) -> Result<T, Failure> {
+        self.or_fail(format!("cannot {verb} {}", path.display()))
+    }
+}
+
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Failure {
+        let is_invalid = error.reason == Some(Reason::Invalid);
+        Failure { error, code: if is_invalid { Code::InvalidManifest } else { Code::UsageOrConnection } }
     }
 }
 
 impl From<tonic::Status> for Failure {
-    /// Refusals of a server are complete messages. A status without a [`Reason`] was created by the client, for example
-    /// when the connection broke.
     fn from(status: tonic::Status) -> Failure {
-        match proto::reason::reason(&status) {
-            Some(Reason::Invalid) => Failure::new(status.message()).code(Code::InvalidManifest),
-            Some(_) => Failure::new(status.message()),
-            None if is_connection_lost(&status) => {
-                let help =
-                    "the request may or may not have been executed; check the server with `wharf version`";
-                Failure::new("the connection to the server was lost").because(status.message()).help(help)
-            }
-            // Servers answer unknown calls without a message.
-            None if status.code() == tonic::Code::Unimplemented && status.message().is_empty() => {
-                Failure::new("the server is too old for this command")
-                    .help("upgrade the servers; `wharf version` shows both versions")
-            }
-            None => Failure::new(status.message()),
-        }
+        client::Error::from(status).into()
     }
-}
-
-/// Whether the client created the status because the connection broke.
-pub fn is_connection_lost(status: &tonic::Status) -> bool {
-    let made_here = Error::source(status).is_some() || status.message().contains("h2 protocol");
-    made_here && proto::reason::reason(status).is_none()
 }
 
 /// Prints a usage error of clap. `--help` and `--version` are reported as errors too, but end successfully.
@@ -181,7 +170,7 @@ mod tests {
     #[test]
     fn keeps_the_message_of_a_refusal() {
         let refused = proto::reason::refuse(Reason::PortTaken, "port 80 is taken");
-        assert_eq!(Failure::from(refused).message, "port 80 is taken");
+        assert_eq!(Failure::from(refused).error.message, "port 80 is taken");
         let invalid = proto::reason::refuse(Reason::Invalid, "replicas: 10001 is too many");
         assert_eq!(Failure::from(invalid).code, Code::InvalidManifest);
     }

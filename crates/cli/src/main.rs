@@ -1,66 +1,42 @@
 //! `wharf`: the command-line client, and the entry points of the daemons.
 //!
-//! | modules | purpose |
+//! | module | purpose |
 //! |---|---|
-//! | `args`, `target` | the grammar of the command line |
-//! | `foreign`, `completion` | the equivalents of commands of other tools, and completion in shells |
 //! | `verbs` | one file per command |
-//! | `connection_target`, `contexts` | the choice of the cluster |
-//! | `connect`, `server_pool`, `retry`, `watch` | connections that survive the loss of a server |
-//! | `exec_stream` | streams to containers |
-//! | `query`, `cluster_status`, `value_sets` | status requests and their decoded answers |
-//! | `wait`, `nodes`, `last_log_lines` | waiting for rollouts and nodes, and the reasons of failures |
-//! | `output`, `exit` | tables, JSON, progress, errors and exit codes |
-//! | `manifests`, `subfolders`, `membership`, `key_files`, `docker_logins`, `hidden_input` | input, and files that commands read and write |
-//! | `services`, `process_lock`, `memory` | what daemons need of their host |
-//! | `demo_image`, `hello` | the built-in demo image and its program |
+//! | `wait` | waiting for rollouts, and the reasons of failures |
+//! | `manifests`, `credentials` | the files and secrets that commands read |
+//! | `host`, `demo` | what daemons need of their host; the built-in demo image |
+//! | `connect`, `lookup` | connections through the crate `client`; names with two meanings |
+//! | `args` | the grammar of the command line, its completion, and the choice of the cluster |
+//! | `contexts` | the user's file with the addresses and tokens of clusters |
+//! | `output`, `signals` | tables, JSON and progress; Ctrl-C |
+//! | `exit` | errors and exit codes |
 //!
-//! Start at [`main`], then at the command of interest in `verbs`.
+//! A module imports only modules in later rows. Start at [`main`], then at the command of interest in `verbs`.
 
 mod args;
-mod cluster_status;
-mod completion;
 mod connect;
-mod connection_target;
 mod contexts;
-mod demo_image;
-mod docker_logins;
-mod exec_stream;
+mod credentials;
+mod demo;
 mod exit;
-mod foreign;
 #[cfg(test)]
 mod golden_tests;
-mod hello;
-mod hidden_input;
-mod key_files;
-mod last_log_lines;
+mod host;
+mod lookup;
 mod manifests;
-mod membership;
-mod memory;
-mod namespaces;
-mod nodes;
 mod output;
-mod ports;
-mod process_lock;
-mod query;
-mod retry;
-mod same_images;
-mod server_pool;
-mod services;
-mod subfolders;
-mod target;
-mod value_sets;
+mod signals;
 mod verbs;
 mod wait;
-mod watch;
 
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
 use crate::{
-    args::Verb,
-    exit::{Code, Failure},
+    args::{Verb, completion, foreign},
+    exit::{Code, Failure, OrFail as _},
 };
 
 /// Servers allocate requests on one thread and free them on another. With the C library's allocator, a server handles a
@@ -71,7 +47,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     // The program of the demo image is not a user command, so the grammar does not have it.
     if std::env::args_os().nth(1).is_some_and(|verb| verb == "hello") {
-        return hello::run();
+        return demo::hello::run();
     }
     clap_complete::CompleteEnv::with_factory(completion::grammar).var(verbs::completion::VARIABLE).complete();
     let args = match args::Args::read() {
@@ -89,10 +65,10 @@ fn main() -> ExitCode {
         Verb::Server(server) => verbs::server::run(server),
         verb => run(&args.global, verb),
     };
-    match ended {
-        Ok(code) => code,
-        Err(failure) => failure.report(),
-    }
+    ended.unwrap_or_else(|failure| {
+        output::report(&failure.render());
+        failure.exit_code().into()
+    })
 }
 
 fn run(global: &args::Global, verb: Verb) -> Result<ExitCode, Failure> {
@@ -100,7 +76,7 @@ fn run(global: &args::Global, verb: Verb) -> Result<ExitCode, Failure> {
         output::be_quiet();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new("the program cannot start").caused_by(error))?;
+    let runtime = runtime.or_fail("the program cannot start")?;
     let result = runtime.block_on(verbs::run(global, verb));
     // A pending read of standard input must not delay the exit.
     runtime.shutdown_background();

@@ -1,6 +1,8 @@
 //! Reads manifests: the files of the command line ([`files`]), with the variables and the files that they name.
 
 mod files;
+pub mod same_images;
+pub mod subfolders;
 
 use std::{
     cell::RefCell,
@@ -8,14 +10,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use client::text::count;
 use manifest::{Inputs, Manifests, ReadFile, Source, Style, TargetNamespace};
 use model::value_set::MAX_SET_BYTES;
 
 use crate::{
-    args::{Global, Images, OptionSource, Variables},
+    args::{Global, Images, ManifestFiles, OptionSource, Variables},
     exit::{Code, Failure},
-    output::{report, text::count},
-    same_images,
+    output::report,
 };
 use files::{File, Origin, collect};
 pub use files::{has_manifests, read_limited};
@@ -26,6 +28,13 @@ pub use files::{has_manifests, read_limited};
 /// namespace are refused if it was set with `-n`, but not if it comes from the environment.
 pub fn read(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result<Manifests, Failure> {
     read_with(global, paths, variables, &read_value)
+}
+
+/// Like [`read`], with the subfolders and the new images that the command line names.
+pub fn read_named(global: &Global, args: ManifestFiles) -> Result<Manifests, Failure> {
+    let mut manifests = read(global, &subfolders::expand(args.files, args.subfolders)?, &args.variables)?;
+    replace_images(global, &mut manifests, args.images)?;
+    Ok(manifests)
 }
 
 /// Reads manifests whose objects are to be deleted. The files with values may be missing, and count as empty then.
@@ -96,7 +105,7 @@ fn read_with(
 }
 
 /// Sets the images that the command line names, in all containers with the image of the main one.
-pub fn replace_images(global: &Global, manifests: &mut Manifests, images: Images) -> Result<(), Failure> {
+fn replace_images(global: &Global, manifests: &mut Manifests, images: Images) -> Result<(), Failure> {
     for (service, image) in images.images {
         let key = service.key(&global.namespace);
         let names = manifests.services.iter().map(|manifest| manifest.key.to_string()).collect::<Vec<_>>();

@@ -63,10 +63,10 @@ use crate::{
     },
 };
 
+pub use proto::MAX_MESSAGE_BYTES;
+
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The largest gRPC message in bytes. The largest ones are the assignments of a big node and an apply of many services.
-pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// The longest time that a leadership transfer may take at shutdown. It needs two round trips and a write to a disk.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest time that open streams may take to end at shutdown.

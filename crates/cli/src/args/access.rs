@@ -6,7 +6,7 @@ use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use model::{AccessRole, Name};
 
 use super::{ListOptions, OptionSource, OptionSources, OutputFormat, value::read_duration};
-use crate::{completion, target::read_name};
+use crate::args::{completion, target::read_name};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum AccessToken {

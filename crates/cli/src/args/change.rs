@@ -3,16 +3,18 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum as _};
+use client::Consistency;
 
 use super::{
     Kind, ListOptions, OneService, OutputFormat, Selector, SeveralServices, Stale, kind::with_kind,
     value::read_duration,
 };
 use crate::{
-    completion,
-    connect::Consistency,
+    args::{
+        completion,
+        target::{Target, read_service},
+    },
     exit::Failure,
-    target::{Target, read_service},
 };
 
 #[derive(Clone, Debug, ClapArgs)]
@@ -74,15 +76,8 @@ Exit codes:
   3  rolled back                        7  superseded by another change
 Ctrl-C stops waiting (exit code 130); the rollout continues.")]
 pub struct Apply {
-    /// Manifests: files, folders, or - for standard input
-    #[arg(short, long = "file", alias = "filename", value_name = "FILE", required = true, num_args = 1..)]
-    pub files: Vec<PathBuf>,
     #[command(flatten)]
-    pub subfolders: Subfolders,
-    #[command(flatten)]
-    pub variables: Variables,
-    #[command(flatten)]
-    pub images: Images,
+    pub manifests: ManifestFiles,
     /// Print what would change, without changing it
     #[arg(long)]
     pub dry_run: bool,
@@ -91,7 +86,7 @@ pub struct Apply {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-pub struct Diff {
+pub struct ManifestFiles {
     /// Manifests: files, folders, or - for standard input
     #[arg(short, long = "file", alias = "filename", value_name = "FILE", required = true, num_args = 1..)]
     pub files: Vec<PathBuf>,
@@ -101,6 +96,12 @@ pub struct Diff {
     pub variables: Variables,
     #[command(flatten)]
     pub images: Images,
+}
+
+#[derive(Clone, Debug, ClapArgs)]
+pub struct Diff {
+    #[command(flatten)]
+    pub manifests: ManifestFiles,
     /// Exit with code 8 if there are differences, instead of 0
     #[arg(long)]
     pub exit_code: bool,

@@ -9,7 +9,7 @@ use super::{
     DEFAULT_NAMESPACE, Global, NAMESPACE, OptionSource, OutputFormat, Selector,
     value::{Since, Tail},
 };
-use crate::{
+use crate::args::{
     completion,
     target::{Target, read_replica},
 };

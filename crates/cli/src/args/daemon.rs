@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args as ClapArgs, ValueEnum};
+use clap::Args as ClapArgs;
 
 use super::{DataKeys, Variables, value::read_duration};
+use crate::output::options::LogFormat;
 
 #[derive(Clone, Debug, ClapArgs)]
 #[command(after_help = "Examples:
@@ -92,14 +93,6 @@ pub struct Log {
     /// Log format
     #[arg(long = "log-format", value_name = "FORMAT", env = "WHARF_LOG_FORMAT", default_value = "text")]
     pub format: LogFormat,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LogFormat {
-    /// A message with fields as key=value
-    Text,
-    /// JSON objects
-    Json,
 }
 
 #[derive(Clone, Debug, ClapArgs)]

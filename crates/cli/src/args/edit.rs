@@ -10,9 +10,11 @@ use super::{
     value::read_duration,
 };
 use crate::{
-    completion,
+    args::{
+        completion,
+        target::{Target, read_service},
+    },
     exit::Failure,
-    target::{Target, read_service},
 };
 
 #[derive(Clone, Debug, Subcommand)]

@@ -3,17 +3,18 @@
 use std::{net::IpAddr, path::PathBuf, str::FromStr};
 
 use clap::{Args as ClapArgs, ValueEnum};
+use client::{Consistency, policy::AskedPort};
 
 use super::{
     ListOptions, OutputFormat, Selector,
     kind::{KindName, KindNameParser, with_kind},
 };
 use crate::{
-    completion,
-    connect::Consistency,
+    args::{
+        completion,
+        target::{ObjectTarget, Target, read_name, read_service},
+    },
     exit::Failure,
-    output::policy::AskedPort,
-    target::{ObjectTarget, Target, read_name, read_service},
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ClapArgs)]

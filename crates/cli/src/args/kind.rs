@@ -8,9 +8,11 @@ use clap::{
 };
 
 use crate::{
-    completion,
+    args::{
+        completion,
+        target::{Target, check_service, read_label, read_service},
+    },
     exit::Failure,
-    target::{Target, check_service, read_label, read_service},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

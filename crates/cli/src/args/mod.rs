@@ -6,16 +6,19 @@
 mod access;
 mod change;
 mod cluster;
+mod cluster_selection;
+pub mod completion;
 mod container;
 mod daemon;
 mod edit;
+pub mod foreign;
 mod image;
 mod inspect;
 mod kind;
 mod node;
-mod output;
 mod recovery;
 mod registry;
+pub mod target;
 mod value;
 mod value_set;
 mod volume;
@@ -31,12 +34,16 @@ use clap::{
 };
 use model::Name;
 
+use self::target::read_name;
 pub use self::{
     access::{AccessToken, AddContext, Context, NewAccess},
-    change::{Apply, Delete, Diff, Images, Restart, Rm, Rollout, Scale, Subfolders, Variables, Waiting},
+    change::{
+        Apply, Delete, Diff, Images, ManifestFiles, Restart, Rm, Rollout, Scale, Subfolders, Variables,
+        Waiting,
+    },
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
     container::{Cp, Exec, ForwardedPort, Logs, PortForward, Run, Variable},
-    daemon::{Agent, Dev, LogFormat, Registries, Server},
+    daemon::{Agent, Dev, Registries, Server},
     edit::{Condition, Edit, Set, Wait},
     image::Image,
     inspect::{
@@ -45,14 +52,14 @@ pub use self::{
     },
     kind::{Kind, KindName, OneService, Selector, SeveralServices, leading_kind, with_kind},
     node::{Cordon, Drain, Node, Uncordon},
-    output::{ListOptions, Output, OutputFormat},
     recovery::{Backup, BackupKey, DataKeys, LockKeys, Recover, Restore},
     registry::{Registry, RegistryLogin},
     value::Tail,
     value_set::{SetValues, ValueSet},
     volume::Volume,
 };
-use crate::{completion, exit::Code, target::read_name};
+use crate::exit::Code;
+pub use crate::output::options::{ListOptions, Output, OutputFormat};
 
 const NAMESPACE: &str = "WHARF_NAMESPACE";
 const DEFAULT_NAMESPACE: &str = "default";

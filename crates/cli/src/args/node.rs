@@ -8,7 +8,7 @@ use std::{
 use clap::{Args as ClapArgs, Subcommand};
 
 use super::value::read_duration;
-use crate::completion;
+use crate::args::completion;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Node {

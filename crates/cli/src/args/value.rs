@@ -120,9 +120,8 @@ mod tests {
     #[test]
     fn times_without_a_zone_are_local() {
         let zone = TimeZone::fixed(jiff::tz::offset(2));
-        let read = |text| {
-            Since::read_in(text, &zone).map(|since| crate::output::clock::utc(since.moment(Timestamp(0))))
-        };
+        let read =
+            |text| Since::read_in(text, &zone).map(|since| client::display::utc(since.moment(Timestamp(0))));
         for (text, expected) in [
             ("2026-01-31", "2026-01-30T22:00:00.000Z"),
             ("2026-01-31T12:00:00", "2026-01-31T10:00:00.000Z"),

@@ -6,7 +6,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use model::value_set::is_key;
 
 use super::{ListOptions, OutputFormat, Waiting};
-use crate::target::{Target, read_service};
+use crate::args::target::{Target, read_service};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ValueSet {

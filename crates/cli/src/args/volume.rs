@@ -6,7 +6,7 @@ use clap::Subcommand;
 use model::CopyId;
 
 use super::{ListOptions, OutputFormat};
-use crate::{completion, target::Target};
+use crate::args::{completion, target::Target};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Volume {

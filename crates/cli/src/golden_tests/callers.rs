@@ -1,10 +1,10 @@
 //! The callers that may connect to a service, in words and as JSON.
 
+use client::{policy, status::ServiceView};
 use model::{Caller, Name, ServiceKey};
 use serde_json::Value as Json;
 
 use super::{check, fixtures};
-use crate::{cluster_status::ServiceView, output::policy};
 
 fn view(spec: &str) -> ServiceView {
     let mut view = fixtures::view(fixtures::service(&fixtures::manifest(spec)));
@@ -46,7 +46,7 @@ fn callers() {
             for port in [None, Some("http"), Some("9100"), Some("53/udp"), Some("none")] {
                 let port = port.map(|port| port.parse().expect("a port"));
                 let answer = policy::answer(&view, caller, port.as_ref()).map(|answer| {
-                    let Json::Object(mut json) = answer.json(caller) else { panic!("an object") };
+                    let Json::Object(mut json) = client::views::to_json(&answer) else { panic!("an object") };
                     // The text has the others.
                     json.retain(|name, _| ["from", "allowed", "ports"].contains(&name.as_str()));
                     format!("{}\n  {}", answer.text(name), Json::Object(json))

@@ -2,6 +2,7 @@
 
 use std::{net::Ipv4Addr, sync::Arc};
 
+use client::status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting};
 use manifest::Manifest;
 use model::{
     Bytes, ContainerObserved, ContainerState, Desired, Exit, ExitCause, Generation, LimitHits, MilliCpu,
@@ -10,10 +11,7 @@ use model::{
     StopReason, Timeline, Timestamp, Unplaceable, Usage, Version, WaitingOn,
 };
 
-use crate::{
-    cluster_status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting},
-    output::clock::Clock,
-};
+use crate::output::clock::Clock;
 
 /// The creation time of the cluster, in milliseconds since 1970. [`at`] adds to it.
 const START: u64 = 1_795_414_700_000;

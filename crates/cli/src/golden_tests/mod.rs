@@ -10,15 +10,18 @@ mod verdicts;
 use std::path::Path;
 
 use clap::CommandFactory;
+use client::{
+    status::{ClusterStatus, ReplicaView},
+    views::{self, to_json},
+};
 use manifest::Manifest;
 use proto::v1;
 
 use self::fixtures::{answer, clock};
 use crate::{
     args::Args,
-    cluster_status::{ClusterStatus, ReplicaView},
     output::{
-        describe, json,
+        describe,
         plan::{self, Detail},
         table::Layout,
         tables::{self, Width},
@@ -89,10 +92,10 @@ fn json_and_yaml() {
     let web = &answer.services[0];
     let yaml = |value| manifest::yaml(&value);
     let all = [
-        yaml(json::service(web)),
-        yaml(json::revision(web, &web.revisions[1])),
-        yaml(json::node(&answer.nodes[0])),
-        yaml(json::event(&answer.events[0])),
+        yaml(to_json(views::service(web))),
+        yaml(to_json(views::revision(web, &web.revisions[1]))),
+        yaml(to_json(views::node(&answer.nodes[0]))),
+        yaml(to_json(views::event(&answer.events[0]))),
     ];
     check("data", &all.join("---\n"));
 }
@@ -115,15 +118,15 @@ fn manual_lists_all_fields_of_json() {
     };
     let answer = answer();
     let web = &answer.services[0];
-    let service = json::service(web);
+    let service = to_json(views::service(web));
     check("service", &service["status"]);
     check("rollout", &service["status"]["rollout"]);
     check("replica", &service["status"]["replicas"][0]);
     check("container", &service["status"]["replicas"][0]["containers"][0]);
-    check("revision", &json::revision(web, &web.revisions[0]));
-    check("node", &json::node(&answer.nodes[0]));
-    check("image", &json::image(&v1::Image::default()));
-    check("`rollout status`", &json::rollout_status(web));
+    check("revision", &to_json(views::revision(web, &web.revisions[0])));
+    check("node", &to_json(views::node(&answer.nodes[0])));
+    check("image", &to_json(views::image(&v1::Image::default())));
+    check("`rollout status`", &to_json(views::rollout_status(web)));
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! The results of waiting for a service, with their exit codes.
 
+use client::status::ServiceView;
 use model::{Generation, NodeReadiness, Phase, RevisionNumber, RolloutPhase};
 
 use super::{check, fixtures};
 use crate::{
-    cluster_status::ServiceView,
     exit::Code,
     wait::{Verdict, WaitTarget, evaluate},
 };

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::exit::Failure;
+use crate::exit::{Failure, OrFail as _};
 
 /// Reads at most one byte more than the limit, by which the caller recognizes a larger input.
 pub fn read_limited(input: impl Read, limit: usize) -> std::io::Result<Vec<u8>> {
@@ -34,8 +34,10 @@ const MAX_READ_BYTES: usize = 4 * manifest::MAX_BYTES;
 /// Adds the manifests at a path of the command line.
 pub(super) fn collect(path: &Path, origin: Origin, files: &mut Vec<File>) -> Result<(), Failure> {
     let (name, bytes) = if path == Path::new("-") {
-        let failure = |error| Failure::new("cannot read standard input").caused_by(error);
-        ("<stdin>".to_owned(), read_limited(std::io::stdin(), MAX_READ_BYTES).map_err(failure)?)
+        (
+            "<stdin>".to_owned(),
+            read_limited(std::io::stdin(), MAX_READ_BYTES).or_fail("cannot read standard input")?,
+        )
     } else if path.is_dir() {
         let before = files.len();
         files_of(path)?.iter().try_for_each(|file| collect(file, Origin::Folder, files))?;
@@ -144,7 +146,7 @@ fn neighbour(path: &Path) -> Option<PathBuf> {
         .ok()?
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .collect();
-    let near = crate::output::text::nearest(wanted, names.iter().map(String::as_str))?;
+    let near = client::text::nearest(wanted, names.iter().map(String::as_str))?;
     Some(folder.join(near))
 }
 

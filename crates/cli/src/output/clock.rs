@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use client::display::format_time;
 use jiff::tz::TimeZone;
 use model::{Millis, Timestamp};
 
@@ -41,7 +42,7 @@ impl Clock {
 
     /// Formats a time for users, with its time zone: `2026-11-23 07:18:52+01:00`.
     pub fn time(&self, at: Timestamp) -> String {
-        self.formatted(at, "%Y-%m-%d %H:%M:%S%:z")
+        format_time(at, self.zone.clone(), "%Y-%m-%d %H:%M:%S%:z")
     }
 
     /// Formats the time at which something expires.
@@ -55,21 +56,8 @@ impl Clock {
 
     /// Formats a time with its time zone (RFC 3339), so that programs can parse it.
     pub fn exact_time(&self, at: Timestamp) -> String {
-        self.formatted(at, "%Y-%m-%dT%H:%M:%S%.3f%:z")
+        format_time(at, self.zone.clone(), "%Y-%m-%dT%H:%M:%S%.3f%:z")
     }
-
-    fn formatted(&self, at: Timestamp, format: &str) -> String {
-        let time = i64::try_from(at.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        match time {
-            Some(time) => time.to_zoned(self.zone.clone()).strftime(format).to_string(),
-            None => format!("{}ms after 1970", at.0),
-        }
-    }
-}
-
-/// Formats a time in UTC (RFC 3339), for JSON and YAML.
-pub fn utc(at: Timestamp) -> String {
-    Clock { now: at, zone: TimeZone::UTC }.formatted(at, "%Y-%m-%dT%H:%M:%S%.3fZ")
 }
 
 /// The time of this machine's clock.
@@ -79,6 +67,8 @@ pub fn now() -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use client::display::utc;
+
     use super::*;
 
     #[test]

@@ -1,8 +1,9 @@
 //! The tables of `-o custom-columns`, as in kubectl.
 
+use client::display::text_or_dash;
 use serde_json::Value as Json;
 
-use super::{display::or_dash, json_path::Path, table::Table};
+use super::{json_path::Path, table::Table};
 
 /// The headings, each with the path of its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ impl Columns {
             }
             one => vec![one],
         };
-        let cell = |path: &Path, item: &Json| or_dash(Some(path.text(item)).filter(|text| !text.is_empty()));
+        let cell = |path: &Path, item: &Json| text_or_dash(&path.text(item));
         let row = |item: &Json| self.0.iter().map(|(_, path)| cell(path, item)).collect();
         let headings: Vec<&str> = self.0.iter().map(|(heading, _)| heading.as_str()).collect();
         Table::new(&headings, items.into_iter().map(row).collect())

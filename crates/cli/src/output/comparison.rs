@@ -2,12 +2,13 @@
 //!
 //! That is not the last declared spec after a rollback, and it can be several revisions during a rollout.
 
+use client::status::decoded;
 use manifest::{Change, Declared, Manifest, Style};
 use model::{Revision, RevisionNumber, Service, ServiceSpec};
 use owo_colors::OwoColorize;
 use proto::v1;
 
-use crate::{cluster_status::decoded, exit::Failure};
+use crate::exit::Failure;
 
 /// The changes for the replicas of one revision.
 pub(super) struct Comparison {

@@ -2,24 +2,21 @@
 
 use std::fmt::Write;
 
-use manifest::{DeclaredNamespace, DeclaredValues};
-use model::{
-    ContainerObserved, ContainerState, Namespace, Observed, Revision, RolloutPhase, Scheduling, Service,
-    ValueSet, ValueSetKind,
+use client::{
+    display::{self, text_or_dash},
+    failed::Failed,
+    namespaces::NamespaceView,
+    policy,
+    status::{EventView, NodeView, ReplicaView, ServiceView},
+    views,
 };
+use model::{ContainerObserved, ContainerState, Observed, Revision, Scheduling, Service, ValueSet};
 use owo_colors::OwoColorize;
-use proto::{v1, values_from_wire};
+use proto::v1;
 
 use super::{
     clock::Clock,
-    display,
-    failed::Failed,
-    policy,
     tables::{self, Width},
-};
-use crate::{
-    cluster_status::{EventView, NodeView, ReplicaView, ServiceView},
-    namespaces::NamespaceView,
 };
 
 /// A text that is built line by line. Writing to a string cannot fail.
@@ -36,6 +33,10 @@ impl Page {
         self.line(text.bold());
     }
 
+    fn indented(&mut self, text: &str) {
+        text.lines().for_each(|line| self.line(format_args!("  {line}")));
+    }
+
     /// Adds a name and its value, in two columns.
     fn fact(&mut self, what: &str, value: impl std::fmt::Display) {
         self.line(format_args!("  {what:<11} {value}"));
@@ -46,9 +47,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
     let service = &found.service;
     let mut page = Page::default();
     page.line(format!("service {}", service.key).bold());
-    for line in manifest::to_yaml(service, manifest::Form::Short).lines() {
-        page.line(format_args!("  {line}"));
-    }
+    page.indented(&manifest::to_yaml(service, manifest::Form::Short));
     page.heading("Status");
     page.fact("created", format_args!("{} ago", clock.age(service.created_at)));
     page.fact("generation", service.generation);
@@ -69,8 +68,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
         page.heading("Failed");
         page.line(format_args!("  {}", failed.summary()));
         page.line(format_args!("  {}", failed.reason));
-        let changes = manifest::render_diff(&failed.changes(), &manifest::Style::COLOURS);
-        changes.lines().for_each(|line| page.line(format_args!("  {line}")));
+        page.indented(&manifest::render_diff(&failed.changes(), &manifest::Style::COLOURS));
     }
     if !found.waiting_on.is_empty() {
         page.heading("Waiting on");
@@ -93,13 +91,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
 pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> String {
     let mut page = Page::default();
     page.line(set.key.to_string().bold());
-    let ValueSet { key, labels, annotations, .. } = set;
-    let values = values_from_wire(found.values.clone());
-    let values = (key.kind == ValueSetKind::Config).then_some(&values);
-    let manifest = manifest::values_to_json(DeclaredValues { key, labels, annotations, values });
-    for line in manifest::yaml(&manifest).lines() {
-        page.line(format_args!("  {line}"));
-    }
+    page.indented(&manifest::yaml(&views::value_set(set, found).manifest));
     page.heading("Values");
     for (key, bytes) in &found.sizes {
         let key = if key.is_empty() { "(without a key)" } else { key };
@@ -108,10 +100,7 @@ pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> S
     page.heading("Status");
     page.fact("created", format_args!("{} ago", clock.age(set.created_at)));
     page.fact("changed", format_args!("{} ago", clock.age(set.changed_at)));
-    page.fact(
-        "used by",
-        display::or_dash(Some(display::users(&found.users)).filter(|users| !users.is_empty())),
-    );
+    page.fact("used by", text_or_dash(&display::users(&found.users)));
     page.0
 }
 
@@ -119,12 +108,8 @@ pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> S
 pub fn namespace(found: &NamespaceView, clock: &Clock) -> String {
     let mut page = Page::default();
     page.line(format!("namespace {}", found.name).bold());
-    if let Some(declared) = &found.declared {
-        let Namespace { name, labels, annotations, allow_from, .. } = declared;
-        let allow_from = allow_from.as_deref();
-        let declared = DeclaredNamespace { name, labels, annotations, allow_from };
-        let manifest = manifest::namespace_to_json(declared, manifest::Form::Short);
-        manifest::yaml(&manifest).lines().for_each(|line| page.line(format_args!("  {line}")));
+    if found.declared.is_some() {
+        page.indented(&manifest::yaml(&views::namespace(found).manifest));
     }
     page.heading("Status");
     page.fact("services", found.services);
@@ -142,8 +127,7 @@ pub fn namespace(found: &NamespaceView, clock: &Clock) -> String {
             page.line("  all others are refused");
         }
     }
-    let services = Some(display::users(&found.without_rules)).filter(|services| !services.is_empty());
-    page.fact("applies to", display::or_dash(services));
+    page.fact("applies to", text_or_dash(&display::users(&found.without_rules)));
     page.0
 }
 
@@ -232,10 +216,7 @@ pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> Strin
     if replicas.is_empty() {
         page.line("  none");
     } else {
-        tables::replicas(replicas, clock, Width::Normal)
-            .to_string()
-            .lines()
-            .for_each(|line| page.line(format_args!("  {line}")));
+        page.indented(&tables::replicas(replicas, clock, Width::Normal).to_string());
     }
     page.0
 }
@@ -245,11 +226,8 @@ fn rollout(page: &mut Page, service: &Service, clock: &Clock) {
     let from = rollout.from.map_or_else(String::new, |from| format!("from revision {from} "));
     let to = format!("{from}to revision {}: {}", rollout.to, display::rollout(service));
     page.fact("rollout", format_args!("{to}, started {} ago", clock.age(rollout.started_at)));
-    match &rollout.phase {
-        RolloutPhase::RollingBack { reason, .. }
-        | RolloutPhase::RolledBack { reason, .. }
-        | RolloutPhase::Paused { reason, .. } => page.fact("", reason),
-        RolloutPhase::Progressing | RolloutPhase::Completed { .. } => {}
+    if let Some(reason) = display::rollout_failure(&rollout.phase) {
+        page.fact("", reason);
     }
 }
 

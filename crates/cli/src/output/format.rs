@@ -5,7 +5,12 @@
 
 use std::{cmp::Ordering, io::IsTerminal as _};
 
+use client::{
+    text::{by_name, lines, nearest},
+    views::to_json,
+};
 use rustix::termios::tcgetwinsize;
+use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::{
@@ -14,11 +19,10 @@ use super::{
     print,
     table::{Layout, Table},
     tables::Width,
-    text::{lines, nearest},
 };
 use crate::{
-    args::{ListOptions, Output},
-    exit::Failure,
+    exit::{Failure, OrFail as _},
+    output::options::{ListOptions, Output},
 };
 
 /// The same objects in all output formats.
@@ -34,20 +38,21 @@ pub struct List {
 /// Formats a value as indented JSON.
 pub fn json(value: &Json) -> Result<String, Failure> {
     let text = serde_json::to_string_pretty(value);
-    text.map(|text| text + "\n").map_err(|e| Failure::new("the output cannot be encoded").caused_by(e))
+    text.map(|text| text + "\n").or_fail("the output cannot be encoded")
 }
 
 impl Output {
     /// Formats the value of commands that do not list objects. `text` is for people.
-    pub fn render(&self, value: &Json, text: impl FnOnce() -> String) -> Result<String, Failure> {
-        match self.data(value, Layout::default()) {
+    pub fn render(&self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<String, Failure> {
+        match self.data(&to_json(value), Layout::default()) {
             Some(data) => data,
             None => Ok(text()),
         }
     }
 
     /// Formats one item of a stream as a line, or a few. `None` for output for people.
-    pub fn stream_item(&self, value: &Json) -> Option<String> {
+    pub fn stream_item(&self, value: &impl Serialize) -> Option<String> {
+        let value = &to_json(value);
         match self {
             Output::Json => Some(format!("{value}\n")),
             Output::Yaml => Some(format!("---\n{}", manifest::yaml(value))),
@@ -116,13 +121,26 @@ impl ListOptions {
         print(&self.render(list)?)
     }
 
+    /// Sorts views and returns them in all formats. The first cell of a row is the name of its object.
+    pub fn list<V: Serialize>(
+        &self,
+        mut views: Vec<V>,
+        headings: &[&str],
+        row: impl Fn(&V) -> Vec<String>,
+    ) -> Result<List, Failure> {
+        self.sort(&mut views, |view| to_json(view))?;
+        let rows: Vec<Vec<String>> = views.iter().map(row).collect();
+        let names = rows.iter().map(|row| row[0].clone()).collect();
+        Ok(List { names, json: to_json(views), table: Table::new(headings, rows) })
+    }
+
     /// Sorts objects by the field that `--sort-by` names, if any. Objects without it come last.
-    pub fn sort<T>(&self, objects: &mut Vec<T>, json: impl Fn(&T) -> Json) -> Result<(), Failure> {
+    pub fn sort<T, V: Serialize>(&self, objects: &mut Vec<T>, view: impl Fn(&T) -> V) -> Result<(), Failure> {
         let Some(path) = &self.sort_by else { return Ok(()) };
         let mut keyed: Vec<(Option<Json>, T)> = Vec::with_capacity(objects.len());
         let mut first = None;
         for object in objects.drain(..) {
-            let value = json(&object);
+            let value = to_json(view(&object));
             let key = path.find(&value).first().map(|&key| key.clone()).filter(|key| !key.is_null());
             first.get_or_insert(value);
             keyed.push((key, object));
@@ -172,30 +190,6 @@ fn compare(a: Option<&Json>, b: Option<&Json>) -> Ordering {
             (_, _, Some(a), Some(b)) => by_name(a, b),
             _ => a.to_string().cmp(&b.to_string()),
         },
-    }
-}
-
-/// Compares names like people do: `host-2` comes before `host-10`.
-pub fn by_name(a: &str, b: &str) -> Ordering {
-    let (mut a, mut b) = (a, b);
-    loop {
-        let digits = |text: &str| text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        let (in_a, in_b) = (digits(a), digits(b));
-        if in_a > 0 && in_b > 0 {
-            let (one, other) = (a[..in_a].trim_start_matches('0'), b[..in_b].trim_start_matches('0'));
-            let ordering = one.len().cmp(&other.len()).then_with(|| one.cmp(other));
-            if ordering.is_ne() {
-                return ordering;
-            }
-            (a, b) = (&a[in_a..], &b[in_b..]);
-            continue;
-        }
-        let (mut rest_a, mut rest_b) = (a.chars(), b.chars());
-        match (rest_a.next(), rest_b.next()) {
-            (None, None) => return Ordering::Equal,
-            (one, other) if one != other => return one.cmp(&other),
-            _ => (a, b) = (rest_a.as_str(), rest_b.as_str()),
-        }
     }
 }
 

@@ -20,7 +20,7 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-use crate::args::LogFormat;
+use crate::output::options::LogFormat;
 
 #[derive(Clone, Copy, Debug)]
 pub struct OneLine {

@@ -5,7 +5,7 @@ use std::{io, os::unix::fs::MetadataExt};
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 use super::{log_format::OneLine, log_lines::LogLines};
-use crate::args::LogFormat;
+use crate::output::options::LogFormat;
 
 /// Starts logging. `WHARF_LOG` selects the events, such as `debug` or `agent=debug,warn`; the default is `info`.
 ///

@@ -9,23 +9,19 @@ pub mod clock;
 pub mod columns;
 mod comparison;
 pub mod describe;
-pub mod display;
-pub mod failed;
 pub mod format;
-pub mod json;
 pub mod json_path;
 pub mod live;
 mod log_format;
 mod log_lines;
 pub mod logging;
 pub mod notices;
+pub mod options;
 pub mod plan;
-pub mod policy;
 pub mod progress;
 pub mod table;
 pub mod tables;
 pub mod template;
-pub mod text;
 pub mod transfer;
 
 use std::{
@@ -51,18 +47,16 @@ pub fn is_quiet() -> bool {
 
 /// Prints the result of a command. If the reader has closed the pipe, the command ends.
 pub fn print(text: &str) -> Result<(), Failure> {
-    let mut out = anstream::stdout().lock();
-    written(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+    write_raw(anstream::stdout().lock(), text.as_bytes())
 }
 
 /// Prints bytes without removing colours, such as log lines of containers.
 pub fn print_raw(bytes: &[u8]) -> Result<(), Failure> {
-    let mut out = std::io::stdout().lock();
-    written(out.write_all(bytes).and_then(|()| out.flush()))
+    write_raw(std::io::stdout().lock(), bytes)
 }
 
-fn written(result: std::io::Result<()>) -> Result<(), Failure> {
-    result.map_err(|error| match error.kind() {
+pub fn write_raw(mut to: impl Write, bytes: &[u8]) -> Result<(), Failure> {
+    to.write_all(bytes).and_then(|()| to.flush()).map_err(|error| match error.kind() {
         ErrorKind::BrokenPipe => Failure::broken_pipe(),
         _ => Failure::new("the output cannot be written").caused_by(error),
     })

@@ -1,10 +1,15 @@
-//! Notices about the limits of a status answer: stale data, and namespaces that the access token cannot read.
+//! Notices beside the result of a command: stale data, namespaces that the access token cannot read, failed revisions.
 
 use std::time::Duration;
 
+use client::{
+    failed::Failed,
+    status::{ClusterStatus, ServiceView},
+};
+use model::ServiceKey;
 use serde_json::{Value as Json, json};
 
-use crate::{args::Output, cluster_status::ClusterStatus};
+use crate::output::options::Output;
 
 /// The notices for users, printed on standard error; empty if there are none.
 pub fn text(answer: &ClusterStatus) -> String {
@@ -51,6 +56,23 @@ pub fn wrap(answer: &ClusterStatus, output: &Output, items: Json) -> Json {
         }),
         Some(_) | None => items,
     }
+}
+
+/// A line for standard error if the last declared revision has failed; otherwise empty.
+pub fn failed_revision(found: &ServiceView) -> String {
+    let key = &found.service.key;
+    Failed::of(found).map(|failed| format!("{key}: {}\n", failed.summary())).unwrap_or_default()
+}
+
+/// A line for standard error if a change has ended the pause of a rollout to this revision; otherwise empty.
+pub fn pause_ended(service: &ServiceKey, paused: Option<u64>) -> String {
+    let line = |revision| {
+        format!(
+            "{service}: the rollout of revision {revision} was paused, and its changes are now rolled out too; \
+             `wharf rollout undo {service}` goes back\n"
+        )
+    };
+    paused.map(line).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,5 +1,10 @@
 //! The output of `wharf apply` and `wharf diff`: planned and completed changes.
 
+use client::{
+    display, policy,
+    status::decoded,
+    text::{count, printable},
+};
 use manifest::{Change, DeclaredNamespace, Manifest, NamespaceManifest, Style};
 use model::{Namespace, Service, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind};
 use owo_colors::OwoColorize;
@@ -10,12 +15,8 @@ use proto::{
 use serde_json::{Value as Json, json};
 use similar::{ChangeTag, TextDiff};
 
-use super::{
-    comparison::{compare, listed},
-    display, policy,
-    text::{count, printable},
-};
-use crate::{cluster_status::decoded, exit::Failure};
+use super::comparison::{compare, listed};
+use crate::exit::Failure;
 
 /// How a new service is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +139,7 @@ pub fn namespace_json(manifest: &NamespaceManifest, result: &v1::NamespaceResult
         "kind": "Namespace",
         "metadata": { "name": result.name },
         "outcome": outcome(result.outcome()),
-        "changes": namespace_changes(manifest, result)?.into_iter().map(change_json).collect::<Vec<_>>(),
+        "changes": namespace_changes(manifest, result)?.into_iter().map(client::views::change).collect::<Vec<_>>(),
     }))
 }
 
@@ -218,7 +219,7 @@ pub fn value_set_done(result: &v1::ValueSetResult) -> Result<String, Failure> {
 }
 
 fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
-    decoded(result.set.clone().unwrap_or_default().try_into())
+    Ok(decoded(result.set.clone().unwrap_or_default().try_into())?)
 }
 
 /// The planned change of a service. There is no manifest if only its configs or secrets change.
@@ -236,7 +237,7 @@ pub fn service_json(manifest: Option<&Manifest>, result: &v1::ApplyResult) -> Re
         "outcome": outcome(result.outcome()),
         "revision": result.revision,
         "rollout": result.rollout,
-        "changes": changes.into_iter().map(change_json).collect::<Vec<_>>(),
+        "changes": changes.into_iter().map(client::views::change).collect::<Vec<_>>(),
     }))
 }
 
@@ -249,10 +250,6 @@ pub fn value_set_json(result: &v1::ValueSetResult) -> Result<Json, Failure> {
         "outcome": outcome(result.outcome()),
         "changes": result.changes.iter().map(|change| json!({ "path": format!("data.{}", change.key) })).collect::<Vec<_>>(),
     }))
-}
-
-pub(super) fn change_json(change: Change) -> Json {
-    json!({ "path": change.path, "old": change.old, "new": change.new })
 }
 
 fn outcome(outcome: Outcome) -> &'static str {

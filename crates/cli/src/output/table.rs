@@ -46,7 +46,7 @@ impl Table {
         if let Some(width) = layout.width {
             wrap_last_column(&mut table, width);
         }
-        super::text::lines(table.lines().map(|line| line.trim_end().to_owned()))
+        client::text::lines(table.lines().map(|line| line.trim_end().to_owned()))
     }
 }
 

@@ -1,18 +1,15 @@
 //! The tables of `wharf get`, `rollout history`, `events` and `image ls`.
 
+use client::{
+    display::{self, or_dash, text_or_dash},
+    namespaces::NamespaceView,
+    policy,
+    status::{EventView, NodeView, ReplicaView, ServiceView},
+};
 use model::{ContainerObserved, Revision, Timestamp, ValueSet};
 use proto::v1;
 
-use super::{
-    clock::Clock,
-    display::{self, or_dash},
-    policy,
-    table::Table,
-};
-use crate::{
-    cluster_status::{EventView, NodeView, ReplicaView, ServiceView},
-    namespaces::NamespaceView,
-};
+use super::{clock::Clock, table::Table};
 
 /// The set of columns: `Wide` is for `-o wide`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,9 +96,9 @@ pub fn value_sets(found: &[(ValueSet, &v1::ValueSetStatus)], clock: &Clock, widt
     let row = |(set, found): &(ValueSet, &v1::ValueSetStatus)| {
         let normal = vec![
             set.key.qualified_name(),
-            or_dash(Some(display::keys(found.sizes.keys())).filter(|keys| !keys.is_empty())),
+            text_or_dash(&display::keys(found.sizes.keys())),
             model::Bytes(found.sizes.values().sum()).roughly(),
-            or_dash(Some(display::users(&found.users)).filter(|users| !users.is_empty())),
+            text_or_dash(&display::users(&found.users)),
             clock.age(set.changed_at),
         ];
         width.cells(normal, || vec![clock.age(set.created_at)])
@@ -152,7 +149,7 @@ pub fn nodes(found: &[&NodeView], clock: &Clock, width: Width) -> Table {
                 or_dash(used.map(|used| used.memory.roughly())),
                 info.address.to_string(),
                 info.id.to_string(),
-                or_dash(Some(labels.join(",")).filter(|labels| !labels.is_empty())),
+                text_or_dash(&labels.join(",")),
             ]
         })
     };
@@ -177,7 +174,7 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
             replicas.to_string(),
             clock.age(revision.created_at),
             image.reference.clone(),
-            or_dash(Some(reason).filter(|reason| !reason.is_empty())),
+            text_or_dash(reason),
         ];
         width.cells(normal, || vec![revision.hash.to_string(), or_dash(image.digest.as_ref())])
     };
@@ -208,20 +205,18 @@ pub fn images(images: &[v1::Image], clock: &Clock, width: Width) -> Table {
         let nodes: Vec<&str> =
             same.iter().map(|image| image.node_name.as_str()).filter(|name| !name.is_empty()).collect();
         let nodes = match nodes.len() {
-            0 => display::NOTHING.to_owned(),
             count if count > NODES_NAMED && width == Width::Normal => format!("{count} nodes"),
-            _ => nodes.join(", "),
+            _ => text_or_dash(&nodes.join(", ")),
         };
         let earlier = image.kept_for.iter().map(|service| format!("{service} (earlier revision)"));
         let users: Vec<String> = image.used_by.iter().cloned().chain(earlier).collect();
-        let users = Some(users.join(", ")).filter(|users| !users.is_empty());
         vec![
             image.reference.clone(),
             digest.to_owned(),
             display::or_dash(Some(image.size_bytes).filter(|bytes| *bytes > 0).map(display::size)),
             age,
             nodes,
-            users.unwrap_or_else(|| display::NOTHING.to_owned()),
+            text_or_dash(&users.join(", ")),
         ]
     };
     let head = ["IMAGE", "DIGEST", "SIZE", "AGE", "NODES", "USED BY"];

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
+use client::display::size;
 use tokio::{pin, time::sleep};
 
 use super::{
-    display::size,
     eprint,
     progress::{Progress, Step},
 };

@@ -13,10 +13,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::server::{end_with_parent, stop_signal};
 use crate::{
-    args, demo_image,
-    exit::{Code, Failure},
-    memory,
-    process_lock::ProcessLock,
+    args, demo,
+    exit::{Code, Failure, OrFail as _},
+    host::{memory, process_lock::ProcessLock},
 };
 
 /// How long SIGTERM waits for a SIGPWR that was sent before it.
@@ -45,8 +44,7 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     let kept_sockets = KeptSockets::take();
     let containers =
         runtime::Config { state_dir: args.run.join("containers"), cgroup_parent: args.prefix.clone() };
-    let runtime = runtime::Runtime::fork(containers);
-    let runtime = runtime.map_err(|error| Failure::new("the launcher cannot be started").caused_by(error))?;
+    let runtime = runtime::Runtime::fork(containers).or_fail("the launcher cannot be started")?;
     crate::output::logging::start(args.log.format);
     memory::disable_huge_pages();
     // After the fork, because the launcher survives for a moment if this process is killed, and would keep the lock.
@@ -56,7 +54,7 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     let config = config(args)?;
     let mut tokio = tokio::runtime::Builder::new_multi_thread();
     let tokio = tokio.worker_threads(2).max_blocking_threads(BLOCKING_THREADS).enable_all().build();
-    let tokio = tokio.map_err(|error| Failure::new("the agent cannot start").caused_by(error))?;
+    let tokio = tokio.or_fail("the agent cannot start")?;
     let stop = async move {
         match (stop_now, stop_on_exit) {
             (false, _) => shutdown().await,
@@ -67,7 +65,7 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     tokio.spawn(memory::release_code_pages());
     let result = tokio.block_on(async { agent::run(config, runtime, kept_sockets, stop).await });
     tokio.shutdown_background();
-    result.map_err(|error| Failure::new("the agent ended").caused_by(error))?;
+    result.or_fail("the agent ended")?;
     Ok(Code::Done.into())
 }
 
@@ -93,7 +91,7 @@ async fn shutdown() -> agent::Shutdown {
 /// Two agents with the same prefix would use the same bridge and firewall table.
 fn take_lock(prefix: &str) -> Result<ProcessLock, Failure> {
     let taken = ProcessLock::try_acquire(&ProcessLock::agent(prefix));
-    let taken = taken.map_err(|error| Failure::new("cannot acquire the agent's lock").caused_by(error))?;
+    let taken = taken.or_fail("cannot acquire the agent's lock")?;
     taken.ok_or_else(|| {
         let failure =
             Failure::new(format!("an agent with the prefix {prefix:?} is already running on this machine"));
@@ -104,9 +102,8 @@ fn take_lock(prefix: &str) -> Result<ProcessLock, Failure> {
 /// Imports the demo images before the agent opens the store, so that its first report contains them. If that fails, for
 /// example because the disk is full, the agent still manages its replicas.
 fn import_demo_images(args: &args::Agent) -> Result<(), Failure> {
-    let store = image::Store::open(&args.data.join("images"));
-    let store = store.map_err(|error| Failure::new("the image store cannot be opened").caused_by(error))?;
-    if let Err(error) = demo_image::import(&store, &args.data.join("demo-image")) {
+    let store = image::Store::open(&args.data.join("images")).or_fail("the image store cannot be opened")?;
+    if let Err(error) = demo::image::import(&store, &args.data.join("demo-image")) {
         let error: &(dyn std::error::Error + 'static) = &error;
         tracing::error!(error, "cannot create the demo image; the agent retries at its next start");
     }
@@ -115,9 +112,8 @@ fn import_demo_images(args: &args::Agent) -> Result<(), Failure> {
 
 fn config(args: args::Agent) -> Result<Config, Failure> {
     let name = args.name.unwrap_or_else(host_name);
-    let bad_name = |error| Failure::new(format!("--name {name:?} is not a valid node name")).caused_by(error);
     Ok(Config {
-        name: Name::new(&name).map_err(bad_name)?,
+        name: Name::new(&name).or_fail(format!("--name {name:?} is not a valid node name"))?,
         labels: Default::default(),
         server: match Config::trust_dir(&args.data).exists() {
             true => ServerAddress::Joined,
@@ -148,12 +144,10 @@ fn registries(args: args::Registries) -> Result<agent::Registries, Failure> {
         client.mirrors.entry(domain.to_owned()).or_default().push(url.to_owned());
     }
     if let Some(path) = args.authorities {
-        let unreadable = |error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);
-        client.extra_authorities = std::fs::read(&path).map_err(unreadable)?;
+        client.extra_authorities = std::fs::read(&path).or_cannot("read", &path)?;
     }
     let proxies = registry::Proxies::from_variables(|name| std::env::var(name).ok());
-    client.proxies =
-        proxies.map_err(|error| Failure::new("a proxy environment variable is invalid").caused_by(error))?;
+    client.proxies = proxies.or_fail("a proxy environment variable is invalid")?;
     let allowed = match args.allowed.as_slice() {
         [] => None,
         [none] if none == "none" => Some(Default::default()),

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use client::{Client, query, status::decoded};
 use manifest::{Manifest, Manifests, NamespaceManifest, ValueSetManifest};
 use model::{Generation, RevisionNumber, Service, ServiceKey, ServiceSpec, Version};
 use owo_colors::OwoColorize;
@@ -17,22 +18,19 @@ use serde_json::Value as Json;
 
 use crate::{
     args::{self, Global},
-    cluster_status::decoded,
-    connect::{Client, connect},
+    connect::connect,
     exit::{Code, Failure},
+    host::ports,
     manifests,
     output::{
         plan::{self as changes, Detail},
         report, say,
     },
-    ports, query, subfolders,
     wait::{self, WaitTarget},
 };
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
-    let files = subfolders::expand(args.files, args.subfolders)?;
-    let mut manifests = manifests::read(global, &files, &args.variables)?;
-    manifests::replace_images(global, &mut manifests, args.images)?;
+    let manifests = manifests::read_named(global, args.manifests)?;
     let client = &mut connect(global).await?;
     if args.dry_run {
         let plan = plan(client, manifests, &mut None).await?;

@@ -2,27 +2,25 @@
 
 use std::time::Duration;
 
-use model::Timestamp;
+use client::{ClusterClient, views};
 use proto::v1;
-use serde_json::{Value as Json, json};
 
-use super::cluster::Client;
 use crate::{
     args::Authority,
     exit::{Code, Failure},
     output::{
-        clock::{self, Clock, utc},
+        clock::{self, Clock},
         print, say,
     },
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub async fn run(client: &mut Client, verb: Authority) -> Result<Code, Failure> {
+pub async fn run(client: &mut ClusterClient, verb: Authority) -> Result<Code, Failure> {
     match verb {
         Authority::Status(format) => {
-            let seen = get_authority(client).await?;
-            print(&format.output.render(&to_json(&seen), || described(&seen))?)?;
+            let seen = views::authority(get_authority(client).await?);
+            print(&format.output.render(&seen, || described(&seen))?)?;
             Ok(Code::Done)
         }
         Authority::Certificate => {
@@ -50,18 +48,18 @@ pub async fn run(client: &mut Client, verb: Authority) -> Result<Code, Failure> 
 
 /// Prints each step of a rotation once, with the hosts that it waits for. The rotation continues if this is
 /// interrupted.
-async fn follow(client: &mut Client, before: &v1::GetAuthorityResponse) -> Result<(), Failure> {
+async fn follow(client: &mut ClusterClient, before: &v1::GetAuthorityResponse) -> Result<(), Failure> {
     let mut printed = String::new();
     loop {
-        let seen = get_authority(client).await?;
+        let seen = views::authority(get_authority(client).await?);
         let now = match &seen.rotation {
-            None if seen.pin == before.pin => {
+            None if seen.ca == before.pin => {
                 return Err(Failure::new("the rotation was cancelled; the CA remains unchanged"));
             }
             None => {
                 say(format_args!(
                     "the new CA is {}; earlier join tokens and access tokens no longer work",
-                    seen.pin
+                    seen.ca
                 ));
                 return Ok(());
             }
@@ -75,8 +73,8 @@ async fn follow(client: &mut Client, before: &v1::GetAuthorityResponse) -> Resul
     }
 }
 
-fn step(rotation: &v1::AuthorityRotation) -> String {
-    let doing = match rotation.new_one_signs {
+fn step(rotation: &views::Rotation) -> String {
+    let doing = match rotation.new_ca_signs {
         false => "hosts are starting to trust the new CA",
         true => "hosts are getting certificates from the new CA",
     };
@@ -86,30 +84,18 @@ fn step(rotation: &v1::AuthorityRotation) -> String {
     }
 }
 
-async fn get_authority(client: &mut Client) -> Result<v1::GetAuthorityResponse, Failure> {
+async fn get_authority(client: &mut ClusterClient) -> Result<v1::GetAuthorityResponse, Failure> {
     Ok(client.get_authority(v1::GetAuthorityRequest {}).await?.into_inner())
 }
 
-fn to_json(seen: &v1::GetAuthorityResponse) -> Json {
-    json!({
-        "ca": seen.pin,
-        "expiresAt": utc(Timestamp(seen.expires_at_unix_ms)),
-        "rotation": seen.rotation.as_ref().map(|rotation| json!({
-            "newCaSigns": rotation.new_one_signs,
-            "otherCa": rotation.other_pin,
-            "waitsFor": rotation.waits_for,
-        })),
-    })
-}
-
-fn described(seen: &v1::GetAuthorityResponse) -> String {
-    let until = Clock::at(clock::now()).expiry(Some(Timestamp(seen.expires_at_unix_ms)));
-    let mut text = format!("CA         {}\nexpires    {until}\n", seen.pin);
+fn described(seen: &views::Authority) -> String {
+    let until = Clock::at(clock::now()).expiry(Some(seen.expires_at.0));
+    let mut text = format!("CA         {}\nexpires    {until}\n", seen.ca);
     match &seen.rotation {
         None => text += "rotation   none\n",
         Some(rotation) => {
-            let other = if rotation.new_one_signs { "old CA" } else { "new CA" };
-            text += &format!("{other:<9}  {}\nrotation   {}\n", rotation.other_pin, step(rotation));
+            let other = if rotation.new_ca_signs { "old CA" } else { "new CA" };
+            text += &format!("{other:<9}  {}\nrotation   {}\n", rotation.other_ca, step(rotation));
         }
     }
     text

@@ -2,26 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use model::{MemberId, Settings, Timestamp, TokenId};
-use proto::v1::{self, HostRole, MemberPart, cluster_client::ClusterClient};
-use serde_json::{Value as Json, json};
+use client::{ClusterClient, Consistency, views};
+use model::{MemberId, Settings};
+use proto::v1::{self, HostRole, MemberPart};
 
 use super::{authority, members, recovery};
 use crate::{
     args::{Cluster, ClusterSettings, Global, ListOptions, NewToken, Output, Token},
     connect,
-    exit::{Code, Failure},
+    exit::{Code, Failure, OrFail as _},
     output::{
-        clock::{self, Clock, utc},
+        clock::{self, Clock},
         format::List,
         print, say,
-        table::Table,
-        text::nearest,
     },
-    retry::RetryChannel,
 };
-
-pub(super) type Client = ClusterClient<RetryChannel>;
 
 pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
     let verb = match verb {
@@ -31,7 +26,7 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
         Cluster::Lock(lock) => return recovery::lock(lock),
         verb => verb,
     };
-    let mut client = connect::cluster(global).await?;
+    let mut client = connect::connect(global).await?.cluster();
     match verb {
         Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_) => {
             unreachable!("they need no server, and were handled before")
@@ -76,7 +71,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-async fn status(client: &mut Client, global: &Global, output: &Output) -> Result<Code, Failure> {
+async fn status(client: &mut ClusterClient, global: &Global, output: &Output) -> Result<Code, Failure> {
     let began = Instant::now();
     let mut seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
     while seen.server.is_some() && seen.leader.is_none() && began.elapsed() < ELECTION_TIMEOUT {
@@ -85,7 +80,7 @@ async fn status(client: &mut Client, global: &Global, output: &Output) -> Result
     }
     if seen.leader.is_some() && seen.leader != seen.server {
         let asked = async {
-            let mut leader = connect::cluster_of_leader(global).await?;
+            let mut leader = connect::connect_now(global, Consistency::Leader).await?.cluster();
             Ok::<_, Failure>(leader.get_cluster(v1::GetClusterRequest {}).await?.into_inner())
         };
         // If the leader does not answer, the view of this server is shown.
@@ -93,18 +88,18 @@ async fn status(client: &mut Client, global: &Global, output: &Output) -> Result
             seen = of_leader;
         }
     }
-    print(&output.render(&members::status_json(&seen), || members::status(&seen))?)?;
+    print(&output.render(&views::cluster(&seen), || members::status(&seen))?)?;
     Ok(Code::Done)
 }
 
 /// Waits for the end of an election, and returns the name of the leader.
-async fn elected_leader(client: &mut Client) -> Result<String, Failure> {
+async fn elected_leader(client: &mut ClusterClient) -> Result<String, Failure> {
     const TIMEOUT: Duration = Duration::from_secs(30);
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
     let began = Instant::now();
     while began.elapsed() < TIMEOUT {
         let seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
-        if let Some(leader) = members::leader(&seen) {
+        if let Some(leader) = views::cluster(&seen).leader {
             return Ok(leader);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -118,7 +113,7 @@ fn is_meant(member: &v1::Member, wanted: &str) -> bool {
 }
 
 /// Finds a member by name or ID. Returns its ID and name.
-async fn find(client: &mut Client, wanted: &str) -> Result<(u64, String), Failure> {
+async fn find(client: &mut ClusterClient, wanted: &str) -> Result<(u64, String), Failure> {
     let seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
     let known: Vec<&v1::Member> = seen
         .members
@@ -135,15 +130,13 @@ async fn find(client: &mut Client, wanted: &str) -> Result<(u64, String), Failur
         }
         (None, _) => {
             let failure = Failure::new(format!("there is no server {wanted}"));
-            Err(match nearest(wanted, known.iter().map(|member| member.name.as_str())) {
-                Some(near) => failure.help(format!("did you mean {near}?")),
-                None => failure.help("list the servers with `wharf cluster members`"),
-            })
+            let failure = failure.help("list the servers with `wharf cluster members`");
+            Err(failure.suggest(wanted, known.iter().map(|member| member.name.as_str())))
         }
     }
 }
 
-async fn settings(client: &mut Client, wanted: ClusterSettings) -> Result<Code, Failure> {
+async fn settings(client: &mut ClusterClient, wanted: ClusterSettings) -> Result<Code, Failure> {
     let request = v1::ChangeSettingsRequest {
         node_lost_after_ms: wanted.node_lost_after.map(|after| after.as_millis() as u64),
         replica_range: wanted.replica_range.map(Into::into),
@@ -153,8 +146,7 @@ async fn settings(client: &mut Client, wanted: ClusterSettings) -> Result<Code, 
     }
     let settings =
         client.get_settings(v1::GetSettingsRequest {}).await?.into_inner().settings.unwrap_or_default();
-    let settings = Settings::try_from(settings)
-        .map_err(|error| Failure::new("the settings cannot be read").caused_by(error))?;
+    let settings = Settings::try_from(settings).or_fail("the settings cannot be read")?;
     if wanted.replica_range.is_some_and(|range| range != settings.replica_range) {
         return Err(Failure::new(
             "the leader has an earlier version, which does not support --replica-range",
@@ -162,13 +154,17 @@ async fn settings(client: &mut Client, wanted: ClusterSettings) -> Result<Code, 
         .help("upgrade all servers first: deploy/upgrade.md"));
     }
     let (lost_after, range) = (settings.node_lost_after, settings.replica_range.range());
-    let json = json!({ "nodeLostAfterMs": lost_after.0, "replicaRange": range.to_string() });
     let text = || format!("node lost after  {lost_after}\nreplica range    {range}\n");
-    print(&wanted.format.output.render(&json, text)?)?;
+    print(&wanted.format.output.render(&views::settings(&settings), text)?)?;
     Ok(Code::Done)
 }
 
-async fn set_part(client: &mut Client, server: &str, part: MemberPart, done: &str) -> Result<Code, Failure> {
+async fn set_part(
+    client: &mut ClusterClient,
+    server: &str,
+    part: MemberPart,
+    done: &str,
+) -> Result<Code, Failure> {
     let (id, name) = find(client, server).await?;
     client.set_member_part(v1::SetMemberPartRequest { id, part: part.into() }).await?;
     say(format_args!("server {name} {done}"));
@@ -176,7 +172,7 @@ async fn set_part(client: &mut Client, server: &str, part: MemberPart, done: &st
 }
 
 /// Succeeds also if the server was removed before, so that the command can be repeated.
-async fn remove(client: &mut Client, server: &str) -> Result<Code, Failure> {
+async fn remove(client: &mut ClusterClient, server: &str) -> Result<Code, Failure> {
     let seen = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner();
     let named: Vec<&v1::Member> =
         seen.members.iter().filter_map(|m| m.member.as_ref()).filter(|m| is_meant(m, server)).collect();
@@ -187,7 +183,7 @@ async fn remove(client: &mut Client, server: &str) -> Result<Code, Failure> {
     set_part(client, server, MemberPart::Removed, "is removed").await
 }
 
-async fn token(client: &mut Client, verb: Token) -> Result<Code, Failure> {
+async fn token(client: &mut ClusterClient, verb: Token) -> Result<Code, Failure> {
     match verb {
         Token::Create(new) => create(client, new, false).await,
         Token::Rotate(new) => create(client, new, true).await,
@@ -204,7 +200,7 @@ async fn token(client: &mut Client, verb: Token) -> Result<Code, Failure> {
     }
 }
 
-async fn create(client: &mut Client, new: NewToken, replaces_others: bool) -> Result<Code, Failure> {
+async fn create(client: &mut ClusterClient, new: NewToken, replaces_others: bool) -> Result<Code, Failure> {
     let role: model::HostRole = new.role.into();
     let request = v1::CreateJoinTokenRequest {
         role: HostRole::from(role).into(),
@@ -218,31 +214,10 @@ async fn create(client: &mut Client, new: NewToken, replaces_others: bool) -> Re
     Ok(Code::Done)
 }
 
-fn tokens_list(mut tokens: Vec<v1::JoinToken>, options: &ListOptions) -> Result<List, Failure> {
-    let id = |token: &v1::JoinToken| TokenId(token.id).to_string();
-    let expiry = |token: &v1::JoinToken| token.expires_at_unix_ms.map(Timestamp);
-    let to_json = |token: &v1::JoinToken| -> Json {
-        json!({
-            "id": id(token), "role": role(token), "expiresAt": expiry(token).map(utc), "usesLeft": token.uses_left,
-        })
-    };
-    let clock = Clock::at(clock::now());
-    let row = |token: &v1::JoinToken| {
+fn tokens_list(tokens: Vec<v1::JoinToken>, options: &ListOptions) -> Result<List, Failure> {
+    let (tokens, clock) = (tokens.into_iter().map(views::join_token).collect(), Clock::at(clock::now()));
+    options.list(tokens, &["ID", "ROLE", "USES LEFT", "EXPIRES"], |token| {
         let uses = token.uses_left.map_or_else(|| "any".to_owned(), |left| left.to_string());
-        vec![id(token), role(token).to_owned(), uses, clock.expiry(expiry(token))]
-    };
-    options.sort(&mut tokens, to_json)?;
-    Ok(List {
-        names: tokens.iter().map(id).collect(),
-        json: tokens.iter().map(to_json).collect(),
-        table: Table::new(&["ID", "ROLE", "USES LEFT", "EXPIRES"], tokens.iter().map(row).collect()),
+        vec![token.id.clone(), token.role.to_owned(), uses, clock.expiry(token.expires_at.map(|at| at.0))]
     })
-}
-
-fn role(token: &v1::JoinToken) -> &'static str {
-    match token.role() {
-        HostRole::Server => "server",
-        HostRole::Agent => "agent",
-        HostRole::Unspecified => "unknown",
-    }
 }

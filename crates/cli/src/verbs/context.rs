@@ -12,8 +12,8 @@ use zeroize::Zeroizing;
 use crate::{
     args::{self, ListOptions, Output},
     contexts::{self, Context, Contexts},
-    exit::{Code, Failure},
-    hidden_input,
+    credentials::hidden_input,
+    exit::{Code, Failure, OrFail as _},
     output::{format::List, print, say, table::Table},
 };
 
@@ -57,8 +57,7 @@ fn add(add: args::AddContext) -> Result<(), Failure> {
     let (token, token_file) = match add.token_file.as_os_str() == "-" {
         true => (Some(read_token()?), None),
         false => {
-            let path = std::path::absolute(&add.token_file);
-            let path = path.map_err(|error| Failure::new("--token-file cannot be found").caused_by(error))?;
+            let path = std::path::absolute(&add.token_file).or_fail("--token-file cannot be found")?;
             (None, Some(path))
         }
     };
@@ -90,8 +89,7 @@ fn read_token() -> Result<Zeroizing<String>, Failure> {
         stdin.lock().take(16 << 10).read_to_end(&mut bytes).map_err(unreadable)?;
         contexts::token_text(&bytes)
     };
-    let token = AccessTokenText::parse(&text)
-        .map_err(|error| Failure::new("standard input contains no valid access token").caused_by(error))?;
+    let token = AccessTokenText::parse(&text).or_fail("standard input contains no valid access token")?;
     Ok(token.reveal())
 }
 

@@ -5,6 +5,11 @@ mod archive;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use client::{
+    Client,
+    exec_stream::{self, ExecStream},
+    query,
+};
 use proto::v1::{
     self, ReplicaSelector,
     exec_output::{Output, exited::How},
@@ -13,12 +18,9 @@ use proto::v1::{
 use tokio::sync::mpsc;
 
 use crate::{
-    args::{self, Global},
-    connect::Client,
-    exec_stream::{self, ExecStream},
-    exit::{Code, Failure},
-    query,
-    target::Target,
+    args::{self, Global, target::Target},
+    exit::{Code, Failure, OrFail as _},
+    lookup,
 };
 use archive::{Chunks, pack, unpack};
 
@@ -89,21 +91,17 @@ impl Container {
     async fn of(
         client: &mut Client,
         global: &Global,
-        mut target: Target,
+        target: Target,
         container: Option<String>,
     ) -> Result<Container, Failure> {
-        query::settle(client, [&mut target]).await;
-        let key = target.key(&global.namespace);
+        let key = lookup::key(client, global, &target).await;
         let replicas = query::service(client, &key).await?.service.spec.replicas;
         if target.slot.is_none() && replicas > 1 {
             let failure = Failure::new(format!("service {key} has {replicas} replicas"));
             return Err(failure.help(format!("name one of them: {key}.1")));
         }
-        let (namespace, service) = (key.namespace.to_string(), key.name.to_string());
         let replica = target.selector().or(Some(ReplicaSelector { replica: Some(Replica::Slot(1)) }));
-        Ok(Container {
-            start: v1::ExecStart { namespace, service, replica, container, ..Default::default() },
-        })
+        Ok(Container { start: v1::ExecStart { container, ..exec_stream::start(&key, replica) } })
     }
 
     /// Runs a command as root, which can read and set all owners.
@@ -115,12 +113,11 @@ impl Container {
     }
 
     async fn copy_out(&self, client: &mut Client, path: &str, to: PathBuf) -> Result<(), Failure> {
-        let unwritable = |error| Failure::new(format!("cannot write {}", to.display())).caused_by(error);
         let (parent, name) = split(path);
         // Only a folder can get the content of a folder.
         let is_created = name == "." && !to.exists();
         if is_created {
-            std::fs::create_dir(&to).map_err(unwritable)?;
+            std::fs::create_dir(&to).or_cannot("write", &to)?;
         }
         let renamed = rename(&to, to.is_dir())?;
         if !renamed.folder.is_dir() {
@@ -131,7 +128,7 @@ impl Container {
             // Fails if some files have been copied.
             let _ = std::fs::remove_dir(&to);
         }
-        copied?.map_err(unwritable)
+        copied?.or_cannot("write", &to)
     }
 
     /// Copies a file or folder with this parent and name. The inner result is that of writing the copy.
@@ -148,15 +145,13 @@ impl Container {
         let unpacking = tokio::task::spawn_blocking(move || unpack(Chunks::new(receive), &renamed));
         let ended = finish(output, Some(send)).await?;
         drop(input);
-        let unpacked =
-            unpacking.await.map_err(|error| Failure::new("copying has failed").caused_by(error))?;
+        let unpacked = unpacking.await.or_fail("copying has failed")?;
         check(&ended, path)?;
         Ok(unpacked)
     }
 
     async fn copy_in(&self, client: &mut Client, from: PathBuf, path: &str) -> Result<(), Failure> {
-        let unreadable = |error| Failure::new(format!("cannot read {}", from.display())).caused_by(error);
-        std::fs::symlink_metadata(&from).map_err(unreadable)?;
+        std::fs::symlink_metadata(&from).or_cannot("read", &from)?;
         let is_folder = self.exec(client, &["test", "-d", path]).await?;
         let is_folder = match finish(is_folder.output, None).await? {
             Ended { code: 0, .. } => true,
@@ -166,7 +161,7 @@ impl Container {
         let Renamed { folder, name } = rename(Path::new(path), is_folder)?;
         let own_name = match names_content(&from) {
             true => Some(PathBuf::new()),
-            false => std::path::absolute(&from).map_err(unreadable)?.file_name().map(PathBuf::from),
+            false => std::path::absolute(&from).or_cannot("read", &from)?.file_name().map(PathBuf::from),
         };
         let name = name.or(own_name).ok_or_else(|| Failure::new("a file system cannot be copied"))?;
         let folder = folder.to_string_lossy().into_owned();
@@ -174,10 +169,10 @@ impl Container {
         let source = from.clone();
         let packing = tokio::task::spawn_blocking(move || pack(&source, &name, input));
         let ended = finish(output, None).await?;
-        let packed = packing.await.map_err(|error| Failure::new("copying has failed").caused_by(error))?;
+        let packed = packing.await.or_fail("copying has failed")?;
         // If tar has failed, it has also stopped to read.
         check(&ended, path)?;
-        packed.map_err(unreadable)
+        packed.or_cannot("read", &from)
     }
 }
 

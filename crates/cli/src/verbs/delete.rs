@@ -4,21 +4,26 @@ mod only_copies;
 
 use std::collections::BTreeSet;
 
+use client::{
+    Client, namespaces,
+    query::{self, StatusQuery},
+    value_sets,
+};
 use manifest::Manifests;
 use model::{Name, ServiceKey, ValueSetKey};
 use proto::v1;
 
 use crate::{
-    args::{self, Global, leading_kind, with_kind},
-    connect::{Client, connect},
+    args::{
+        self, Global, leading_kind,
+        target::{ObjectTarget, Target},
+        with_kind,
+    },
+    connect::connect,
     exit::{Code, Failure},
-    manifests, namespaces,
+    lookup::{self, Named},
+    manifests::{self, subfolders},
     output::say,
-    query::{self, StatusQuery},
-    subfolders,
-    target::{ObjectTarget, Target},
-    value_sets::{self, Named},
-    verbs::describe::is_service,
     wait::{self, WaitTarget},
 };
 
@@ -57,7 +62,7 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
         namespaces: namespaces.iter().map(Name::to_string).collect(),
     };
     if let Err(status) = client.delete(request).await {
-        return Err(query::explain_refusal(client, &services, status).await);
+        return Err(query::explain_refusal(client, &services, status).await.into());
     }
     value_sets.iter().for_each(|set| say(format_args!("{set} deleted")));
     kept.iter().for_each(say);
@@ -135,15 +140,17 @@ async fn objects(
     for name in names {
         match name {
             ObjectTarget::Service(mut target) => {
-                query::settle(client, [&mut target]).await;
+                lookup::settle(client, [&mut target]).await;
                 services.push(service(global, &target)?);
             }
-            ObjectTarget::Namespace(target) => match is_service(client, global, &target.service).await? {
-                true => services.push(service(global, &target.service)?),
-                false => namespaces.push(target.name),
-            },
+            ObjectTarget::Namespace(target) => {
+                match lookup::is_service(client, &global.namespace, &target.service).await? {
+                    true => services.push(service(global, &target.service)?),
+                    false => namespaces.push(target.name),
+                }
+            }
             ObjectTarget::ValueSet(target) => {
-                match value_sets::resolve(client, &global.namespace, &target).await? {
+                match lookup::resolve(client, &global.namespace, &target).await? {
                     Named::ValueSet(_) => value_sets.push(target.key(&global.namespace)),
                     Named::Service(target) => services.push(service(global, &target)?),
                 }

@@ -1,25 +1,27 @@
 //! `wharf describe`: shows details of a service, a slot, a node, a config, a secret or a namespace, and answers whether a
 //! caller may connect to a service.
 
+use client::{
+    Client,
+    namespaces::{self, NamespaceView},
+    policy::{self, AskedPort},
+    query::{self, StatusQuery},
+    status::{ClusterStatus, ReplicaView},
+    value_sets::{self, Found},
+    views::{self, to_json},
+};
 use model::{Caller, NodeId, ServiceKey, Timestamp};
 use serde_json::Value as Json;
 
 use crate::{
-    args::{self, CallerArg, DescribeTarget, Global, Output},
-    cluster_status::{ClusterStatus, NodeView, ReplicaView},
-    connect::Client,
-    exit::{Code, Failure},
-    last_log_lines,
-    namespaces::{self, NamespaceView},
-    output::{
-        clock::Clock,
-        describe, eprint, json, notices,
-        policy::{self, AskedPort},
-        print,
+    args::{
+        self, CallerArg, DescribeTarget, Global, Output,
+        target::{ObjectTarget, Target},
     },
-    query::{self, StatusQuery},
-    target::{ObjectTarget, Target},
-    value_sets::{self, Found, Named},
+    exit::{Code, Failure},
+    lookup::{self, Named},
+    output::{clock::Clock, describe, eprint, notices, print},
+    wait::last_log_lines,
 };
 
 /// The maximum number of events to show.
@@ -57,12 +59,6 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Describe) -> 
     Ok(Code::Done)
 }
 
-/// Whether a text with the prefix of a kind names a service in a namespace that is called like the kind.
-pub async fn is_service(client: &mut Client, global: &Global, target: &Target) -> Result<bool, Failure> {
-    let key = target.key(&global.namespace);
-    Ok(!query::status(client, StatusQuery::named([&key])).await?.services.is_empty())
-}
-
 /// Prints whether a caller may connect to a service, and the rule or the default that decides.
 async fn may_connect(
     client: &mut Client,
@@ -75,26 +71,17 @@ async fn may_connect(
     let [DescribeTarget::Object(ObjectTarget::Service(target @ Target { slot: None, .. }))] = targets else {
         return Err(Failure::new("--from asks about the callers of a service; name one, such as web"));
     };
-    let mut target = target.clone();
-    query::settle(client, [&mut target]).await;
-    let key = target.key(&global.namespace);
-    let from = match from.clone() {
-        CallerArg::Service(mut from) => {
-            query::settle(client, [&mut from]).await;
-            Ok(from.key(&global.namespace))
-        }
-        CallerArg::Address(address) => Err(address),
+    let key = lookup::key(client, global, target).await;
+    let from = match from {
+        CallerArg::Service(from) => Ok(lookup::key(client, global, from).await),
+        CallerArg::Address(address) => Err(*address),
     };
     let answer = query::status(client, StatusQuery::named([&key].into_iter().chain(&from))).await?;
-    let Some(found) = answer.service(&key) else {
-        return Err(query::unknown_service(client, &key).await);
-    };
+    let found = query::require_service(client, &answer, &key).await?;
     eprint(&notices::text(&answer));
     let (name, caller) = match from {
         Ok(caller) => {
-            let Some(calling) = answer.service(&caller) else {
-                return Err(query::unknown_service(client, &caller).await);
-            };
+            let calling = query::require_service(client, &answer, &caller).await?;
             let address = |replica: &ReplicaView| Some(replica.observed.as_ref()?.address?.into());
             let addresses = calling.replicas.iter().filter_map(address).collect();
             (format!("service {caller}"), Caller { service: Some(caller), addresses })
@@ -102,7 +89,7 @@ async fn may_connect(
         Err(address) => (format!("address {address}"), Caller { service: None, addresses: vec![address] }),
     };
     let answer = policy::answer(found, &caller, port).map_err(Failure::new)?;
-    print(&output.render(&answer.json(&caller), || answer.text(&name) + "\n")?)?;
+    print(&output.render(&answer, || answer.text(&name) + "\n")?)?;
     Ok(Code::Done)
 }
 
@@ -119,20 +106,20 @@ async fn resolve(client: &mut Client, global: &Global, target: DescribeTarget) -
         DescribeTarget::Node(name) => return Ok(Described::Node(name)),
         DescribeTarget::Object(ObjectTarget::Service(target)) => target,
         DescribeTarget::Object(ObjectTarget::Namespace(target)) => {
-            if !is_service(client, global, &target.service).await? {
+            if !lookup::is_service(client, &global.namespace, &target.service).await? {
                 let (found, now) = namespaces::get(client, &target.name).await?;
                 return Ok(Described::Namespace(Box::new(found), now));
             }
             target.service
         }
         DescribeTarget::Object(ObjectTarget::ValueSet(target)) => {
-            match value_sets::resolve(client, &global.namespace, &target).await? {
+            match lookup::resolve(client, &global.namespace, &target).await? {
                 Named::ValueSet(found) => return Ok(Described::ValueSet(found)),
                 Named::Service(target) => target,
             }
         }
     };
-    query::settle(client, [&mut target]).await;
+    lookup::settle(client, [&mut target]).await;
     Ok(Described::Service(target))
 }
 
@@ -142,26 +129,19 @@ async fn json_of(client: &mut Client, global: &Global, object: &Described) -> Re
         Described::Node(name) => {
             let answer = query::status(client, StatusQuery::nodes()).await?;
             eprint(&notices::text(&answer));
-            Ok(json::node(find_node(&answer, name)?))
+            Ok(to_json(views::node(query::require_node(&answer, name)?)))
         }
         Described::Service(target) => {
             let (found, answer) = query::service_with_status(client, &target.key(&global.namespace)).await?;
             eprint(&notices::text(&answer));
-            let Some(slot) = target.slot else { return Ok(json::service(&found)) };
-            let in_slot = found.replicas.iter().filter(|found| found.replica.slot.get() == slot);
-            let in_slot: Vec<Json> = in_slot.map(json::replica).collect();
-            if in_slot.is_empty() { Err(query::no_such_slot(&found, slot)) } else { Ok(in_slot.into()) }
+            let Some(slot) = target.slot else { return Ok(to_json(views::service(&found))) };
+            Ok(query::require_slot(&found, slot)?.into_iter().map(views::replica).map(to_json).collect())
         }
-        Described::ValueSet(found) => Ok(json::value_set(&value_sets::set(&found.status)?, &found.status)),
-        Described::Namespace(found, _) => Ok(json::namespace(found)),
+        Described::ValueSet(found) => {
+            Ok(to_json(views::value_set(&value_sets::set(&found.status)?, &found.status)))
+        }
+        Described::Namespace(found, _) => Ok(to_json(views::namespace(found))),
     }
-}
-
-fn find_node<'a>(answer: &'a ClusterStatus, name: &str) -> Result<&'a NodeView, Failure> {
-    answer.nodes.iter().find(|node| node.name() == name).ok_or_else(|| {
-        let known: Vec<&str> = answer.nodes.iter().map(NodeView::name).collect();
-        query::no_such_node(name, &known)
-    })
 }
 
 fn value_set(found: &Found) -> Result<(), Failure> {
@@ -171,7 +151,7 @@ fn value_set(found: &Found) -> Result<(), Failure> {
 
 async fn node(client: &mut Client, name: &str) -> Result<(), Failure> {
     let answer = query::status(client, StatusQuery::all()).await?;
-    let found = find_node(&answer, name)?;
+    let found = query::require_node(&answer, name)?;
     eprint(&notices::text(&answer));
     let id: NodeId = found.node.info.id;
     let all = answer.services.iter().flat_map(|service| &service.replicas);
@@ -183,20 +163,15 @@ async fn service(client: &mut Client, global: &Global, target: &Target) -> Resul
     let key = target.key(&global.namespace);
     let events = target.slot.map_or(EVENT_LIMIT, |_| EVENT_LIMIT_FOR_SLOT);
     let answer = query::status(client, StatusQuery::named([&key]).with_events(events)).await?;
-    let Some(found) = answer.service(&key) else {
-        return Err(query::unknown_service(client, &key).await);
-    };
+    let found = query::require_service(client, &answer, &key).await?;
     eprint(&notices::text(&answer));
     let clock = Clock::at(answer.now);
     let Some(slot) = target.slot else {
         print(&describe::service(found, &answer.events, &clock))?;
         return print_last_lines(client, &answer, &key, last_log_lines::failures(found)).await;
     };
-    if !found.replicas.iter().any(|found| found.replica.slot.get() == slot) {
-        return Err(query::no_such_slot(found, slot));
-    }
+    let in_slot = query::require_slot(found, slot)?.into_iter();
     print(&describe::slot(found, slot, &answer.events, &clock))?;
-    let in_slot = found.replicas.iter().filter(|found| found.replica.slot.get() == slot);
     print_last_lines(client, &answer, &key, in_slot.filter_map(last_log_lines::of_replica).collect()).await
 }
 

@@ -8,14 +8,11 @@ use crate::{
     exit::{Code, Failure},
     manifests,
     output::{plan::Detail, print},
-    subfolders,
     verbs::apply,
 };
 
 pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
-    let files = subfolders::expand(args.files, args.subfolders)?;
-    let mut manifests = manifests::read(global, &files, &args.variables)?;
-    manifests::replace_images(global, &mut manifests, args.images)?;
+    let manifests = manifests::read_named(global, args.manifests)?;
     let plan = apply::plan(&mut connect(global).await?, manifests, &mut None).await?;
     let output = &args.format.output;
     let text = if output.is_data() {

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use client::text::count;
 use model::ReplicaRange;
 use owo_colors::OwoColorize;
 
 use crate::{
     args,
     exit::{Code, Failure},
-    output::{print, text::count},
+    output::print,
 };
 
 /// The result of one check.
@@ -42,7 +43,7 @@ pub fn run(args: args::Doctor) -> Result<Code, Failure> {
         return Err(Failure::new("the checks must run as root").help("use sudo"));
     }
     let findings = findings(&args.data);
-    let json = findings.iter().map(as_json).collect();
+    let json: Vec<_> = findings.iter().map(as_json).collect();
     print(&args.format.output.render(&json, || findings.iter().map(render).collect())?)?;
     let missing = findings.iter().filter(|finding| finding.status == Status::Missing).count();
     if missing > 0 {

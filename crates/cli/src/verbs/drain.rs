@@ -5,21 +5,23 @@ use std::{
     time::{Duration, Instant},
 };
 
+use client::{
+    Client,
+    query::StatusQuery,
+    status::{ClusterStatus, NodeView, ServiceView},
+    text::count,
+    volumes::{self, Listing, VolumeView},
+    watch::StatusWatch,
+};
 use model::Scheduling;
-use tokio::signal::unix::{SignalKind, signal};
 
-use super::volume::{self, Listing, Shown};
 use crate::{
-    cluster_status::{ClusterStatus, NodeView},
-    connect::Client,
     exit::{Code, Failure},
     output::{
         eprint,
         progress::{Progress, Step},
-        text::count,
     },
-    query::StatusQuery,
-    watch::StatusWatch,
+    signals::Signals,
 };
 
 /// The progress of one node.
@@ -31,12 +33,10 @@ enum NodeProgress {
 /// Waits until all nodes are empty. Ctrl-C ends only the waiting, not the drain.
 pub async fn wait(client: &mut Client, nodes: &[String], timeout: Duration) -> Result<Code, Failure> {
     // Listens before the first request, so that Ctrl-C never ends the process itself.
-    let interrupt = signal(SignalKind::interrupt());
-    let mut interrupt =
-        interrupt.map_err(|error| Failure::new("signals cannot be received").caused_by(error))?;
+    let mut interrupt = Signals::ctrl_c()?;
     tokio::select! {
         code = follow(client, nodes, timeout) => code,
-        _ = interrupt.recv() => {
+        _ = interrupt.next() => {
             eprint("\nstopped waiting; the drain continues, and can be cancelled with `wharf node uncordon`\n");
             Ok(Code::Interrupted)
         }
@@ -60,7 +60,7 @@ async fn follow(client: &mut Client, nodes: &[String], timeout: Duration) -> Res
                 return Ok(Code::DeadlinePassed);
             }
             // The status does not change while the volumes of a stopped service move.
-            Err(_) if checked.elapsed() >= volume::POLL_INTERVAL => {}
+            Err(_) if checked.elapsed() >= volumes::POLL_INTERVAL => {}
             Err(_) => {
                 progress.tick();
                 continue;
@@ -93,7 +93,7 @@ async fn node_progress(
     };
     Ok(match node.node.scheduling {
         Scheduling::Draining { .. } if node.replicas == 0 => {
-            volumes_left(&volume::list_again(client, None).await?, node)
+            volumes_left(&volumes::list_again(client, None).await?, node)
         }
         Scheduling::Draining { .. } => {
             let headline = format!("{} left", count(node.replicas, "replica"));
@@ -110,7 +110,7 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
     let there = listing.volumes.iter().filter(|shown| shown.volume.current.node == node.node.info.id);
     // The data on a node that is down cannot be read.
     let is_up = node.node.down_since.is_none();
-    let (moving, staying): (Vec<&Shown>, Vec<&Shown>) =
+    let (moving, staying): (Vec<&VolumeView>, Vec<&VolumeView>) =
         there.partition(|shown| shown.is_moved_by_drain && is_up);
     if let Some(first) = moving.first() {
         let state = first
@@ -134,9 +134,8 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
 /// Returns the first condition that a service with a replica on the node waits for.
 fn waiting_on(answer: &ClusterStatus, node: &NodeView) -> Option<String> {
     let id = node.node.info.id;
-    let is_there = |found: &&crate::cluster_status::ServiceView| {
-        found.replicas.iter().any(|replica| replica.replica.node == Some(id))
-    };
+    let is_there =
+        |found: &&ServiceView| found.replicas.iter().any(|replica| replica.replica.node == Some(id));
     let mut waits = answer.services.iter().filter(is_there).filter_map(|found| {
         let first = found.waiting_on.first()?;
         Some(format!("{}: {}", found.service.key, first.text))

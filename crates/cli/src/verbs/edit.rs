@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, io::Write as _, path::Path, process::Command};
 
+use client::{Client, namespaces, query, value_sets, views};
 use manifest::{DeclaredValues, Form, Manifests, Style};
 use model::ValueSetKind;
 use proto::values_from_wire;
@@ -9,18 +10,13 @@ use tempfile::NamedTempFile;
 
 use super::{
     apply::{self, Expected},
-    describe::is_service,
     modify,
 };
 use crate::{
-    args::{self, Global},
-    connect::Client,
+    args::{self, Global, target::ObjectTarget},
     exit::{Code, Failure},
-    namespaces,
-    output::{eprint, json, say},
-    query,
-    target::ObjectTarget,
-    value_sets::{self, Named},
+    lookup::{self, Named},
+    output::{eprint, say},
     wait,
 };
 
@@ -57,32 +53,30 @@ async fn read(
     let mut target = match target {
         ObjectTarget::Service(target) => target,
         ObjectTarget::Namespace(target) => {
-            if !is_service(client, global, &target.service).await? {
+            if !lookup::is_service(client, &global.namespace, &target.service).await? {
                 let (found, _) = namespaces::get(client, &target.name).await?;
-                return Ok((manifest::yaml(&json::namespace_manifest(&found)), None));
+                return Ok((manifest::yaml(&views::namespace(&found).manifest), None));
             }
             target.service
         }
-        ObjectTarget::ValueSet(target) => {
-            match value_sets::resolve(client, &global.namespace, &target).await? {
-                Named::Service(target) => target,
-                Named::ValueSet(found) => {
-                    let set = value_sets::set(&found.status)?;
-                    if set.key.kind == ValueSetKind::Secret {
-                        let failure =
-                            Failure::new("secrets cannot be edited, because editors write temporary files");
-                        let name = set.key.qualified_name();
-                        return Err(failure.help(format!("set a value with `wharf secret set {name}`")));
-                    }
-                    let values = values_from_wire(found.status.values.clone());
-                    let (key, labels, annotations) = (&set.key, &set.labels, &set.annotations);
-                    let declared = DeclaredValues { key, labels, annotations, values: Some(&values) };
-                    return Ok((manifest::yaml(&manifest::values_to_json(declared)), None));
+        ObjectTarget::ValueSet(target) => match lookup::resolve(client, &global.namespace, &target).await? {
+            Named::Service(target) => target,
+            Named::ValueSet(found) => {
+                let set = value_sets::set(&found.status)?;
+                if set.key.kind == ValueSetKind::Secret {
+                    let failure =
+                        Failure::new("secrets cannot be edited, because editors write temporary files");
+                    let name = set.key.qualified_name();
+                    return Err(failure.help(format!("set a value with `wharf secret set {name}`")));
                 }
+                let values = values_from_wire(found.status.values.clone());
+                let (key, labels, annotations) = (&set.key, &set.labels, &set.annotations);
+                let declared = DeclaredValues { key, labels, annotations, values: Some(&values) };
+                return Ok((manifest::yaml(&manifest::values_to_json(declared)), None));
             }
-        }
+        },
     };
-    query::settle(client, [&mut target]).await;
+    lookup::settle(client, [&mut target]).await;
     let found = query::service(client, &target.key(&global.namespace)).await?;
     eprint(&modify::starting_point(&found));
     Ok((manifest::to_yaml(&found.service, Form::Short), Some((&found.service).into())))

@@ -1,13 +1,18 @@
 //! `wharf events`: lists events, oldest first.
 
+use client::{
+    Client,
+    display::or_dash,
+    query::{self, StatusQuery},
+    status::EventView,
+    views::{self, to_json},
+    watch::StatusWatch,
+};
+
 use crate::{
     args::{self, Global, ListOptions, Output},
-    cluster_status::EventView,
-    connect::Client,
     exit::{Code, Failure},
-    output::{clock::Clock, display::or_dash, eprint, format::List, json, notices, print, tables},
-    query::{self, StatusQuery},
-    watch::StatusWatch,
+    output::{clock::Clock, eprint, format::List, notices, print, tables},
 };
 
 pub async fn run(client: &mut Client, global: &Global, args: args::Events) -> Result<Code, Failure> {
@@ -26,17 +31,21 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Events) -> Re
         && answer.events.is_empty()
         && answer.service(key).is_none()
     {
-        return Err(query::unknown_service(client, key).await);
+        return Err(query::unknown_service(client, key).await.into());
     }
     eprint(&notices::text(&answer));
     let mut events = std::mem::take(&mut answer.events);
-    args.list.sort(&mut events, json::event)?;
+    args.list.sort(&mut events, views::event)?;
     if events.is_empty() && !args.list.output().is_data() {
         eprint("no events in this namespace; use -A for all namespaces and nodes\n");
     }
     args.list.print(List {
         names: events.iter().map(|event| event.what.clone()).collect(),
-        json: notices::wrap(&answer, args.list.output(), events.iter().map(json::event).collect()),
+        json: notices::wrap(
+            &answer,
+            args.list.output(),
+            events.iter().map(views::event).map(to_json).collect(),
+        ),
         table: tables::events(&events, &Clock::at(answer.now)),
     })?;
     Ok(Code::Done)
@@ -65,7 +74,7 @@ fn unseen<'a>(shown: &[EventView], newest: &'a [EventView]) -> &'a [EventView] {
 /// Formats an event as a line. While watching there are no table columns, because the width of later events is unknown.
 fn line(event: &EventView, clock: &Clock, output: &Output) -> String {
     let text = || format!("{}  {}  {}\n", clock.time(event.at), or_dash(event.service.as_ref()), event.what);
-    output.stream_item(&json::event(event)).unwrap_or_else(text)
+    output.stream_item(&views::event(event)).unwrap_or_else(text)
 }
 
 #[cfg(test)]

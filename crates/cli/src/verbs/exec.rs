@@ -4,20 +4,25 @@
 
 use std::{
     env::VarError,
-    io::{ErrorKind, IsTerminal, Write},
+    io::{IsTerminal, Write},
     process::ExitCode,
 };
 
+use client::{
+    Client,
+    exec_stream::{self, ExecInput, ExecStream},
+    query,
+};
 use proto::v1::{self, Reason, exec_input::Input, exec_output::Output, exec_output::exited::How};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     args::{self, Global},
-    connect::{Client, connect},
-    exec_stream::{self, ExecInput, ExecStream},
+    connect::connect,
     exit::{Code, Failure},
-    query,
+    lookup,
+    output::write_raw,
 };
 
 pub async fn run(global: &Global, args: args::Exec) -> Result<ExitCode, Failure> {
@@ -28,22 +33,19 @@ pub async fn run(global: &Global, args: args::Exec) -> Result<ExitCode, Failure>
     })
 }
 
-async fn command(client: &mut Client, global: &Global, mut args: args::Exec) -> Result<ExitCode, Failure> {
+async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Result<ExitCode, Failure> {
     if args.tty && !std::io::stdin().is_terminal() {
         let failure = Failure::new("--tty requires a terminal as standard input");
         return Err(failure.help("omit --tty (-t)"));
     }
-    query::settle(client, [&mut args.target]).await;
-    let key = args.target.key(&global.namespace);
+    let key = lookup::key(client, global, &args.target).await;
     let start = v1::ExecStart {
-        namespace: key.namespace.to_string(),
-        service: key.name.to_string(),
-        replica: args.target.selector(),
         container: args.container.clone(),
         command: args.command.clone(),
         tty: args.tty,
         size: if args.tty { size() } else { None },
         stdin: args.interactive,
+        ..exec_stream::start(&key, args.target.selector())
     };
     let first = proto::exec::first(start, settings(&args)?);
     let has_settings = matches!(first, Input::StartWith(_));
@@ -53,7 +55,7 @@ async fn command(client: &mut Client, global: &Global, mut args: args::Exec) -> 
             let help = "--user, --env and --workdir require servers and agents with this version: see `wharf version`";
             return Err(Failure::from(status).help(help));
         }
-        Err(status) => return Err(query::explain_refusal(client, &[key], status).await),
+        Err(status) => return Err(query::explain_refusal(client, &[key], status).await.into()),
     };
     // Without --interactive, Ctrl-C is not passed to the command: it ends this program, and with it the command.
     let raw = if args.tty && args.interactive { Some(RawTerminal::enter()?) } else { None };
@@ -118,8 +120,9 @@ pub(super) async fn receive_output(
 ) -> Result<u8, Failure> {
     while let Some(message) = output.message().await? {
         match message.output {
-            Some(Output::Stdout(bytes)) => write(&mut stdout, &bytes)?,
-            Some(Output::Stderr(bytes)) => write(std::io::stderr().lock(), &bytes)?,
+            // A broken pipe drops the stream, which ends the command, as SIGPIPE would.
+            Some(Output::Stdout(bytes)) => write_raw(&mut stdout, &bytes)?,
+            Some(Output::Stderr(bytes)) => write_raw(std::io::stderr().lock(), &bytes)?,
             Some(Output::Exited(exited)) => {
                 return Ok(match exited.how {
                     Some(How::Code(code)) => code as u8,
@@ -133,15 +136,6 @@ pub(super) async fn receive_output(
     }
     let help = "the container, the agent or the server may have stopped: see `wharf get replicas`";
     Err(Failure::new("the connection was lost before the command ended").help(help))
-}
-
-fn write(mut to: impl Write, bytes: &[u8]) -> Result<(), Failure> {
-    let written = to.write_all(bytes).and_then(|()| to.flush());
-    written.map_err(|error| match error.kind() {
-        // Dropping the stream ends the command, as SIGPIPE would.
-        ErrorKind::BrokenPipe => Failure::broken_pipe(),
-        _ => Failure::new("the output cannot be written").caused_by(error),
-    })
 }
 
 async fn send_resizes(input: ExecInput) {

@@ -2,11 +2,12 @@
 
 use std::fmt::Write as _;
 
+use client::text::nearest;
 use serde_json::{Map, Value as Json};
 
 use crate::{
     exit::{Code, Failure},
-    output::{print, text::nearest},
+    output::print,
 };
 
 pub fn run(field: Option<&str>) -> Result<Code, Failure> {

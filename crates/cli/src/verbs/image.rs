@@ -4,7 +4,7 @@ mod push;
 
 use std::{
     collections::BTreeSet,
-    io::{Read, Write},
+    io::Write,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -13,6 +13,10 @@ use std::{
     time::Duration,
 };
 
+use client::{
+    Client, display, nodes,
+    views::{self, to_json},
+};
 use model::{CLUSTER_REGISTRY, Millis, Timestamp};
 use proto::v1::{self, load_image_request::Part};
 use tokio::sync::mpsc;
@@ -20,14 +24,13 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     args::{Global, Image, ListOptions},
-    connect::{Client, connect},
-    exit::{Code, Failure},
-    nodes,
+    connect::connect,
+    exit::{Code, Failure, OrFail as _},
     output::{
         clock::{self, Clock},
-        display, eprint,
+        eprint,
         format::List,
-        json, say, tables, transfer,
+        say, tables, transfer,
     },
 };
 
@@ -79,10 +82,8 @@ pub async fn run(global: &Global, image: Image) -> Result<Code, Failure> {
 }
 
 async fn load(client: &mut Client, path: PathBuf, name: Option<String>) -> Result<Code, Failure> {
-    let unreadable =
-        |error: std::io::Error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);
     if path != Path::new("-") {
-        std::fs::metadata(&path).map_err(unreadable)?;
+        std::fs::metadata(&path).or_cannot("read", &path)?;
     }
     nodes::wait_until_known(client).await?;
     let (send, receive) = mpsc::channel(8);
@@ -91,55 +92,42 @@ async fn load(client: &mut Client, path: PathBuf, name: Option<String>) -> Resul
     // The new channel has room, so this cannot fail.
     let _ = send.try_send(first);
     let (source, sent) = (path.clone(), Arc::new(AtomicU64::new(0)));
-    let counts = Arc::clone(&sent);
-    let reader = tokio::task::spawn_blocking(move || send_archive(&source, &Sender { send, counts }));
+    let writer = ChunkWriter { send, sent: Arc::clone(&sent), chunk: Vec::with_capacity(CHUNK_BYTES) };
+    let reader = tokio::task::spawn_blocking(move || send_archive(&source, writer));
     let loading = client.load_image(ReceiverStream::new(receive));
     let total = std::fs::metadata(&path).ok().filter(std::fs::Metadata::is_file).map(|file| file.len());
     let answer = transfer::show(&path.display().to_string(), || transfer::sent(&sent, total), loading).await;
     // If the file could not be read, that error explains more than the answer to the truncated stream.
-    reader
-        .await
-        .map_err(|error| Failure::new("cannot read the archive").caused_by(error))?
-        .map_err(unreadable)?;
+    reader.await.or_fail("cannot read the archive")?.or_cannot("read", &path)?;
     for image in answer?.into_inner().images {
         say(format_args!("loaded {} ({}) on node {}", image.reference, image.digest, image.node_name));
     }
     Ok(Code::Done)
 }
 
-/// Sends the chunks of an archive, and counts their bytes.
-struct Sender {
-    send: mpsc::Sender<v1::LoadImageRequest>,
-    counts: Arc<AtomicU64>,
-}
-
-fn send_archive(path: &Path, send: &Sender) -> std::io::Result<()> {
+fn send_archive(path: &Path, mut to: ChunkWriter) -> std::io::Result<()> {
     if path == Path::new("-") {
-        return send_reader(std::io::stdin().lock(), send);
+        std::io::copy(&mut std::io::stdin().lock(), &mut to)?;
+    } else if path.is_dir() {
+        // An OCI layout folder is sent as a tar archive.
+        let mut archive = tar::Builder::new(&mut to);
+        archive.follow_symlinks(false);
+        archive.append_dir_all(".", path)?;
+        archive.finish()?;
+    } else {
+        std::io::copy(&mut std::fs::File::open(path)?, &mut to)?;
     }
-    if !path.is_dir() {
-        return send_reader(std::fs::File::open(path)?, send);
-    }
-    // An OCI layout folder is sent as a tar archive.
-    let mut archive = tar::Builder::new(ChunkWriter { send, chunk: Vec::with_capacity(CHUNK_BYTES) });
-    archive.follow_symlinks(false);
-    archive.append_dir_all(".", path)?;
-    archive.into_inner()?.flush()
+    to.flush()
 }
 
-fn send_reader(mut from: impl Read, send: &Sender) -> std::io::Result<()> {
-    let mut writer = ChunkWriter { send, chunk: Vec::with_capacity(CHUNK_BYTES) };
-    std::io::copy(&mut from, &mut writer)?;
-    writer.flush()
-}
-
-/// Splits an archive into messages of [`CHUNK_BYTES`].
-struct ChunkWriter<'a> {
-    send: &'a Sender,
+/// Splits an archive into messages of [`CHUNK_BYTES`], and counts the bytes that were sent.
+struct ChunkWriter {
+    send: mpsc::Sender<v1::LoadImageRequest>,
+    sent: Arc<AtomicU64>,
     chunk: Vec<u8>,
 }
 
-impl Write for ChunkWriter<'_> {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.chunk.extend_from_slice(bytes);
         if self.chunk.len() >= CHUNK_BYTES {
@@ -151,10 +139,10 @@ impl Write for ChunkWriter<'_> {
     fn flush(&mut self) -> std::io::Result<()> {
         if !self.chunk.is_empty() {
             let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
-            self.send.counts.fetch_add(chunk.len() as u64, Ordering::Relaxed);
+            self.sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
             let message = v1::LoadImageRequest { part: Some(Part::Chunk(chunk.into())) };
             // Fails if the server has refused the image. The reason is in its answer.
-            let _ = self.send.send.blocking_send(message);
+            let _ = self.send.blocking_send(message);
         }
         Ok(())
     }
@@ -195,7 +183,7 @@ async fn prune(client: &mut Client, older_than: Duration, dry_run: bool) -> Resu
 
 async fn list(client: &mut Client, options: &ListOptions) -> Result<Code, Failure> {
     let mut images = listed(client).await?;
-    options.sort(&mut images, json::image)?;
+    options.sort(&mut images, views::image)?;
     if images.is_empty() && !options.output().is_data() {
         eprint("there are no images; push one with `wharf image push IMAGE`\n");
     }
@@ -203,7 +191,7 @@ async fn list(client: &mut Client, options: &ListOptions) -> Result<Code, Failur
     names.dedup();
     options.print(List {
         names,
-        json: images.iter().map(json::image).collect(),
+        json: images.iter().map(views::image).map(to_json).collect(),
         table: tables::images(&images, &Clock::at(clock::now()), options.output().width()),
     })?;
     Ok(Code::Done)

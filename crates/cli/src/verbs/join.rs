@@ -6,34 +6,24 @@ use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    sync::Arc,
-    time::UNIX_EPOCH,
 };
 
-use dial::ServerEndpoint;
-use model::{FeatureLevel, HostRole, MemberId, Millis, Name, ReplicaRange, Timestamp};
-use proto::v1::{self, join_client::JoinClient};
-use rustls::time_provider::DefaultTimeProvider;
+use model::{FeatureLevel, HostRole, MemberId, Millis, Name, ReplicaRange};
+use proto::v1;
 use server::cluster::bootstrap;
-use tonic::codegen::http::HeaderMap;
 use trust::{
-    bundle::TrustBundle,
-    certificate::NodeCertificate,
-    folder::IdentityFolder,
-    identity::any_server_name,
-    tls::{ClientAuth, ServerTrust, client_config},
-    token::join::JoinTokenText,
+    bundle::TrustBundle, certificate::NodeCertificate, folder::IdentityFolder, token::join::JoinTokenText,
 };
 
 use self::again::Replacement;
 use crate::{
     args, connect,
-    exit::{Code, Failure},
-    membership::{Membership, trust_dir},
-    output::say,
-    retry::RetryChannel,
-    server_pool::ServerPool,
-    services,
+    exit::{Code, Failure, OrFail as _},
+    host::{
+        membership::{Membership, trust_dir},
+        services,
+    },
+    output::{clock, say},
     verbs::agent::{host_address, host_name},
 };
 
@@ -44,7 +34,6 @@ const OWN_TOKEN_LIFETIME: Millis = Millis(600_000);
 pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failure> {
     let args::Init { data, server_only, replica_range, address } = init;
     let membership = membership(address, true, BTreeMap::new())?;
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let failed = |error| Failure::new("cannot create the cluster").caused_by(error);
     bootstrap::check_unused(&data, &trust_dir(&data)).map_err(failed)?;
     let host = membership.advertise.rsplit_once(':').and_then(|(host, _)| host.parse::<Ipv4Addr>().ok());
@@ -60,7 +49,7 @@ pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failu
     // The certificate is written last: the cluster exists once it is there, and the command can be repeated until then.
     membership.write(&data)?;
     let identity =
-        bootstrap::create_cluster(&data, &trust_dir(&data), replica_range, Timestamp(now)).map_err(failed)?;
+        bootstrap::create_cluster(&data, &trust_dir(&data), replica_range, clock::now()).map_err(failed)?;
     if let (None, Some(host)) = (replica_range, host)
         && usual.contains(host)
     {
@@ -92,7 +81,7 @@ pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failu
 
 /// Joins the cluster as an agent, so that the host of the first server runs containers too.
 async fn join_itself(global: &args::Global, listen: SocketAddr) -> Result<(), Failure> {
-    let mut server = connect::cluster_at_socket(&global.socket).await?;
+    let mut server = connect::at_socket(&global.socket).await?.cluster();
     let request = v1::CreateJoinTokenRequest {
         role: v1::HostRole::Agent.into(),
         expires_after_ms: Some(OWN_TOKEN_LIFETIME.0),
@@ -113,14 +102,12 @@ async fn is_supervised(role: HostRole, data: &Path) -> bool {
 
 pub async fn join(join: args::Join) -> Result<Code, Failure> {
     let args::Join { token, addresses, data, again, address } = join;
-    let token = JoinTokenText::parse(&token)
-        .map_err(|error| Failure::new("this host cannot join").caused_by(error))?;
+    let token = JoinTokenText::parse(&token).or_fail("this host cannot join")?;
     let data = data.unwrap_or_else(|| default_data(token.role));
-    let failed = |error| Failure::new(format!("cannot use {}", data.display())).caused_by(error);
     let replacement = again.then(|| Replacement::begin(&data, token.role)).transpose()?;
     let trust = replacement.as_ref().map_or_else(|| trust_dir(&data), Replacement::trust_dir);
-    let folder = IdentityFolder::open(&trust).map_err(failed)?;
-    if let Some(stored) = folder.load().map_err(failed)? {
+    let folder = IdentityFolder::open(&trust).or_cannot("use", &data)?;
+    if let Some(stored) = folder.load().or_cannot("use", &data)? {
         let identity = stored.credentials.identity();
         let failure = Failure::new(format!("{} already belongs to a cluster, as {identity}", data.display()));
         return Err(failure.help(match identity.role {
@@ -130,10 +117,8 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
             }
         }));
     }
-    let key = folder.next_key().map_err(failed)?;
-    let request = key
-        .request()
-        .map_err(|error| Failure::new("cannot create a certificate request").caused_by(error))?;
+    let key = folder.next_key().or_cannot("use", &data)?;
+    let request = key.request().or_fail("cannot create a certificate request")?;
     let request = v1::JoinRequest {
         token: token.reveal().to_string(),
         role: v1::HostRole::from(token.role).into(),
@@ -157,14 +142,13 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
             let known: Vec<String> = answer.servers.into_iter().map(|server| server.address).collect();
             let known = if known.is_empty() { addresses } else { known };
             let path = agent::Config::servers_path(&data);
-            agent::write_servers(&path, &known)
-                .map_err(|error| Failure::new(format!("cannot write {}", path.display())).caused_by(error))?;
+            agent::write_servers(&path, &known).or_cannot("write", &path)?;
             host_name()
         }
     };
     // The certificate is written last: the host has joined once it is there.
-    folder.store_bundle(&bundle).map_err(failed)?;
-    folder.install(certificate).map_err(failed)?;
+    folder.store_bundle(&bundle).or_cannot("use", &data)?;
+    folder.install(certificate).or_cannot("use", &data)?;
     replacement.map(Replacement::finish).transpose()?;
     let (role, cluster) = (token.role.as_str(), token.token.cluster);
     say(format_args!("{name} joined cluster {cluster} as {role}"));
@@ -182,22 +166,9 @@ async fn request_certificate(
     addresses: &[String],
     request: v1::JoinRequest,
 ) -> Result<v1::JoinResponse, Failure> {
-    let believe = ServerTrust::Pin(token.token.cluster, token.token.pin);
-    let config = client_config(ClientAuth::NoCertificate, believe, Arc::new(DefaultTimeProvider));
-    let config = Arc::new(config.map_err(|error| Failure::new("TLS cannot be set up").caused_by(error))?);
-    let name = any_server_name(token.token.cluster);
-    let endpoint = |address: &String| ServerEndpoint::Tls {
-        address: address.clone(),
-        name: name.clone(),
-        config: config.clone(),
-    };
-    let pool = ServerPool::new(addresses.iter().map(endpoint).collect());
-    if let Err(unreachable) = pool.channel().await {
-        let failure = unreachable.into_failure("the cluster");
-        return Err(failure
-            .help("use the address and port in a server's --advertise, and check the firewalls in between"));
-    }
-    let answer = JoinClient::new(RetryChannel::new(pool, HeaderMap::new())).join(request).await;
+    let mut client =
+        client::join_client(token.token.cluster, token.token.pin, addresses, connect::report_wait).await?;
+    let answer = client.join(request).await;
     answer
         .map(tonic::Response::into_inner)
         .map_err(|status| Failure::new("this host cannot join").because(status.message()))
@@ -210,9 +181,7 @@ pub(super) fn membership(
 ) -> Result<Membership, Failure> {
     let args::ServerAddress { advertise, listen, name } = address;
     let name = name.unwrap_or_else(host_name);
-    let bad_name =
-        |error| Failure::new(format!("--name {name:?} is not a valid server name")).caused_by(error);
-    let name = Name::new(&name).map_err(bad_name)?.to_string();
+    let name = Name::new(&name).or_fail(format!("--name {name:?} is not a valid server name"))?.to_string();
     let advertise = advertise.unwrap_or_else(|| format!("{}:{PORT}", host_address()));
     if !dial::is_address(&advertise) {
         let failure = Failure::new(format!("--advertise {advertise:?} is not a valid address"));

@@ -6,7 +6,7 @@ use clap::CommandFactory;
 
 use crate::{
     args::Args,
-    exit::{Code, Failure},
+    exit::{Code, Failure, OrFail as _},
 };
 
 pub fn run(folder: &Path) -> Result<Code, Failure> {
@@ -14,7 +14,6 @@ pub fn run(folder: &Path) -> Result<Code, Failure> {
     let mut command = Args::command().disable_help_subcommand(true);
     command.build();
     let written = clap_mangen::generate_to(command, folder);
-    written
-        .map_err(|error| Failure::new(format!("cannot write to {}", folder.display())).caused_by(error))?;
+    written.or_cannot("write to", folder)?;
     Ok(Code::Done)
 }

@@ -3,18 +3,17 @@
 //! The copy is of the revision that runs, with its digests and values: a change after a rollback does not deploy the
 //! failed revision again.
 
+use client::{Client, query, status::ServiceView, text::lines};
 use manifest::{Manifest, Manifests};
 use model::{ContainerSpec, EnvValue, ImageRef, RolloutPhase, Service, ServiceSpec};
 
 use super::apply::{self, Expected};
 use crate::{
-    args::{Global, Set, Waiting},
-    cluster_status::ServiceView,
-    connect::Client,
+    args::{Global, Set, Waiting, target::Target},
     exit::{Code, Failure},
-    output::{eprint, failed, print, text::lines},
-    query, same_images,
-    target::Target,
+    lookup,
+    manifests::same_images,
+    output::{eprint, notices, print},
     wait,
 };
 
@@ -67,14 +66,14 @@ pub async fn resume(
 }
 
 async fn read(client: &mut Client, global: &Global, mut target: Target) -> Result<ServiceView, Failure> {
-    query::settle(client, [&mut target]).await;
-    query::service(client, &target.key(&global.namespace)).await
+    lookup::settle(client, [&mut target]).await;
+    Ok(query::service(client, &target.key(&global.namespace)).await?)
 }
 
 /// A note about the revision that a change starts from, if the last rollout has not reached its target.
 pub fn starting_point(found: &ServiceView) -> String {
     let Service { key, revision, rollout, .. } = &found.service;
-    let notice = failed::notice(found);
+    let notice = notices::failed_revision(found);
     if notice.is_empty() && !matches!(rollout.phase, RolloutPhase::Paused { .. }) {
         return notice;
     }

@@ -1,5 +1,10 @@
 //! `wharf node`: cordons, drains, labels and removes nodes.
 
+use client::{
+    Client, nodes,
+    query::{self, StatusQuery},
+    status::NodeView,
+};
 use proto::{
     reason::reason,
     v1::{
@@ -10,12 +15,8 @@ use proto::{
 
 use crate::{
     args,
-    cluster_status::NodeView,
-    connect::Client,
     exit::{Code, Failure},
-    nodes,
     output::say,
-    query::{self, StatusQuery},
 };
 
 pub async fn run(client: &mut Client, verb: args::Node) -> Result<Code, Failure> {
@@ -102,9 +103,7 @@ async fn change_node(client: &mut Client, node: &str, change: Change) -> Result<
     match answer {
         Ok(answer) => Ok(answer.into_inner().name),
         Err(status) if reason(&status) == Some(Reason::NotFound) => {
-            let answer = query::status(client, StatusQuery::nodes()).await?;
-            let known: Vec<&str> = answer.nodes.iter().map(NodeView::name).collect();
-            Err(query::no_such_node(&node, &known))
+            Err(query::no_such_node(&query::status(client, StatusQuery::nodes()).await?, &node).into())
         }
         // `Invalid` has the exit code for invalid manifests, which does not apply here.
         Err(status) if reason(&status) == Some(Reason::Invalid) => Err(Failure::new(status.message())),

@@ -1,7 +1,12 @@
-//! `wharf port-forward`: leads connections to local ports to a replica, through the server and the agent.
+//! `wharf port-forward`: forwards connections from local ports to a replica, through the server and the agent.
 
 use std::net::{IpAddr, SocketAddr};
 
+use client::{
+    Client,
+    exec_stream::{self, ExecStream},
+    query,
+};
 use model::{Protocol, Service};
 use proto::v1::{self, Reason, exec_input::Input, exec_output::Output};
 use tokio::{
@@ -12,29 +17,20 @@ use tokio::{
 
 use crate::{
     args::{ForwardedPort, Global, PortForward},
-    connect::Client,
-    exec_stream::{self, ExecStream},
-    exit::{Code, Failure},
+    exit::{Code, Failure, OrFail as _},
+    lookup,
     output::{report, say},
-    query,
 };
 
 /// Forwards until Ctrl-C. Failures of single connections are reported, and do not end the command.
-pub async fn run(client: &mut Client, global: &Global, mut args: PortForward) -> Result<Code, Failure> {
-    query::settle(client, [&mut args.target]).await;
-    let key = args.target.key(&global.namespace);
+pub async fn run(client: &mut Client, global: &Global, args: PortForward) -> Result<Code, Failure> {
+    let key = lookup::key(client, global, &args.target).await;
     let service = query::service(client, &key).await?.service;
-    let start = v1::ExecStart {
-        namespace: key.namespace.to_string(),
-        service: key.name.to_string(),
-        replica: args.target.selector(),
-        ..v1::ExecStart::default()
-    };
+    let start = exec_stream::start(&key, args.target.selector());
     let mut accepting = JoinSet::new();
     for (local, port) in ports(&service, &args.ports)? {
         let listener = listen(args.address, local, port).await?;
-        let address =
-            listener.local_addr().map_err(|error| Failure::new("no local port").caused_by(error))?;
+        let address = listener.local_addr().or_fail("no local port")?;
         say(format_args!("forwarding {address} to port {port} of {key}"));
         let connect = v1::ExecConnect { start: Some(start.clone()), port: port.into() };
         accepting.spawn(accept(listener, client.clone(), connect));

@@ -5,11 +5,11 @@ use std::{
     io,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
-    time::UNIX_EPOCH,
 };
 
-use model::{ClusterId, Name, Timestamp};
-use proto::v1::{self, backup_part::Part, cluster_client::ClusterClient};
+use client::ClusterClient;
+use model::{ClusterId, Name};
+use proto::v1::{self, backup_part::Part};
 use server::recovery::{
     self, NewServer,
     backup::{self, Writer},
@@ -20,21 +20,20 @@ use trust::seal;
 use super::join::membership;
 use crate::{
     args,
-    exit::{Code, Failure},
-    key_files::BackupSecret,
-    membership::{Membership, trust_dir},
-    output::say,
-    retry::RetryChannel,
+    credentials::key_files::BackupSecret,
+    exit::{Code, Failure, OrFail as _},
+    host::membership::{Membership, trust_dir},
+    output::{clock, say},
 };
 
-pub async fn backup(client: &mut ClusterClient<RetryChannel>, args: args::Backup) -> Result<Code, Failure> {
+pub async fn backup(client: &mut ClusterClient, args: args::Backup) -> Result<Code, Failure> {
     let args::Backup { file, key } = args;
     let lock = key.for_writing(&file)?;
     let mut parts = client.backup(v1::BackupRequest {}).await?.into_inner();
     let draft = with_suffix(&file, ".tmp");
     let written = write(&draft, &mut parts, &lock).await.and_then(|length| {
         let named = fs::rename(&draft, &file).and_then(|()| File::open(folder_of(&file))?.sync_all());
-        named.map(|()| length).map_err(|error| cannot_write(&file, error))
+        named.map(|()| length).or_cannot("write", &file)
     });
     if written.is_err() {
         // Remove an incomplete backup.
@@ -56,56 +55,53 @@ async fn write(
     lock: &BackupSecret,
 ) -> Result<u64, Failure> {
     let cut = || Failure::new("the connection was lost before the backup was complete");
-    let failed = |error: backup::WriteError| cannot_write(draft, error);
     let Some(Part::Begin(begin)) = parts.message().await?.and_then(|part| part.part) else {
         return Err(cut());
     };
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(draft);
-    let file = io::BufWriter::new(file.map_err(|error| cannot_write(draft, error))?);
+    let file = io::BufWriter::new(file.or_cannot("write", draft)?);
     let lock = match lock {
         BackupSecret::KeyFile { key, .. } => seal::Lock::KeyFile(key),
         BackupSecret::Passphrase(passphrase) => seal::Lock::Passphrase(passphrase, seal::KdfParams::DEFAULT),
     };
     let cluster = ClusterId(begin.cluster);
-    let mut writer = Writer::begin(file, cluster, begin.version, now(), lock).map_err(failed)?;
+    let mut writer =
+        Writer::begin(file, cluster, begin.version, clock::now(), lock).or_cannot("write", draft)?;
     let mut length = 0;
     loop {
         match parts.message().await?.and_then(|part| part.part) {
             Some(Part::Data(data)) => {
                 length += data.len() as u64;
-                writer.data(&data).map_err(failed)?;
+                writer.data(&data).or_cannot("write", draft)?;
             }
             Some(Part::End(end)) if end.length == length => break,
             _ => return Err(cut()),
         }
     }
-    let file = writer.finish().map_err(failed)?;
-    let file = file.into_inner().map_err(|error| cannot_write(draft, error.into_error()))?;
-    file.sync_all().map_err(|error| cannot_write(draft, error))?;
+    let file = writer.finish().or_cannot("write", draft)?;
+    let file = file.into_inner().map_err(io::IntoInnerError::into_error).or_cannot("write", draft)?;
+    file.sync_all().or_cannot("write", draft)?;
     Ok(length)
 }
 
 pub fn restore(args: args::Restore) -> Result<Code, Failure> {
     let args::Restore { file, key, data, data_keys, address } = args;
-    let failed = |what: String| move |error| Failure::new(what).caused_by(error);
     let lock = key.for_reading(&file)?;
     let unlock = match &lock {
         BackupSecret::KeyFile { key, .. } => seal::Unlock::KeyFile(key),
         BackupSecret::Passphrase(passphrase) => seal::Unlock::Passphrase(passphrase),
     };
-    let opened = File::open(&file)
-        .map_err(|error| Failure::new(format!("cannot read {}", file.display())).caused_by(error))?;
+    let opened = File::open(&file).or_cannot("read", &file)?;
     let backup = backup::read(io::BufReader::new(opened), unlock)
-        .map_err(|error| Failure::new(format!("{} cannot be restored", file.display())).caused_by(error))?;
+        .or_fail(format!("{} cannot be restored", file.display()))?;
     let membership = membership(address, true, Default::default())?;
     let itself = NewServer {
-        name: Name::new(&membership.name)
-            .map_err(|error| Failure::new("--name is not a valid server name").caused_by(error))?,
+        name: Name::new(&membership.name).or_fail("--name is not a valid server name")?,
         address: membership.advertise.clone(),
         trust_dir: trust_dir(&data),
     };
-    let restored = recovery::restore(&data, data_keys.unlock()?, &backup, itself, now())
-        .map_err(failed(format!("{} cannot be restored", file.display())))?;
+    let restored = recovery::restore(&data, data_keys.unlock()?, &backup, itself, clock::now())
+        .or_fail(format!("{} cannot be restored", file.display()))?;
     if restored.accepts_members {
         membership.write(&data)?;
     }
@@ -113,7 +109,7 @@ pub fn restore(args: args::Restore) -> Result<Code, Failure> {
         "restored cluster {} with {} services, as of {}",
         restored.cluster,
         restored.services,
-        crate::output::clock::utc(backup.taken_at)
+        client::display::utc(backup.taken_at)
     ));
     print_removed_members(&restored.gone);
     Ok(Code::Done)
@@ -121,9 +117,8 @@ pub fn restore(args: args::Restore) -> Result<Code, Failure> {
 
 pub fn recover(args: args::Recover) -> Result<Code, Failure> {
     let args::Recover { data, data_keys, advertise } = args;
-    let recovered = recovery::recover(&data, data_keys.unlock()?, advertise.clone(), now());
-    let recovered = recovered
-        .map_err(|error| Failure::new(format!("{} cannot be recovered", data.display())).caused_by(error))?;
+    let recovered = recovery::recover(&data, data_keys.unlock()?, advertise.clone(), clock::now());
+    let recovered = recovered.or_fail(format!("{} cannot be recovered", data.display()))?;
     if let (Some(advertise), Some(known)) = (advertise, Membership::read(&data)?) {
         Membership { advertise, ..known }.write(&data)?;
     }
@@ -142,10 +137,7 @@ pub fn lock(args: args::LockKeys) -> Result<Code, Failure> {
     let args::LockKeys { data, data_keys, new_key_file, new_passphrase_file } = args;
     let new = args::DataKeys { key_file: new_key_file.clone(), passphrase_file: new_passphrase_file };
     let locked = recovery::lock(&data, data_keys.unlock()?, new.unlock()?);
-    locked.map_err(|error| {
-        Failure::new(format!("cannot change the protection of the data keys in {}", data.display()))
-            .caused_by(error)
-    })?;
+    locked.or_cannot("change the protection of the data keys in", &data)?;
     say(match new_key_file {
         Some(file) => {
             format!("the data keys now require {}: start the server with --key-file", file.display())
@@ -163,10 +155,6 @@ fn print_removed_members(gone: &[String]) {
     }
 }
 
-fn now() -> Timestamp {
-    Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
-}
-
 fn with_suffix(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
@@ -175,8 +163,4 @@ fn with_suffix(path: &Path, ending: &str) -> PathBuf {
 
 fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-fn cannot_write(path: &Path, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Failure {
-    Failure::new(format!("cannot write {}", path.display())).caused_by(error)
 }

@@ -1,17 +1,20 @@
 //! `wharf rollout`: shows, undoes, restarts, pauses and resumes rollouts.
 
+use client::{
+    Client, Consistency, query,
+    status::ServiceView,
+    text::lines,
+    views::{self, to_json},
+};
 use model::{Revision, RolloutPhase, Service, ServiceKey};
 use proto::v1;
 
 use super::modify;
 use crate::{
     args::{self, Global, ListOptions, Output, Rollout},
-    cluster_status::ServiceView,
-    connect::{Client, Consistency},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, failed, format::List, json, notices, print, say, tables, text::lines},
-    query,
-    target::Target,
+    lookup,
+    output::{clock::Clock, eprint, format::List, notices, print, say, tables},
     wait::{self, WaitTarget},
 };
 
@@ -23,32 +26,26 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             Err(Failure::new("--wait and --stale cannot be used together").help("omit one of them"))
         }
         Rollout::Status { service, waiting, format, .. } => {
-            let service = key(client, global, service.target()?).await;
+            let service = lookup::key(client, global, &service.target()?).await;
             status(client, service, &waiting, &format.output).await
         }
         Rollout::History { service, list, .. } => {
-            let service = key(client, global, service.target()?).await;
+            let service = lookup::key(client, global, &service.target()?).await;
             history(client, &service, &list).await
         }
         Rollout::Undo { service, to, waiting } => {
-            let service = key(client, global, service.target()?).await;
+            let service = lookup::key(client, global, &service.target()?).await;
             let request = v1::UndoRequest { service: Some(v1::ServiceKey::from(&service)), to_revision: to };
-            let answer = match client.undo(request).await {
-                Ok(answer) => answer.into_inner(),
-                Err(status) => return Err(query::explain_refusal(client, &[service], status).await),
-            };
+            let answer = query::answer_for(client.undo(request).await, client, &service).await?;
             say(format_args!("rolling back service {service} to revision {}", answer.revision));
             let target = WaitTarget::runs(service, answer.generation, answer.revision);
             wait::if_requested(client, vec![target], &waiting).await
         }
         Rollout::Restart(args) => restart(client, global, args).await,
         Rollout::Pause { service } => {
-            let service = key(client, global, service.target()?).await;
+            let service = lookup::key(client, global, &service.target()?).await;
             let request = v1::PauseRequest { service: Some(v1::ServiceKey::from(&service)) };
-            let answer = match client.pause(request).await {
-                Ok(answer) => answer.into_inner(),
-                Err(status) => return Err(query::explain_refusal(client, &[service], status).await),
-            };
+            let answer = query::answer_for(client.pause(request).await, client, &service).await?;
             say(format_args!(
                 "paused service {service} on its way to revision {}; continue with `wharf rollout resume {service}`",
                 answer.revision
@@ -61,22 +58,14 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
     }
 }
 
-async fn key(client: &mut Client, global: &Global, mut target: Target) -> ServiceKey {
-    query::settle(client, [&mut target]).await;
-    target.key(&global.namespace)
-}
-
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {
     let mut targets = Vec::new();
     for target in args.services.targets()? {
-        let service = key(client, global, target).await;
+        let service = lookup::key(client, global, &target).await;
         let request = v1::RestartRequest { service: Some(v1::ServiceKey::from(&service)) };
-        let answer = match client.restart(request).await {
-            Ok(answer) => answer.into_inner(),
-            Err(status) => return Err(query::explain_refusal(client, &[service], status).await),
-        };
+        let answer = query::answer_for(client.restart(request).await, client, &service).await?;
         say(format_args!("restarting service {service} as revision {}", answer.revision));
-        eprint(&failed::pause_ended(&service, answer.paused_revision));
+        eprint(&notices::pause_ended(&service, answer.paused_revision));
         targets.push(WaitTarget::runs(service, answer.generation, answer.revision));
     }
     wait::if_requested(client, targets, &args.waiting).await
@@ -86,7 +75,7 @@ pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) 
 pub async fn wait_for(client: &mut Client, global: &Global, args: args::Wait) -> Result<Code, Failure> {
     let mut targets = Vec::new();
     for target in args.services.targets()? {
-        let service = key(client, global, target).await;
+        let service = lookup::key(client, global, &target).await;
         targets.push(match args.condition {
             args::Condition::Deleted => WaitTarget::Gone { service },
             args::Condition::Available => available(&query::service(client, &service).await?),
@@ -99,7 +88,7 @@ pub async fn wait_for(client: &mut Client, global: &Global, args: args::Wait) ->
 fn available(found: &ServiceView) -> WaitTarget {
     let Service { key, rollout, .. } = &found.service;
     let RolloutPhase::RolledBack { back_to, .. } = rollout.phase else { return last_rollout(found) };
-    eprint(&failed::notice(found));
+    eprint(&notices::failed_revision(found));
     WaitTarget::Runs { service: key.clone(), generation: rollout.generation, revision: back_to }
 }
 
@@ -135,7 +124,7 @@ async fn status(
     };
     let now = format!("{key}: {}\n", wait::current_step(&found).headline);
     let waits = lines(found.waiting_on.iter().map(|waiting| format!("  {}", waiting.text)));
-    print(&output.render(&json::rollout_status(&found), || format!("{text}{now}{waits}"))?)?;
+    print(&output.render(&views::rollout_status(&found), || format!("{text}{now}{waits}"))?)?;
     Ok(code)
 }
 
@@ -144,8 +133,8 @@ async fn history(client: &mut Client, key: &ServiceKey, options: &ListOptions) -
     eprint(&notices::text(&answer));
     let mut revisions: Vec<(&ServiceView, &Revision)> =
         found.revisions.iter().map(|revision| (&found, revision)).collect();
-    options.sort(&mut revisions, |(of, revision)| json::revision(of, revision))?;
-    let json = revisions.iter().map(|(of, revision)| json::revision(of, revision)).collect();
+    options.sort(&mut revisions, |(of, revision)| views::revision(of, revision))?;
+    let json = revisions.iter().map(|(of, revision)| to_json(views::revision(of, revision))).collect();
     options.print(List {
         names: revisions.iter().map(|(_, revision)| revision.number.to_string()).collect(),
         json: notices::wrap(&answer, options.output(), json),

@@ -5,18 +5,19 @@
 
 use std::process::ExitCode;
 
+use client::Client;
 use manifest::Manifests;
 use model::ServiceKey;
 use proto::v1;
 use serde_json::json;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::{apply, exec};
 use crate::{
     args::{self, Global},
-    connect::{Client, connect},
+    connect::connect,
     exit::{Code, Failure},
     output::{be_quiet, clock},
+    signals::Signals,
     wait,
 };
 
@@ -29,12 +30,10 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
     let client = &mut connect(global).await.map_err(|failure| failure.code(Code::NotRun))?;
     let manifests = manifest(global, args.image())?;
     let service = manifests.services[0].key.clone();
-    let interrupt = signal(SignalKind::interrupt());
-    let mut interrupt =
-        interrupt.map_err(|error| Failure::new("signals cannot be received").caused_by(error))?;
+    let mut interrupt = Signals::ctrl_c()?;
     let ended = tokio::select! {
         ended = run_in(client, global, &service, manifests, args) => ended,
-        _ = interrupt.recv() => Ok(Code::Interrupted.into()),
+        _ = interrupt.next() => Ok(Code::Interrupted.into()),
     };
     let request = v1::DeleteRequest { services: vec![(&service).into()], ..Default::default() };
     match (client.delete(request).await, ended) {

@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use model::Millis;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 use crate::{
     args,
-    exit::{Code, Failure},
-    membership::Membership,
-    memory,
+    exit::{Code, Failure, OrFail as _},
+    host::{membership::Membership, memory},
+    signals::Signals,
 };
 
 /// Shorter lifetimes leave no time for renewals and clock differences.
@@ -23,7 +23,7 @@ pub fn run(args: args::Server) -> Result<ExitCode, Failure> {
     }
     raise_descriptor_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers()).enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::new("the server cannot start").caused_by(error))?;
+    let runtime = runtime.or_fail("the server cannot start")?;
     let unlock = args.data_keys.unlock()?;
     let lifetime = Millis(args.certificate_lifetime.as_millis() as u64);
     if lifetime < MIN_CERTIFICATE_LIFETIME {
@@ -46,7 +46,7 @@ pub fn run(args: args::Server) -> Result<ExitCode, Failure> {
     runtime.spawn(memory::release_code_pages());
     let result = runtime.block_on(async { server::run(config, stop_signal()).await });
     runtime.shutdown_background();
-    result.map_err(|error| Failure::new("the server ended").caused_by(error))?;
+    result.or_fail("the server ended")?;
     Ok(Code::Done.into())
 }
 
@@ -69,21 +69,15 @@ fn raise_descriptor_limit() {
 
 /// Completes at SIGTERM or SIGINT.
 pub async fn stop_signal() {
-    let signals = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()));
-    let (Ok(mut terminate), Ok(mut interrupt)) = signals else {
+    let Ok(mut signals) = Signals::ctrl_c_or(&[SignalKind::terminate()]) else {
         tracing::error!("signals cannot be received; only SIGKILL will end this process");
         return std::future::pending().await;
     };
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
-    }
+    signals.next().await;
 }
 
 /// Requests SIGTERM from the kernel when the parent process ends, so that no daemon outlives `wharf dev`.
 pub fn end_with_parent() -> Result<(), Failure> {
     use rustix::process::{Signal, set_parent_process_death_signal};
-    let failed =
-        |error: rustix::io::Errno| Failure::new("this process cannot be tied to its parent").caused_by(error);
-    set_parent_process_death_signal(Some(Signal::TERM)).map_err(failed)
+    set_parent_process_death_signal(Some(Signal::TERM)).or_fail("this process cannot be tied to its parent")
 }

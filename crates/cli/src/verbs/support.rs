@@ -12,6 +12,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use client::{
+    Consistency,
+    display::utc,
+    query::{self, StatusQuery},
+    views::{self, to_json},
+};
 use model::Timestamp;
 use proto::v1;
 use serde_json::Value as Json;
@@ -20,10 +26,9 @@ use tokio::{process::Command, time::timeout};
 use super::doctor;
 use crate::{
     args::{self, Global},
-    connect::{self, Consistency},
-    exit::{Code, Failure},
-    output::{clock::utc, json, say},
-    query::{self, StatusQuery},
+    connect,
+    exit::{Code, Failure, OrFail as _},
+    output::say,
 };
 
 const EVENT_LIMIT: u32 = 500;
@@ -33,10 +38,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn run(global: &Global, args: args::Support) -> Result<Code, Failure> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let path = args.output.unwrap_or_else(|| PathBuf::from(format!("wharf-support-{}.txt", now.as_secs())));
-    let failed = |error| Failure::new(format!("cannot write {}", path.display())).caused_by(error);
     // Only the owner can read the file. It contains no secrets, but details about the host and its services.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-    let mut file = file.map_err(failed)?;
+    let mut file = file.or_cannot("write", &path)?;
     let mut secrets = Secrets::default();
     let parts = [
         (
@@ -56,7 +60,7 @@ pub async fn run(global: &Global, args: args::Support) -> Result<Code, Failure> 
     ];
     for (name, text) in parts {
         let text = secrets.hide_in(&text);
-        write!(file, "==== {name} ====\n{}\n\n", text.trim_end()).map_err(failed)?;
+        write!(file, "==== {name} ====\n{}\n\n", text.trim_end()).or_cannot("write", &path)?;
     }
     say(format_args!("wrote {}; review the file before you share it", path.display()));
     Ok(Code::Done)
@@ -82,19 +86,19 @@ async fn journal(unit: &str) -> String {
 /// Collects servers, nodes, services and events.
 async fn cluster(global: &Global, secrets: &mut Secrets) -> String {
     let asked = async {
-        let servers = connect::cluster(global).await?.get_cluster(v1::GetClusterRequest {}).await?;
+        let servers = connect::connect(global).await?.cluster().get_cluster(v1::GetClusterRequest {}).await?;
         // Stale reads also work without a leader.
         let mut client = connect::connect_for(global, Consistency::Stale).await?;
         let answer = query::status(&mut client, StatusQuery::all().with_events(EVENT_LIMIT)).await?;
         let mut text = format!("{:#?}\n", servers.into_inner());
-        let nodes = answer.nodes.iter().map(json::node);
-        let services = answer.services.iter().map(json::service);
+        let nodes = answer.nodes.iter().map(views::node).map(to_json);
+        let services = answer.services.iter().map(views::service).map(to_json);
         for mut found in nodes.chain(services) {
             secrets.hide(&mut found);
             text += &format!("{found:#}\n");
         }
         for event in &answer.events {
-            text += &format!("{}\n", json::event(event));
+            text += &format!("{}\n", to_json(views::event(event)));
         }
         Ok::<_, Failure>(text)
     };
@@ -106,7 +110,7 @@ async fn metrics(global: &Global) -> String {
     let asked = async {
         let mut client = connect::connect_for(global, Consistency::Stale).await?;
         let nodes = query::status(&mut client, StatusQuery::nodes()).await?.nodes;
-        let mut metrics = connect::metrics(global).await?;
+        let mut metrics = connect::connect(global).await?.metrics();
         let mut text = metrics.get_server_metrics(v1::GetServerMetricsRequest {}).await?.into_inner().text;
         for node in nodes {
             let asked = v1::GetNodeMetricsRequest { node: node.name().to_owned() };

@@ -1,25 +1,21 @@
 //! `wharf top`: shows the CPU and memory usage of nodes and replicas, with their limits.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use model::{Bytes, MilliCpu, NodeReadiness, ReplicaId};
+use client::{
+    Client,
+    display::{NOTHING, or_dash},
+    query::{self, StatusQuery},
+    status::ClusterStatus,
+    views::{self, NodeUsage, ReplicaUsage, Usage},
+};
+use model::{Bytes, MilliCpu, ReplicaId};
 use proto::v1;
-use serde_json::{Value as Json, json};
 
 use crate::{
     args::{self, Global, ListOptions, TopKind},
-    cluster_status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
-    connect::Client,
     exit::{Code, Failure},
-    output::{
-        display::{self, or_dash},
-        format::List,
-        json,
-        live::Live,
-        print,
-        table::Table,
-    },
-    query::{self, StatusQuery},
+    output::{format::List, live::Live, print},
 };
 
 /// The pause between two measurements on a terminal.
@@ -56,122 +52,39 @@ async fn render(client: &mut Client, global: &Global, args: &args::Top) -> Resul
     args.list.render(list)
 }
 
-/// The usage of a resource, and its limit or capacity if there is one.
-#[derive(Clone, Copy)]
-struct Usage<T> {
-    used: Option<T>,
-    of: Option<T>,
-}
-
-impl<T: Copy> Usage<T> {
-    /// The usage with the limit, and in percent of it.
-    fn cells(self, text: impl Fn(T) -> String, number: impl Fn(T) -> u64) -> [String; 2] {
-        let used = or_dash(self.used.map(&text));
-        let amount = match self.of.filter(|of| number(*of) > 0) {
-            Some(of) => format!("{used}/{}", text(of)),
-            None => used,
-        };
-        let percent = self.used.zip(self.of.filter(|of| number(*of) > 0));
-        [amount, or_dash(percent.map(|(used, of)| number(used) * 100 / number(of)))]
+/// Returns the usage of a resource with its limit, and in percent of the limit.
+fn cells(used: Option<u64>, limit: Option<u64>, text: fn(u64) -> String) -> [String; 2] {
+    let amount = or_dash(used.map(text));
+    match limit.filter(|limit| *limit > 0) {
+        Some(limit) => [format!("{amount}/{}", text(limit)), or_dash(used.map(|used| used * 100 / limit))],
+        None => [amount, NOTHING.to_owned()],
     }
 }
 
-fn usage_cells(cpu: Usage<MilliCpu>, memory: Usage<Bytes>) -> [String; 4] {
-    let [cpu, cpu_percent] = cpu.cells(|cpu| cpu.to_string(), |cpu| cpu.0);
-    let [memory, memory_percent] = memory.cells(Bytes::roughly, |memory| memory.0);
-    [cpu, cpu_percent, memory, memory_percent]
-}
-
-fn usage_json(metadata: Json, cpu: Usage<MilliCpu>, memory: Usage<Bytes>) -> Json {
-    json!({
-        "metadata": metadata,
-        "cpuMillicores": cpu.used.map(|cpu| cpu.0),
-        "cpuLimitMillicores": cpu.of.map(|cpu| cpu.0),
-        "memoryBytes": memory.used.map(|memory| memory.0),
-        "memoryLimitBytes": memory.of.map(|memory| memory.0),
-    })
+fn row(name: &str, usage: &Usage, more: [String; 2]) -> Vec<String> {
+    let cpu = cells(usage.cpu_millicores, usage.cpu_limit_millicores, |cpu| MilliCpu(cpu).to_string());
+    let memory = cells(usage.memory_bytes, Some(usage.memory_limit_bytes), |bytes| Bytes(bytes).roughly());
+    [name.to_owned()].into_iter().chain(cpu).chain(memory).chain(more).collect()
 }
 
 fn nodes(answer: &ClusterStatus, options: &ListOptions) -> Result<List, Failure> {
-    let mut all: Vec<&NodeView> = answer.nodes.iter().collect();
-    // The last report of an unreachable node is outdated.
-    let used = |node: &NodeView| node.used.clone().filter(|_| node.readiness == NodeReadiness::Ready);
-    let usage = |node: &NodeView| {
-        let (info, used) = (&node.node.info, used(node));
-        let cpu = Usage { used: used.as_ref().map(|used| used.cpu), of: Some(info.cpu) };
-        (cpu, Usage { used: used.map(|used| used.memory), of: Some(info.memory) })
-    };
-    let free_disk = |node: &NodeView| used(node).and_then(|used| used.free_disk);
-    let to_json = |node: &&NodeView| {
-        let (cpu, memory) = usage(node);
-        let mut json = usage_json(json!({ "name": node.name() }), cpu, memory);
-        json["freeDiskBytes"] = json!(free_disk(node).map(|free| free.0));
-        json["replicas"] = json!(node.replicas);
-        json
-    };
-    let row = |node: &&NodeView| {
-        let (cpu, memory) = usage(node);
-        let free = or_dash(free_disk(node).map(Bytes::roughly));
-        [
-            vec![node.name().to_owned()],
-            usage_cells(cpu, memory).to_vec(),
-            vec![free, node.replicas.to_string()],
-        ]
-        .concat()
-    };
-    all.sort_by_key(|node| std::cmp::Reverse(usage(node).0.used));
-    options.sort(&mut all, to_json)?;
-    let headings = ["NAME", "CPU", "CPU%", "MEMORY", "MEMORY%", "DISK FREE", "REPLICAS"];
-    Ok(List {
-        names: all.iter().map(|node| node.name().to_owned()).collect(),
-        json: all.iter().map(to_json).collect(),
-        table: Table::new(&headings, all.iter().map(row).collect()),
+    let mut all: Vec<NodeUsage> = answer.nodes.iter().map(views::node_usage).collect();
+    all.sort_by_key(|node| Reverse(node.usage.cpu_millicores));
+    options.list(all, &["NAME", "CPU", "CPU%", "MEMORY", "MEMORY%", "DISK FREE", "REPLICAS"], |node| {
+        let free = or_dash(node.free_disk_bytes.map(|free| Bytes(free).roughly()));
+        row(&node.usage.metadata.name, &node.usage, [free, node.replicas.to_string()])
     })
 }
-
-type MeasuredReplica<'a> = (&'a ServiceView, &'a ReplicaView, Option<&'a v1::ReplicaUse>);
 
 fn replicas(answer: &ClusterStatus, used: &Used, options: &ListOptions) -> Result<List, Failure> {
-    let mut all: Vec<MeasuredReplica<'_>> = Vec::new();
+    let mut all: Vec<ReplicaUsage> = Vec::new();
     for service in &answer.services {
-        all.extend(service.replicas.iter().map(|found| (service, found, used.get(&found.replica.id))));
+        for found in &service.replicas {
+            all.push(views::replica_usage(service, found, used.get(&found.replica.id)));
+        }
     }
-    let usage = |(service, found, used): &MeasuredReplica<'_>| {
-        let (cpu_limit, memory_limit) = limits(service, found).unwrap_or_default();
-        let cpu = Usage { used: used.map(|used| MilliCpu(used.cpu_millicores)), of: cpu_limit };
-        (cpu, Usage { used: used.map(|used| Bytes(used.memory_bytes)), of: Some(memory_limit) })
-    };
-    let to_json = |one: &MeasuredReplica<'_>| {
-        let (cpu, memory) = usage(one);
-        let mut json = json::replica(one.1);
-        let mut usage = usage_json(json["metadata"].take(), cpu, memory);
-        usage["id"] = json["id"].take();
-        usage["processes"] = json!(one.2.map(|used| used.processes));
-        usage["node"] = json["node"].take();
-        usage
-    };
-    let row = |one: &MeasuredReplica<'_>| {
-        let (cpu, memory) = usage(one);
-        let (_, found, used) = one;
-        let more = vec![or_dash(used.map(|used| used.processes)), or_dash(found.node.clone())];
-        [vec![display::slot_name(&found.replica)], usage_cells(cpu, memory).to_vec(), more].concat()
-    };
-    all.sort_by_key(|one| std::cmp::Reverse(usage(one).0.used));
-    options.sort(&mut all, to_json)?;
-    let headings = ["NAME", "CPU", "CPU%", "MEMORY", "MEMORY%", "PROCESSES", "NODE"];
-    Ok(List {
-        names: all.iter().map(|(_, found, _)| display::slot_name(&found.replica)).collect(),
-        json: all.iter().map(to_json).collect(),
-        table: Table::new(&headings, all.iter().map(row).collect()),
+    all.sort_by_key(|replica| Reverse(replica.usage.cpu_millicores));
+    options.list(all, &["NAME", "CPU", "CPU%", "MEMORY", "MEMORY%", "PROCESSES", "NODE"], |replica| {
+        row(&replica.slot_name, &replica.usage, [or_dash(replica.processes), or_dash(replica.node.as_ref())])
     })
-}
-
-/// Returns the CPU and memory limits of all containers of a replica together. There is no CPU limit if a container has
-/// none. Returns `None` if the revision of the replica is no longer stored.
-fn limits(service: &ServiceView, found: &ReplicaView) -> Option<(Option<MilliCpu>, Bytes)> {
-    let revision = service.revisions.iter().find(|revision| revision.number == found.replica.revision)?;
-    let template = &revision.template;
-    let resources = || [&template.main].into_iter().chain(&template.sidecars).map(|spec| &spec.resources);
-    let cpu = resources().map(|resources| resources.cpu.map(|cpu| cpu.0)).sum::<Option<u64>>();
-    Some((cpu.map(MilliCpu), Bytes(resources().map(|resources| resources.memory.0).sum())))
 }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, io::IsTerminal as _};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
+use client::{Client, value_sets};
 use model::{
     ValueSetKey, ValueSetKind,
     value_set::{MAX_SET_BYTES, UNNAMED},
@@ -13,14 +14,13 @@ use serde_json::{Value as Json, json};
 
 use super::{apply, get};
 use crate::{
-    args::{Global, Selector, SetValues, ValueSet},
-    connect::{Client, connect},
-    exit::{Code, Failure},
-    hidden_input,
+    args::{Global, Selector, SetValues, ValueSet, target::Target},
+    connect::connect,
+    credentials::hidden_input,
+    exit::{Code, Failure, OrFail as _},
     manifests::read_limited,
-    output::{eprint, failed, plan, print, print_raw, say},
-    target::Target,
-    value_sets, wait,
+    output::{eprint, notices, plan, print, print_raw, say},
+    wait,
 };
 
 pub async fn run(global: &Global, kind: ValueSetKind, verb: ValueSet) -> Result<Code, Failure> {
@@ -91,7 +91,7 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     for result in response.affected {
         say(plan::done(&result)?);
         let (paused, target) = (result.paused_revision, apply::target(result)?);
-        eprint(&failed::pause_ended(target.service(), paused));
+        eprint(&notices::pause_ended(target.service(), paused));
         targets.push(target);
     }
     wait::if_requested(client, targets, &args.waiting).await
@@ -111,9 +111,8 @@ fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, By
         values.insert(key, Bytes::from(text));
     }
     for (key, path) in &args.files {
-        let unreadable = |error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);
-        let file = std::fs::File::open(path).map_err(unreadable)?;
-        values.insert(key.clone(), read_limited(file, MAX_SET_BYTES).map_err(unreadable)?.into());
+        let file = std::fs::File::open(path).or_cannot("read", path)?;
+        values.insert(key.clone(), read_limited(file, MAX_SET_BYTES).or_cannot("read", path)?.into());
     }
     if values.is_empty() {
         let key = args.key.clone().unwrap_or_else(|| UNNAMED.to_owned());

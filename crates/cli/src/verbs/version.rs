@@ -1,25 +1,25 @@
 //! `wharf version`: prints the versions of the client and the server.
 
+use client::{ConnectionTarget, Consistency};
 use proto::v1;
 use serde_json::json;
 
 use crate::{
     args::{Global, Output},
     connect::connect_now,
-    connection_target::ConnectionTarget,
     exit::{Code, Failure},
     output::print,
 };
 
 pub async fn run(global: &Global, output: &Output) -> Result<Code, Failure> {
-    let answer = match connect_now(global).await {
+    let answer = match connect_now(global, Consistency::Linearizable).await {
         Ok(mut client) => client.get_version(v1::GetVersionRequest {}).await.ok(),
         Err(_) => None,
     };
     let version = answer.map(|answer| answer.into_inner().server_version);
     let server = match version.clone() {
         Some(version) => version,
-        None => match ConnectionTarget::select(global)? {
+        None => match global.target()? {
             ConnectionTarget::Socket(socket) => format!("not reachable at {}", socket.display()),
             ConnectionTarget::Remote(cluster) => format!("not reachable ({})", cluster.selected_by),
         },

@@ -2,28 +2,22 @@
 
 mod archive;
 mod copies;
-mod listing;
 mod moves;
 mod preparation;
 mod show;
 
-use std::time::{Duration, Instant};
-
-use model::{Name, ServiceKey, Slot, VolumeKey};
-use proto::v1;
-use tokio::time::sleep;
+use client::{
+    Client,
+    volumes::{Listing, VolumeView, list, list_again},
+};
+use model::{ServiceKey, Slot, VolumeKey};
 
 use crate::{
-    args::{Global, Volume},
-    connect::{Client, connect},
+    args::{Global, Volume, target::Target},
+    connect::connect,
     exit::{Code, Failure},
-    target::Target,
-    watch::{RECONNECT_TIMEOUT, is_transient},
 };
-pub(super) use listing::{Listing, Shown};
 use show::{show_details, show_list};
-
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
     let client = &mut connect(global).await?;
@@ -37,24 +31,23 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             show_details(&key, &listing, &format.output)?;
         }
         Volume::Move { name, node, wait } => {
-            let key = find(client, global, &name).await?;
+            let key = find(client, global, &name).await?.volume.key;
             return moves::start(client, &key, node, wait).await;
         }
         Volume::Backup { name, file, live: _, after } => {
             archive::check_output(&file)?;
-            let key = find(client, global, &name).await?;
+            let VolumeView { volume, service, .. } = find(client, global, &name).await?;
             if let Some(command) = &after {
-                let service = get(client, &key).await?.service;
-                preparation::run(client, &key, service, command).await?;
+                preparation::run(client, &volume.key, service, command).await?;
             }
-            archive::back_up(client, &key, &file).await?;
+            archive::back_up(client, &volume.key, &file).await?;
         }
         Volume::Restore { name, file, node } => {
             let key = restored_key(client, global, &name).await?;
             archive::restore(client, &key, &file, node).await?;
         }
         Volume::Cancel { name } => {
-            let key = find(client, global, &name).await?;
+            let key = find(client, global, &name).await?.volume.key;
             moves::cancel(client, &key).await?;
         }
         Volume::Adopt { name, copy } => {
@@ -70,37 +63,16 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         }
         Volume::Rm { names, copy: None } => {
             for name in names {
-                let key = find(client, global, &name).await?;
-                copies::remove_volume(client, &key).await?;
+                let found = find(client, global, &name).await?;
+                copies::remove_volume(client, &found).await?;
             }
         }
     }
     Ok(Code::Done)
 }
 
-async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Failure> {
-    let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
-    Listing::read(client.list_volumes(request).await?.into_inner())
-}
-
-/// Like [`list`], for commands that have reached a server before. Waits for one that restarts.
-pub(super) async fn list_again(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Failure> {
-    let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
-    let began = Instant::now();
-    loop {
-        match client.list_volumes(request.clone()).await {
-            Err(status) if is_transient(&status) && began.elapsed() < RECONNECT_TIMEOUT => {
-                sleep(POLL_INTERVAL).await
-            }
-            // Servers from before volumes.
-            Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Listing::default()),
-            answer => return Listing::read(answer?.into_inner()),
-        }
-    }
-}
-
 /// Returns a volume that an earlier request has found.
-async fn get(client: &mut Client, key: &VolumeKey) -> Result<Shown, Failure> {
+async fn get(client: &mut Client, key: &VolumeKey) -> Result<VolumeView, Failure> {
     let listing = list_again(client, Some(&key.namespace)).await?;
     listing.volume(key).cloned().ok_or_else(|| Failure::new(format!("volume {key} does not exist any more")))
 }
@@ -127,17 +99,15 @@ async fn find_any(
 }
 
 /// Like [`find_any`], for a volume that the cluster knows.
-async fn find(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeKey, Failure> {
+async fn find(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeView, Failure> {
     let (key, listing) = find_any(client, global, name).await?;
-    let unknown = listing.unknown_of(&key).next().filter(|_| listing.volume(&key).is_none());
-    match unknown {
-        None => Ok(key),
-        Some(unknown) => Err(Failure::new(format!(
-            "the cluster does not know volume {key}, but node {} has a copy of it",
-            unknown.node
-        ))
-        .help(unknown.advice())),
-    }
+    listing.volume(&key).cloned().ok_or_else(|| {
+        let unknown =
+            listing.unknown_of(&key).next().expect("a listed volume is known or has unknown copies");
+        let node = &unknown.node;
+        Failure::new(format!("the cluster does not know volume {key}, but node {node} has a copy of it"))
+            .help(unknown.advice())
+    })
 }
 
 /// Returns the only existing volume with a name, if any.

@@ -4,6 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::{
+    Client,
+    status::{ClusterStatus, ServiceView},
+    text::printable,
+};
 use model::{
     EventKind, Exit, ExitCause, Name, ReplicaId, RevisionNumber, RolloutPhase, ServiceKey, Timestamp,
     waiting::roughly,
@@ -11,10 +16,8 @@ use model::{
 
 use super::WaitTarget;
 use crate::{
-    cluster_status::{ClusterStatus, ServiceView},
-    connect::Client,
-    last_log_lines::{self, LogSource},
-    output::{progress::Progress, text::printable},
+    output::progress::Progress,
+    wait::last_log_lines::{self, LogSource},
 };
 
 /// The number of events to request with each status.

@@ -1,8 +1,7 @@
 //! Replicas that a service no longer needs, but that may still run or get requests.
 
+use client::status::{NodeView, ReplicaView, ServiceView};
 use model::{NodeReadiness, Observed, Phase};
-
-use crate::cluster_status::{NodeView, ReplicaView, ServiceView};
 
 /// Returns the replicas in slots beyond the desired number, until their node reports that nothing of them is left.
 ///

@@ -5,6 +5,7 @@
 //! scaling down, a target is reached only when the processes of surplus replicas have ended ([`leftovers`]).
 
 mod exits;
+pub mod last_log_lines;
 mod leftovers;
 mod verdict;
 
@@ -13,8 +14,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use client::{Client, query::StatusQuery, status::ClusterStatus, text::lines, watch::StatusWatch};
 use model::{Generation, RevisionNumber, ServiceKey, Unplaceable};
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::exits::ExitReporter;
 pub use self::{
@@ -23,12 +24,9 @@ pub use self::{
 };
 use crate::{
     args::Waiting,
-    cluster_status::ClusterStatus,
-    connect::Client,
     exit::{Code, Failure},
-    output::{eprint, progress::Progress, text::lines},
-    query::StatusQuery,
-    watch::StatusWatch,
+    output::{eprint, progress::Progress},
+    signals::Signals,
 };
 
 /// How long to wait for a replica that no node can run. Other replicas may free resources in the meantime.
@@ -88,14 +86,12 @@ pub async fn interruptible(
 ) -> Result<Code, Failure> {
     let advice: Vec<String> = targets.iter().map(WaitTarget::follow_up_advice).collect();
     // Listens before the first request, so that Ctrl-C never ends the process itself.
-    let interrupt = signal(SignalKind::interrupt());
-    let mut interrupt =
-        interrupt.map_err(|error| Failure::new("signals cannot be received").caused_by(error))?;
+    let mut interrupt = Signals::ctrl_c()?;
     tokio::select! {
         code = follow(client, targets, timeout) => {
             code.map_err(|failure| failure.help(format!("the change continues; {}", advice.join("; "))))
         }
-        _ = interrupt.recv() => {
+        _ = interrupt.next() => {
             eprint("\nstopped waiting; the change continues\n");
             eprint(&lines(advice));
             Ok(Code::Interrupted)

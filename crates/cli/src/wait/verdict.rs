@@ -2,14 +2,14 @@
 //!
 //! Pure: the decision depends only on the given status. Start at [`evaluate`].
 
+use client::{
+    status::{NodeView, ServiceView, Waiting},
+    text::count,
+};
 use model::{RevisionNumber, RolloutPhase, Service, Unplaceable, WaitingOn};
 
 use super::{WaitTarget, leftovers};
-use crate::{
-    cluster_status::{NodeView, ServiceView, Waiting},
-    exit::Code,
-    output::{progress::Step, text::count},
-};
+use crate::{exit::Code, output::progress::Step};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {

@@ -6,11 +6,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use client::exec_stream::ExecInput;
 use proto::v1::{self, exec_input::Input};
 use tokio::sync::mpsc;
 
 use super::Renamed;
-use crate::exec_stream::ExecInput;
 
 /// Writes an archive of a file or folder, with owners, permissions and times.
 pub(super) fn pack(from: &Path, name: &Path, input: ExecInput) -> std::io::Result<()> {

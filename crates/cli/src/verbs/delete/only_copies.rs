@@ -2,6 +2,7 @@
 //!
 //! Volumes outlive their services, and their data may be useless without a password or a key.
 
+use client::{Client, value_sets};
 use manifest::ValueSetManifest;
 use model::{Name, ValueSetKey};
 use proto::{
@@ -9,7 +10,7 @@ use proto::{
     v1::{self, Reason},
 };
 
-use crate::{connect::Client, exit::Failure, value_sets, verbs::apply};
+use crate::{exit::Failure, verbs::apply};
 
 /// A config or secret of the manifests that is not deleted.
 pub(super) struct Kept {

@@ -2,22 +2,25 @@
 
 use std::{future::Future, path::Path, time::Duration};
 
+use client::{
+    Client,
+    query::{self, StatusQuery},
+};
 use futures_util::future::{join_all, select_all};
 
 use super::{
-    Interrupts,
     daemon::{self, Daemon},
     program::{ProcessHost, Program},
 };
 use crate::{
     args::Global,
-    connect::{Client, at_socket},
+    connect::at_socket,
     exit::Failure,
     output::{
         progress::{Progress, Step},
         say,
     },
-    query::{self, StatusQuery},
+    signals::Signals,
 };
 
 /// Starting takes seconds, or minutes on emulated hosts. After this time, something is wrong that the logs explain.
@@ -105,7 +108,7 @@ impl Cluster {
     }
 
     /// Stops the agents first: they stop their containers, and report that to the servers.
-    pub async fn stop(self, interrupts: &mut Interrupts) -> Stopped {
+    pub async fn stop(self, interrupts: &mut Signals) -> Stopped {
         let stop = async {
             join_all(self.agents.into_iter().map(stop_agent)).await;
             join_all(self.servers.into_iter().map(Daemon::stop)).await;

@@ -13,7 +13,10 @@ use tokio::{
 };
 
 use super::program::Program;
-use crate::{exit::Failure, output::eprint};
+use crate::{
+    exit::{Failure, OrFail as _},
+    output::eprint,
+};
 
 /// A daemon that exits earlier than this after its start is restarted after a pause.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -37,9 +40,7 @@ impl Daemon {
     pub fn start(name: String, program: Program) -> Result<Daemon, Failure> {
         let log_offset = program.log_length();
         let mut command = program.command()?;
-        let child = command
-            .spawn()
-            .map_err(|error| Failure::new(format!("the {name} cannot be started")).caused_by(error))?;
+        let child = command.spawn().or_fail(format!("the {name} cannot be started"))?;
         let (stop, stopped) = oneshot::channel();
         let (early_exits_sender, early_exits) = watch::channel(0);
         let supervisor =
@@ -135,6 +136,5 @@ async fn terminate(child: &mut Child) -> bool {
 
 /// Runs a program once. Returns whether it was successful.
 pub async fn run_once(program: &Program) -> Result<bool, Failure> {
-    let failed = |error| Failure::new("cannot run the wharf program").caused_by(error);
-    Ok(program.command()?.status().await.map_err(failed)?.success())
+    Ok(program.command()?.status().await.or_fail("cannot run the wharf program")?.success())
 }

@@ -13,20 +13,23 @@ mod program;
 
 use std::{net::Ipv4Addr, time::Duration};
 
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    status::ServiceView,
+};
 use manifest::Manifests;
 use owo_colors::OwoColorize;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 use self::{cluster::Cluster, hosts::Hosts};
 use crate::{
     args::{self, Global},
-    cluster_status::ServiceView,
-    connect::Client,
     exit::{Code, Failure},
+    host::ports,
     manifests,
-    output::{eprint, say},
-    ports,
-    query::{self, StatusQuery},
+    output::{eprint, report, say},
+    signals::Signals,
     verbs::apply,
     wait::{self, WaitTarget},
 };
@@ -46,7 +49,7 @@ pub async fn run(global: &Global, args: args::Dev) -> Result<Code, Failure> {
         preflight::remove_state(&args.data)?;
     }
     preflight::create_data_folder(&args.data)?;
-    let mut interrupts = Interrupts::listen()?;
+    let mut interrupts = Signals::ctrl_c_or(&[SignalKind::terminate(), SignalKind::hangup()])?;
     let hosts = make_hosts(global, &args)?;
     let mut cluster = Cluster::default();
     let result = tokio::select! {
@@ -79,33 +82,6 @@ fn make_hosts(global: &Global, args: &args::Dev) -> Result<Option<Hosts>, Failur
     }
 }
 
-/// The signals that end the command: Ctrl-C, SIGTERM and the loss of the terminal.
-pub struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-    hangup: Signal,
-}
-
-impl Interrupts {
-    fn listen() -> Result<Interrupts, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::new("signals cannot be received").caused_by(error));
-        Ok(Interrupts {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hangup: listen(SignalKind::hangup())?,
-        })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            _ = self.hangup.recv() => {}
-        }
-    }
-}
-
 /// Waits for the daemons, applies the manifests and waits for healthy services. The code is the result of the rollouts.
 async fn bring_up(
     cluster: &mut Cluster,
@@ -128,7 +104,7 @@ async fn bring_up(
     let code = match make_healthy(&mut client, manifests).await {
         Ok(code) => code,
         Err(failure) => {
-            failure.report();
+            report(&failure.render());
             eprint(
                 "the cluster keeps running: correct the error and run `wharf apply` in another terminal\n",
             );

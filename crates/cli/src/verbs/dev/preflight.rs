@@ -13,9 +13,8 @@ use crate::{
     args::{Agent, Global},
     connect::answers,
     exit::Failure,
+    host::{ports, process_lock::ProcessLock},
     output::progress::{Progress, Step},
-    ports,
-    process_lock::ProcessLock,
 };
 
 pub async fn check_may_run(global: &Global) -> Result<(), Failure> {

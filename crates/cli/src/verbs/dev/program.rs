@@ -9,7 +9,7 @@ use std::{
 
 use tokio::process::Command;
 
-use crate::exit::Failure;
+use crate::exit::{Failure, OrFail as _};
 
 /// The maximum number of log lines in an error.
 const MAX_LOG_LINES: usize = 4;
@@ -49,8 +49,7 @@ impl Program {
     }
 
     pub fn command(&self) -> Result<Command, Failure> {
-        let failed = |error| Failure::new("cannot run the wharf program").caused_by(error);
-        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        let mut command = Command::new(std::env::current_exe().or_fail("cannot run the wharf program")?);
         // A separate process group, so that Ctrl-C in the terminal reaches only `wharf dev`, which stops the others in
         // order.
         command.args(&self.args).process_group(0).stdin(Stdio::null());
@@ -58,16 +57,14 @@ impl Program {
         command.stdout(self.log_file()?).stderr(self.log_file()?);
         if let ProcessHost::Host { name, netns } = &self.process_host {
             let moved = network::run_in_namespace(command.as_std_mut(), netns, name);
-            moved
-                .map_err(|error| Failure::new(format!("cannot run a program on {name}")).caused_by(error))?;
+            moved.or_fail(format!("cannot run a program on {name}"))?;
         }
         Ok(command)
     }
 
     fn log_file(&self) -> Result<Stdio, Failure> {
         let file = fs::OpenOptions::new().create(true).append(true).open(&self.log);
-        let failed = |error| Failure::new(format!("cannot write {}", self.log.display())).caused_by(error);
-        file.map(Stdio::from).map_err(failed)
+        file.map(Stdio::from).or_cannot("write", &self.log)
     }
 
     /// Returns the current length of the log.

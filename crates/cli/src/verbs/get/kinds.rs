@@ -1,144 +1,81 @@
-//! The kinds of objects that `wharf get` lists. Each kind implements [`Objects`]; [`super::Listing::objects`] selects it.
+//! The kinds of objects that `wharf get` lists. Each function sorts the objects, and returns them in all formats, with
+//! names that other commands accept.
 
+use client::{
+    display,
+    namespaces::NamespaceView,
+    status::{NodeView, ReplicaView, ServiceView},
+    value_sets,
+    views::{self, to_json},
+};
 use model::{Revision, ValueSet};
 use proto::v1;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 
 use crate::{
-    cluster_status::{NodeView, ReplicaView, ServiceView},
+    args::ListOptions,
     exit::Failure,
-    namespaces::NamespaceView,
     output::{
         clock::Clock,
-        display,
         format::List,
-        json,
         table::Table,
         tables::{self, Width},
     },
-    value_sets,
 };
 
-/// The selected objects of one kind.
-pub(super) trait Objects {
-    /// The names in a form that other commands accept.
-    fn names(&self) -> Vec<String>;
+/// The options and the clock with which objects are listed.
+pub(super) struct Lister<'a>(pub(super) &'a ListOptions, pub(super) &'a Clock);
 
-    fn json(&self) -> Vec<Json>;
-
-    fn table(&self, clock: &Clock, width: Width) -> Table;
-
-    fn list(&self, clock: &Clock, width: Width) -> List {
-        List { names: self.names(), json: json!(self.json()), table: self.table(clock, width) }
-    }
-}
-
-pub(super) struct Services<'a>(pub(super) Vec<&'a ServiceView>);
-
-impl Objects for Services<'_> {
-    fn names(&self) -> Vec<String> {
-        self.0.iter().map(|found| format!("service/{}", found.service.key)).collect()
+impl Lister<'_> {
+    pub(super) fn services(&self, found: Vec<&ServiceView>) -> Result<List, Failure> {
+        let name = |found: &&ServiceView| format!("service/{}", found.service.key);
+        self.list(found, name, |found| views::service(found), tables::services)
     }
 
-    fn json(&self) -> Vec<Json> {
-        self.0.iter().copied().map(json::service).collect()
-    }
-
-    fn table(&self, clock: &Clock, width: Width) -> Table {
-        tables::services(&self.0, clock, width)
-    }
-}
-
-pub(super) struct Replicas<'a>(pub(super) Vec<&'a ReplicaView>);
-
-impl Objects for Replicas<'_> {
-    fn names(&self) -> Vec<String> {
-        let mut names: Vec<String> = self.0.iter().map(|found| display::slot_name(&found.replica)).collect();
+    pub(super) fn replicas(&self, found: Vec<&ReplicaView>) -> Result<List, Failure> {
+        let name = |found: &&ReplicaView| display::slot_name(&found.replica);
+        let mut list = self.list(found, name, |found| views::replica(found), tables::replicas)?;
         // While a replica is being replaced, its slot contains two.
-        names.dedup();
-        names
+        list.names.dedup();
+        Ok(list)
     }
 
-    fn json(&self) -> Vec<Json> {
-        self.0.iter().copied().map(json::replica).collect()
+    pub(super) fn nodes(&self, found: Vec<&NodeView>) -> Result<List, Failure> {
+        self.list(found, |found| format!("node/{}", found.name()), |found| views::node(found), tables::nodes)
     }
 
-    fn table(&self, clock: &Clock, width: Width) -> Table {
-        tables::replicas(&self.0, clock, width)
-    }
-}
-
-pub(super) struct Nodes<'a>(pub(super) Vec<&'a NodeView>);
-
-impl Objects for Nodes<'_> {
-    fn names(&self) -> Vec<String> {
-        self.0.iter().map(|found| format!("node/{}", found.name())).collect()
+    pub(super) fn revisions(&self, found: Vec<(&ServiceView, &Revision)>) -> Result<List, Failure> {
+        let name =
+            |(of, revision): &(&ServiceView, &Revision)| format!("{}@{}", of.service.key, revision.number);
+        self.list(found, name, |(of, revision)| views::revision(of, revision), tables::revisions)
     }
 
-    fn json(&self) -> Vec<Json> {
-        self.0.iter().copied().map(json::node).collect()
+    pub(super) fn namespaces(&self, found: Vec<NamespaceView>) -> Result<List, Failure> {
+        let name = |found: &NamespaceView| format!("namespace/{}", found.name);
+        self.list(found, name, views::namespace, |found, clock, _| tables::namespaces(found, clock))
     }
 
-    fn table(&self, clock: &Clock, width: Width) -> Table {
-        tables::nodes(&self.0, clock, width)
-    }
-}
-
-/// Revisions with their services.
-pub(super) struct Revisions<'a>(pub(super) Vec<(&'a ServiceView, &'a Revision)>);
-
-impl Objects for Revisions<'_> {
-    fn names(&self) -> Vec<String> {
-        self.0.iter().map(|(of, revision)| format!("{}@{}", of.service.key, revision.number)).collect()
-    }
-
-    fn json(&self) -> Vec<Json> {
-        self.0.iter().map(|(of, revision)| json::revision(of, revision)).collect()
-    }
-
-    fn table(&self, clock: &Clock, width: Width) -> Table {
-        tables::revisions(&self.0, clock, width)
-    }
-}
-
-pub(super) struct Namespaces<'a>(pub(super) &'a [NamespaceView]);
-
-impl Objects for Namespaces<'_> {
-    fn names(&self) -> Vec<String> {
-        self.0.iter().map(|found| format!("namespace/{}", found.name)).collect()
-    }
-
-    fn json(&self) -> Vec<Json> {
-        self.0.iter().map(json::namespace).collect()
-    }
-
-    fn table(&self, clock: &Clock, _width: Width) -> Table {
-        tables::namespaces(self.0, clock)
-    }
-}
-
-/// Configs or secrets.
-pub(super) struct ValueSets<'a>(pub(super) Vec<(ValueSet, &'a v1::ValueSetStatus)>);
-
-impl ValueSets<'_> {
-    pub(super) fn new(found: &[v1::ValueSetStatus]) -> Result<ValueSets<'_>, Failure> {
+    pub(super) fn value_sets(&self, found: &[v1::ValueSetStatus]) -> Result<List, Failure> {
         let decoded = found.iter().map(|found| Ok((value_sets::set(found)?, found)));
-        decoded.collect::<Result<_, Failure>>().map(ValueSets)
-    }
-}
-
-impl Objects for ValueSets<'_> {
-    fn names(&self) -> Vec<String> {
+        let decoded = decoded.collect::<Result<_, Failure>>()?;
         let name =
             |(set, _): &(ValueSet, _)| format!("{}/{}", set.key.kind.as_str(), set.key.qualified_name());
-        self.0.iter().map(name).collect()
+        self.list(decoded, name, |(set, found)| views::value_set(set, found), tables::value_sets)
     }
 
-    fn json(&self) -> Vec<Json> {
-        self.0.iter().map(|(set, found)| json::value_set(set, found)).collect()
-    }
-
-    fn table(&self, clock: &Clock, width: Width) -> Table {
-        tables::value_sets(&self.0, clock, width)
+    fn list<T, V: Serialize>(
+        &self,
+        mut objects: Vec<T>,
+        name: impl Fn(&T) -> String,
+        view: impl Fn(&T) -> V,
+        table: impl Fn(&[T], &Clock, Width) -> Table,
+    ) -> Result<List, Failure> {
+        let Lister(options, clock) = self;
+        options.sort(&mut objects, &view)?;
+        Ok(List {
+            names: objects.iter().map(name).collect(),
+            json: objects.iter().map(view).map(to_json).collect(),
+            table: table(&objects, clock, options.output().width()),
+        })
     }
 }

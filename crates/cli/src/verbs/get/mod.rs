@@ -6,20 +6,22 @@ pub mod value_sets;
 
 use std::time::{Duration, Instant};
 
-use model::{Name, Revision, ValueSetKind};
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
+    watch::StatusWatch,
+};
+use model::{Name, ValueSetKind};
 
 use super::{events, volume};
 use crate::{
-    args::{Events, Global, Kind, ListOptions, SelectedObjects, Selector, Volume},
-    cluster_status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
-    connect::Client,
+    args::{Events, Global, Kind, ListOptions, SelectedObjects, Selector, Volume, target::Target},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, failed, format::List, json, live::Live, notices, print},
-    query::{self, StatusQuery},
-    target::Target,
-    watch::StatusWatch,
+    lookup,
+    output::{clock::Clock, eprint, format::List, live::Live, notices, print},
 };
-use kinds::{Nodes, Objects, Replicas, Revisions, Services};
+use kinds::Lister;
 
 pub async fn run(
     client: &mut Client,
@@ -60,16 +62,13 @@ pub async fn run(
             .for_each(|(node, reason)| eprint(&format!("{} has a network problem: {reason}\n", node.name())));
     }
     if matches!(listing.kind, Kind::All | Kind::Services) && listing.options.prints_tables() {
-        listing.services(&answer).for_each(|found| eprint(&failed::notice(found)));
+        listing.services(&answer).for_each(|found| eprint(&notices::failed_revision(found)));
     }
     if text.is_empty() && !listing.options.output().is_data() {
         eprint(listing.nothing());
     }
     Ok(Code::Done)
 }
-
-/// The objects of one kind, with its name.
-type NamedObjects<'a> = (&'static str, Box<dyn Objects + 'a>);
 
 /// The objects to list, and the output format.
 struct Listing {
@@ -102,7 +101,7 @@ impl Listing {
                 format!("use `wharf get replicas {}.{}`", target.service, target.slot.unwrap_or_default());
             return Err(Failure::new("a slot can be named only with `wharf get replicas`").help(help));
         }
-        query::settle(client, &mut targets).await;
+        lookup::settle(client, &mut targets).await;
         let query = match (is_nodes, targets.is_empty(), all_namespaces) {
             (true, _, _) => StatusQuery::nodes(),
             (false, true, true) => StatusQuery::all(),
@@ -120,30 +119,19 @@ impl Listing {
 
     /// Returns an error if a named object does not exist, with a suggestion.
     async fn check_names(&self, client: &mut Client, answer: &ClusterStatus) -> Result<(), Failure> {
-        let known: Vec<&str> = answer.nodes.iter().map(NodeView::name).collect();
-        if let Some(missing) = self.nodes.iter().find(|name| !known.contains(&name.as_str())) {
-            return Err(query::no_such_node(missing, &known));
+        for name in &self.nodes {
+            query::require_node(answer, name)?;
         }
         for target in &self.targets {
-            let key = target.key(&self.namespace);
-            let Some(found) = answer.service(&key) else {
-                return Err(query::unknown_service(client, &key).await);
-            };
-            if let Some(slot) = target.slot
-                && !found.replicas.iter().any(|found| found.replica.slot.get() == slot)
-            {
-                return Err(query::no_such_slot(found, slot));
-            }
+            let found = query::require_service(client, answer, &target.key(&self.namespace)).await?;
+            target.slot.map(|slot| query::require_slot(found, slot)).transpose()?;
         }
         Ok(())
     }
 
     /// Returns an empty text if there are no objects.
     fn render(&self, answer: &ClusterStatus, clock: &Clock) -> Result<String, Failure> {
-        let width = self.options.output().width();
-        let lists =
-            self.objects(answer)?.into_iter().map(|(kind, objects)| (kind, objects.list(clock, width)));
-        let mut lists: Vec<(&str, List)> = lists.collect();
+        let mut lists = self.lists(answer, clock)?;
         if let [(_, list)] = lists.as_mut_slice() {
             if self.names_one_object() {
                 list.json = list.json[0].take();
@@ -178,31 +166,23 @@ impl Listing {
         }
     }
 
-    /// Returns the selected objects in their order, with the name of their kind.
-    fn objects<'a>(&self, answer: &'a ClusterStatus) -> Result<Vec<NamedObjects<'a>>, Failure> {
-        let mut objects: Vec<NamedObjects<'a>> = Vec::new();
+    /// Returns the selected objects by the name of their kind.
+    fn lists<'a>(&self, answer: &'a ClusterStatus, clock: &Clock) -> Result<Vec<(&str, List)>, Failure> {
+        let (lister, mut lists) = (Lister(&self.options, clock), Vec::new());
         if matches!(self.kind, Kind::All | Kind::Services) {
-            let mut services: Vec<&ServiceView> = self.services(answer).collect();
-            self.options.sort(&mut services, |found| json::service(found))?;
-            objects.push(("services", Box::new(Services(services))));
+            lists.push(("services", lister.services(self.services(answer).collect())?));
         }
         if matches!(self.kind, Kind::All | Kind::Replicas) {
-            let mut replicas = self.replicas(answer);
-            self.options.sort(&mut replicas, |found| json::replica(found))?;
-            objects.push(("replicas", Box::new(Replicas(replicas))));
+            lists.push(("replicas", lister.replicas(self.replicas(answer))?));
         }
         if self.kind == Kind::Nodes {
-            let mut nodes = self.nodes(answer);
-            self.options.sort(&mut nodes, |found| json::node(found))?;
-            objects.push(("nodes", Box::new(Nodes(nodes))));
+            lists.push(("nodes", lister.nodes(self.nodes(answer))?));
         }
         if self.kind == Kind::Revisions {
             let of = |found: &'a ServiceView| found.revisions.iter().map(move |revision| (found, revision));
-            let mut revisions: Vec<(&ServiceView, &Revision)> = self.services(answer).flat_map(of).collect();
-            self.options.sort(&mut revisions, |(found, revision)| json::revision(found, revision))?;
-            objects.push(("revisions", Box::new(Revisions(revisions))));
+            lists.push(("revisions", lister.revisions(self.services(answer).flat_map(of).collect())?));
         }
-        Ok(objects)
+        Ok(lists)
     }
 
     fn services<'a>(&self, answer: &'a ClusterStatus) -> impl Iterator<Item = &'a ServiceView> {

@@ -1,15 +1,16 @@
 //! `wharf get namespaces`.
 
+use client::{
+    Client,
+    namespaces::{self, NamespaceView, Namespaces},
+};
 use model::Timestamp;
 
-use super::kinds::{self, Objects as _};
+use super::kinds::Lister;
 use crate::{
-    args::SelectedObjects,
-    connect::Client,
+    args::{SelectedObjects, target::read_name},
     exit::{Code, Failure},
-    namespaces::{self, NamespaceView, Namespaces},
-    output::{clock::Clock, eprint, json},
-    target::read_name,
+    output::{clock::Clock, eprint},
 };
 
 pub(super) async fn run(client: &mut Client, objects: SelectedObjects) -> Result<Code, Failure> {
@@ -34,8 +35,7 @@ pub(super) async fn run(client: &mut Client, objects: SelectedObjects) -> Result
         None => selector.labels.is_empty(),
     };
     found.retain(has_labels);
-    options.sort(&mut found, json::namespace)?;
-    let mut list = kinds::Namespaces(&found).list(&Clock::at(now), options.output().width());
+    let mut list = Lister(&options, &Clock::at(now)).namespaces(found)?;
     if names.len() == 1 {
         list.json = list.json[0].take();
     }

@@ -1,17 +1,18 @@
 //! `wharf get configs` and `wharf get secrets`.
 
+use client::{
+    Client,
+    value_sets::{self, Found},
+};
 use model::{Name, Timestamp, ValueSetKind};
 use proto::v1;
 use serde_json::Value as Json;
 
-use super::kinds::{Objects as _, ValueSets};
+use super::kinds::Lister;
 use crate::{
-    args::{Global, ListOptions, SelectedObjects, Selector},
-    connect::Client,
+    args::{Global, ListOptions, SelectedObjects, Selector, target::ValueSetTarget},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, json},
-    target::ValueSetTarget,
-    value_sets::{self, Found},
+    output::{clock::Clock, eprint},
 };
 
 pub(super) async fn run(
@@ -77,9 +78,7 @@ fn show(
     clock: &Clock,
     is_single: bool,
 ) -> Result<(), Failure> {
-    let mut objects = ValueSets::new(found)?;
-    options.sort(&mut objects.0, |(set, found)| json::value_set(set, found))?;
-    let mut list = objects.list(clock, options.output().width());
+    let mut list = Lister(options, clock).value_sets(found)?;
     if is_single {
         list.json = list.json.get_mut(0).map(Json::take).unwrap_or_default();
     }

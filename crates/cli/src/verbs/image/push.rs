@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use client::{ImageClient, display, nodes};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use image::Store;
 use model::{CLUSTER_REGISTRY, Digest, Name, PushedName, pushed_image::split_registry};
@@ -30,10 +31,9 @@ use tonic::{Code as Grpc, Response, Status};
 
 use crate::{
     args::Global,
-    connect::{self, Images},
-    exit::{Code, Failure},
-    nodes,
-    output::{display, eprint, say, transfer},
+    connect,
+    exit::{Code, Failure, OrFail as _},
+    output::{eprint, say, transfer},
 };
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -80,15 +80,14 @@ pub async fn run(global: &Global, image: &str, name: Option<&str>) -> Result<Cod
     let source = find(image)?;
     nodes::wait_until_known(&connect::connect(global).await?).await?;
     let folder = tempfile::Builder::new().prefix("wharf-push-").tempdir();
-    let folder = folder.map_err(|error| Failure::new("cannot create a temporary folder").caused_by(error))?;
-    let store = Store::open(folder.path())
-        .map_err(|error| Failure::new("cannot create a temporary image store").caused_by(error))?;
+    let folder = folder.or_fail("cannot create a temporary folder")?;
+    let store = Store::open(folder.path()).or_fail("cannot create a temporary image store")?;
     let known = match source {
         Source::Engine(_) => Some(name.unwrap_or(image)),
         Source::Archive(_) => None,
     };
     let loaded = tokio::task::block_in_place(|| load(&store, &source, image, name))?;
-    let registry = connect::images(global).await?;
+    let registry = connect::connect(global).await?.images();
     for found in loaded {
         let name = name_in_cluster(&global.namespace, known.unwrap_or(&found.name))?;
         let manifest = read(&store, &found.digest)?;
@@ -164,8 +163,7 @@ fn load(
 
 /// Waits for the container engine, which prints its errors to standard error.
 fn ended(engine: &str, saving: &mut Child) -> Result<(), Failure> {
-    let wait_failed = |error| Failure::new(format!("cannot wait for `{engine} image save`")).caused_by(error);
-    let status = saving.wait().map_err(wait_failed)?;
+    let status = saving.wait().or_fail(format!("cannot wait for `{engine} image save`"))?;
     match status.success() {
         true => Ok(()),
         false => Err(Failure::new(format!("`{engine} image save` failed: {status}"))),
@@ -187,7 +185,12 @@ fn lost(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Failure {
     Failure::new("the temporary image store cannot be read").caused_by(error)
 }
 
-async fn push(registry: &Images, store: &Store, name: &PushedName, manifest: Vec<u8>) -> Result<(), Failure> {
+async fn push(
+    registry: &ImageClient,
+    store: &Store,
+    name: &PushedName,
+    manifest: Vec<u8>,
+) -> Result<(), Failure> {
     let documents: Manifest = serde_json::from_slice(&manifest).map_err(lost)?;
     let parts: Vec<Descriptor> = documents.layers.into_iter().chain([documents.config]).collect();
     let manifest = Bytes::from(manifest);
@@ -220,7 +223,7 @@ async fn push(registry: &Images, store: &Store, name: &PushedName, manifest: Vec
 
 /// Sends a part, unless the cluster has it. Returns the number of bytes sent, or `None`.
 async fn push_missing(
-    registry: &Images,
+    registry: &ImageClient,
     store: &Store,
     repository: String,
     part: &Descriptor,
@@ -266,7 +269,7 @@ async fn push_missing(
 fn new_upload() -> Result<String, Failure> {
     let mut id = [0; 16];
     rustix::rand::getrandom(&mut id, rustix::rand::GetRandomFlags::empty())
-        .map_err(|error| Failure::new("cannot generate a random upload ID").caused_by(error))?;
+        .or_fail("cannot generate a random upload ID")?;
     Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

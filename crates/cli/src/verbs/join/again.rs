@@ -10,7 +10,11 @@ use std::{
 
 use model::HostRole;
 
-use crate::{args::Agent, exit::Failure, membership::trust_dir, process_lock::ProcessLock};
+use crate::{
+    args::Agent,
+    exit::{Failure, OrFail as _},
+    host::{membership::trust_dir, process_lock::ProcessLock},
+};
 
 pub(super) struct Replacement {
     data: PathBuf,
@@ -25,7 +29,7 @@ impl Replacement {
                 .help("a server joins again with an empty folder"));
         }
         let lock = ProcessLock::try_acquire(&ProcessLock::agent(Agent::PREFIX));
-        let lock = lock.map_err(|error| Failure::new("cannot acquire the agent's lock").caused_by(error))?;
+        let lock = lock.or_fail("cannot acquire the agent's lock")?;
         let running = || {
             Failure::new("an agent is running on this host").help("stop it first: systemctl stop wharf-agent")
         };
@@ -48,7 +52,7 @@ impl Replacement {
         remove(&trust, |path| fs::remove_dir_all(path))?;
         let installed =
             fs::rename(self.trust_dir(), &trust).and_then(|()| fs::File::open(&self.data)?.sync_all());
-        installed.map_err(|error| Failure::new(format!("cannot write {}", trust.display())).caused_by(error))
+        installed.or_cannot("write", &trust)
     }
 }
 

@@ -8,6 +8,10 @@ mod style;
 
 use std::time::{Duration, Instant};
 
+use client::{
+    Client, query,
+    watch::{RECONNECT_TIMEOUT, is_transient},
+};
 use model::ServiceKey;
 use proto::{position::LogPosition, v1};
 use tonic::{Status, Streaming};
@@ -15,17 +19,15 @@ use tonic::{Status, Streaming};
 use self::{line_assembler::LineAssembler, style::Style};
 use crate::{
     args::{self, Global, Tail},
-    connect::Client,
     exit::{Code, Failure},
+    lookup,
     output::{clock, eprint, print_raw},
-    query,
-    watch::{RECONNECT_TIMEOUT, is_transient},
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
-    query::settle(client, &mut args.targets).await;
+    lookup::settle(client, &mut args.targets).await;
     let request = request(global, &args)?;
     let lines = match client.logs(request.clone()).await {
         Ok(lines) => lines.into_inner(),
@@ -161,10 +163,10 @@ async fn refused(client: &mut Client, global: &Global, args: &args::Logs, status
     for (target, key) in args.targets.iter().zip(&keys) {
         if let (Some(slot), false) = (target.slot, is_past)
             && let Ok(found) = query::service(client, key).await
-            && !found.replicas.iter().any(|found| found.replica.slot.get() == slot)
+            && let Err(error) = query::require_slot(&found, slot)
         {
-            return query::no_such_slot(&found, slot);
+            return error.into();
         }
     }
-    query::explain_refusal(client, &keys, status).await
+    query::explain_refusal(client, &keys, status).await.into()
 }

@@ -1,9 +1,9 @@
 //! The format of log lines: with the name of the replica, unless only one replica is selected.
 
+use client::views;
 use model::{Name, ReplicaId, Timestamp};
 use owo_colors::{AnsiColors, OwoColorize};
 use proto::v1;
-use serde_json::{Value as Json, json};
 
 use crate::{
     args::{self, Output},
@@ -60,8 +60,8 @@ impl Style {
 
     /// Formats a line. The text of the container remains unchanged, including colours.
     pub(super) fn render(&self, line: &v1::LogLine) -> Vec<u8> {
-        if let Some(item) = self.output.is_data().then(|| self.output.stream_item(&self.json(line))).flatten()
-        {
+        let view = || views::log_line(line, &self.service, self.service_namespace.as_str());
+        if let Some(item) = self.output.is_data().then(|| self.output.stream_item(&view())).flatten() {
             return item.into_bytes();
         }
         let is_main = line.container == "main" || self.container_named;
@@ -88,20 +88,6 @@ impl Style {
         out.extend_from_slice(&line.text);
         out.push(b'\n');
         out
-    }
-
-    /// Text that is not UTF-8 is shown with replacement characters.
-    fn json(&self, line: &v1::LogLine) -> Json {
-        let service = line.service.as_ref().map_or(self.service.as_str(), |key| key.name.as_str());
-        let namespace =
-            line.service.as_ref().map_or(self.service_namespace.as_str(), |key| key.namespace.as_str());
-        json!({
-            "metadata": { "name": format!("{service}.{}", line.slot), "namespace": namespace },
-            "at": clock::utc(Timestamp(line.unix_ns / 1_000_000)),
-            "container": line.container,
-            "stream": if line.stream() == v1::OutputStream::Stderr { "stderr" } else { "stdout" },
-            "text": String::from_utf8_lossy(&line.text),
-        })
     }
 
     /// Returns the name of the replica: `web.2`, or `shop/web.2` in another namespace.

@@ -11,18 +11,16 @@ use std::{
 };
 
 use bytes::Bytes;
+use client::{Client, display::size};
 use model::VolumeKey;
 use proto::v1::{self, restore_volume_request::Part};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::mpsc,
-};
+use tokio::{signal::unix::SignalKind, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
-    connect::Client,
-    exit::{Code, Failure},
-    output::{display::size, eprint, transfer},
+    exit::{Code, Failure, OrFail as _},
+    output::{eprint, transfer},
+    signals::Signals,
 };
 
 const CHUNK_BYTES: usize = 256 << 10;
@@ -90,13 +88,9 @@ pub(super) async fn back_up(client: &mut Client, key: &VolumeKey, path: &Path) -
 /// Completes at Ctrl-C or SIGTERM if there is an incomplete file to delete. Otherwise they end the process, also while
 /// it is blocked by a pipe.
 async fn interrupted(has_file: bool) {
-    let listen = |kind| has_file.then(|| signal(kind).ok()).flatten();
-    match (listen(SignalKind::interrupt()), listen(SignalKind::terminate())) {
-        (Some(mut interrupt), Some(mut terminate)) => tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        },
-        _ => std::future::pending().await,
+    match has_file.then(|| Signals::ctrl_c_or(&[SignalKind::terminate()])) {
+        Some(Ok(mut signals)) => signals.next().await,
+        Some(Err(_)) | None => std::future::pending().await,
     }
 }
 
@@ -107,13 +101,11 @@ pub(super) async fn restore(
     path: &Path,
     node: Option<String>,
 ) -> Result<(), Failure> {
-    let unreadable =
-        |error: std::io::Error| Failure::new(format!("cannot read {}", path.display())).caused_by(error);
     let (input, total): (Box<dyn Read + Send>, _) = match path == Path::new("-") {
         true => (Box::new(std::io::stdin()), None),
         false => {
-            let file = File::open(path).map_err(unreadable)?;
-            let length = file.metadata().map_err(unreadable)?.len();
+            let file = File::open(path).or_cannot("read", path)?;
+            let length = file.metadata().or_cannot("read", path)?.len();
             (Box::new(file), Some(length))
         }
     };
@@ -139,8 +131,8 @@ pub(super) async fn restore(
         }
     };
     // If the file could not be read, that error explains more than the answer to the truncated stream.
-    let read = reader.await.map_err(|error| Failure::new("cannot read the archive").caused_by(error))?;
-    read.map_err(unreadable)?;
+    let read = reader.await.or_fail("cannot read the archive")?;
+    read.or_cannot("read", path)?;
     let node = answer?.into_inner().node_name;
     eprint(&format!("volume {key} restored on node {node}\n"));
     Ok(())

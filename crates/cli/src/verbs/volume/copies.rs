@@ -1,14 +1,16 @@
 //! `wharf volume adopt` and `wharf volume rm`.
 
+use client::{
+    Client,
+    volumes::{VolumeView, list_again},
+};
 use model::{CopyId, VolumeKey};
 use proto::v1::{
     self,
     change_volume_request::{Adopt, Change},
 };
 
-use super::{get, list_again};
 use crate::{
-    connect::Client,
     exit::Failure,
     output::{eprint, say, transfer},
 };
@@ -44,14 +46,15 @@ pub(super) async fn remove_copy(client: &mut Client, key: &VolumeKey, copy: Copy
 }
 
 /// Deletes a volume with the copies that the cluster knows, and names the others.
-pub(super) async fn remove_volume(client: &mut Client, key: &VolumeKey) -> Result<(), Failure> {
-    let before = get(client, key).await?;
+pub(super) async fn remove_volume(client: &mut Client, found: &VolumeView) -> Result<(), Failure> {
+    let key = &found.volume.key;
     let removing = client.remove_volume(v1::RemoveVolumeRequest { volume: Some(key.into()) });
     transfer::show(&key.to_string(), || "deleting its data".to_owned(), removing).await?;
     say(format_args!("volume {key} deleted"));
-    if before.is_on_removed_node() {
+    if found.is_on_removed_node() {
         eprint("note: its node was removed from the cluster, so the data stays on the disk of that host\n");
     }
+    // Nodes can report copies while the volume is deleted, so the earlier listing is outdated.
     for unknown in list_again(client, Some(&key.namespace)).await?.unknown_of(key) {
         eprint(&format!("note: node {} keeps an unknown copy of it: {}\n", unknown.node, unknown.advice()));
     }

@@ -2,21 +2,19 @@
 
 use std::cell::RefCell;
 
+use client::{Client, volumes::POLL_INTERVAL};
 use model::{TransferPhase, VolumeKey};
 use proto::v1::{
     self,
     change_volume_request::{Cancel, Change},
 };
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::sleep,
-};
+use tokio::time::sleep;
 
-use super::{POLL_INTERVAL, copies::change, get};
+use super::{copies::change, get};
 use crate::{
-    connect::Client,
     exit::{Code, Failure},
     output::{eprint, say, transfer},
+    signals::Signals,
 };
 
 /// Starts a move. Ctrl-C ends only the waiting.
@@ -32,12 +30,10 @@ pub(super) async fn start(
         say(format_args!("volume {key} moves to node {node}; `wharf volume ls` shows the progress"));
         return Ok(Code::Done);
     }
-    let interrupt = signal(SignalKind::interrupt());
-    let mut interrupt =
-        interrupt.map_err(|error| Failure::new("signals cannot be received").caused_by(error))?;
+    let mut interrupt = Signals::ctrl_c()?;
     tokio::select! {
         moved = wait_for_move(client, key, &node) => moved.map(|()| Code::Done),
-        _ = interrupt.recv() => {
+        _ = interrupt.next() => {
             eprint(&format!("\nstopped waiting; the move continues, and `wharf volume cancel {key}` ends it\n"));
             Ok(Code::Interrupted)
         }

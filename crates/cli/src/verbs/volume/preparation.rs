@@ -1,13 +1,15 @@
 //! The command of `wharf volume backup --after`, with which a program prepares its data for a backup while it runs.
 
+use client::{
+    Client,
+    exec_stream::{self, ExecStream},
+    query,
+};
 use model::{Name, ServiceKey, VolumeKey};
 use proto::v1::{self, ReplicaSelector, replica_selector::Replica};
 
 use crate::{
-    connect::Client,
-    exec_stream::{self, ExecStream},
-    exit::Failure,
-    query,
+    exit::{Failure, OrFail as _},
     verbs::exec,
 };
 
@@ -23,8 +25,7 @@ pub(super) async fn run(
             Failure::new(format!("no service uses volume {volume}, so --after cannot run a command"));
         return Err(failure.help("omit --after: the data does not change"));
     };
-    let name = Name::new(&service);
-    let name = name.map_err(|error| Failure::new("the server sent an invalid name").caused_by(error))?;
+    let name = Name::new(&service).or_fail("the server sent an invalid name")?;
     let service = ServiceKey { namespace: volume.namespace.clone(), name };
     let found = query::service(client, &service).await?.service;
     let uses_volume =
@@ -32,12 +33,12 @@ pub(super) async fn run(
     let container = uses_volume.map_or_else(|| "main".to_owned(), |container| container.name.to_string());
     let place = format!("container {container} of {service}.{}", volume.slot);
     let start = v1::ExecStart {
-        namespace: service.namespace.to_string(),
-        service: service.name.to_string(),
-        replica: Some(ReplicaSelector { replica: Some(Replica::Slot(volume.slot.get())) }),
         container: Some(container),
         command: ["sh", "-c", command].map(str::to_owned).to_vec(),
-        ..v1::ExecStart::default()
+        ..exec_stream::start(
+            &service,
+            Some(ReplicaSelector { replica: Some(Replica::Slot(volume.slot.get())) }),
+        )
     };
     let failed = |failure: Failure| failure.help("nothing was backed up");
     let first = proto::exec::first(start, v1::ExecSettings::default());

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use client::Client;
 use futures_util::future::try_join_all;
 use model::HostRole;
 use proto::v1::{self, MemberPart};
@@ -14,9 +15,9 @@ use trust::folder::IdentityFolder;
 use super::{Host, Hosts};
 use crate::{
     args::Global,
-    connect::{self, Client},
-    exit::Failure,
-    membership::trust_dir,
+    connect,
+    exit::{Failure, OrFail as _},
+    host::membership::trust_dir,
     verbs::dev::{
         cluster::{Cluster, nodes_ready},
         daemon,
@@ -76,7 +77,7 @@ impl Hosts {
     }
 
     async fn all_vote(&self, socket: &Path) -> Result<bool, Failure> {
-        let mut client = connect::cluster_at_socket(socket).await?;
+        let mut client = connect::at_socket(socket).await?.cluster();
         let members = client.get_cluster(v1::GetClusterRequest {}).await?.into_inner().members;
         let voters = members.iter().filter(|member| member.now() == MemberPart::Voter);
         let voters: Vec<&str> =
@@ -96,7 +97,7 @@ async fn token(socket: &Path, role: HostRole) -> Result<String, Failure> {
         uses: Some(1),
         replaces_others: false,
     };
-    Ok(connect::cluster_at_socket(socket).await?.create_join_token(request).await?.into_inner().token)
+    Ok(connect::at_socket(socket).await?.cluster().create_join_token(request).await?.into_inner().token)
 }
 
 /// The server or the agent of a host.
@@ -120,8 +121,7 @@ impl HostDaemon<'_> {
             return Ok(false);
         }
         let stored = IdentityFolder::open(&trust).and_then(|folder| folder.load());
-        let failed = |error| Failure::new(format!("cannot use {}", trust.display())).caused_by(error);
-        Ok(stored.map_err(failed)?.is_some())
+        Ok(stored.or_cannot("use", &trust)?.is_some())
     }
 
     /// Returns the address at which other hosts reach the server.

@@ -15,9 +15,9 @@ use network::{Config, Network, Subnet};
 
 use super::bootstrap;
 use crate::{
-    exit::Failure,
+    exit::{Failure, OrFail as _},
+    host::process_lock::ProcessLock,
     output::progress::{Progress, Step},
-    process_lock::ProcessLock,
 };
 
 const NETWORK_NAME: &str = "wharfdev";
@@ -38,9 +38,7 @@ pub fn open(data: &Path) -> Result<(Network, Subnet), Failure> {
     let (lan, subnet) = open_network(data)?;
     // The hosts reach each other through this machine, whose other firewalls may drop forwarded packets.
     for chain in lan.blocking_chains().map_err(unusable)? {
-        lan.open_chain(&chain).map_err(|error| {
-            Failure::new("the hosts of the cluster cannot reach each other").caused_by(error)
-        })?;
+        lan.open_chain(&chain).or_fail("the hosts of the cluster cannot reach each other")?;
     }
     Ok((lan, subnet))
 }
@@ -50,9 +48,7 @@ fn open_network(data: &Path) -> Result<(Network, Subnet), Failure> {
     match fs::read_to_string(&remembered) {
         Ok(text) => {
             let subnet = text.trim().parse();
-            let subnet: Subnet = subnet.map_err(|error| {
-                Failure::new(format!("{} is damaged", remembered.display())).caused_by(error)
-            })?;
+            let subnet: Subnet = subnet.or_fail(format!("{} is damaged", remembered.display()))?;
             let lan = Network::open(config(subnet)).map_err(|error| {
                 let help = "create a new cluster with other addresses: --fresh";
                 unusable(error)
@@ -67,9 +63,7 @@ fn open_network(data: &Path) -> Result<(Network, Subnet), Failure> {
                 fs::create_dir_all(data)?;
                 fs::write(&remembered, format!("{subnet}\n"))
             };
-            write().map_err(|error| {
-                Failure::new(format!("cannot write {}", remembered.display())).caused_by(error)
-            })?;
+            write().or_cannot("write", &remembered)?;
             Ok((lan, subnet))
         }
         Err(error) => Err(Failure::new(format!("cannot read {}", remembered.display())).caused_by(error)),
@@ -113,7 +107,7 @@ pub fn connect(lan: &Network, name: &str, address: Ipv4Addr) -> Result<PathBuf, 
 
 pub fn remove(lan: &Network) -> Result<(), Failure> {
     lan.close_chains().map_err(unusable)?;
-    lan.teardown().map_err(|error| Failure::new("the hosts cannot be removed").caused_by(error))
+    lan.teardown().or_fail("the hosts cannot be removed")
 }
 
 /// Removes the hosts that a killed run has left.

@@ -19,7 +19,11 @@ use network::Network;
 
 pub use self::lan::{remove_earlier, wait_for_earlier};
 use super::program::ProcessHost;
-use crate::{args::Global, exit::Failure, membership::trust_dir};
+use crate::{
+    args::Global,
+    exit::{Failure, OrFail as _},
+    host::membership::trust_dir,
+};
 
 /// The subfolder for the data of the hosts. The rest of the data folder belongs to clusters without `--nodes`.
 pub const FOLDER: &str = "hosts";
@@ -97,9 +101,7 @@ impl Host {
         let data = data.join(&name);
         let run = global.socket.parent().unwrap_or(Path::new("/run/wharf")).join(&name);
         for folder in [&data, &run] {
-            fs::create_dir_all(folder).map_err(|error| {
-                Failure::new(format!("cannot make {}", folder.display())).caused_by(error)
-            })?;
+            fs::create_dir_all(folder).or_cannot("make", folder)?;
         }
         let socket = if number == 1 { global.socket.clone() } else { run.join("wharf.sock") };
         // A host that had a server in an earlier run keeps it, because the server is a voter that quorum may depend on.
@@ -126,8 +128,7 @@ impl Host {
         let ProcessHost::Host { netns, .. } = &self.process_host else { return Ok(()) };
         let link = self.netns_link();
         remove_file(&link)?;
-        std::os::unix::fs::symlink(netns, &link)
-            .map_err(|error| Failure::new(format!("cannot make {}", link.display())).caused_by(error))
+        std::os::unix::fs::symlink(netns, &link).or_cannot("make", &link)
     }
 }
 

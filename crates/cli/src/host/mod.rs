@@ -1,0 +1,7 @@
+//! The host on which a daemon runs: its addresses, locks, memory, ports and systemd services.
+
+pub mod membership;
+pub mod memory;
+pub mod ports;
+pub mod process_lock;
+pub mod services;

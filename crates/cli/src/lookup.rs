@@ -1,0 +1,72 @@
+//! Decides what a name on the command line means if it has two meanings, by asking the cluster which object exists.
+
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    value_sets::{self, Found},
+};
+use model::{Name, ServiceKey};
+
+use crate::{
+    args::{
+        Global,
+        target::{Target, ValueSetTarget},
+    },
+    exit::Failure,
+};
+
+/// Decides which service `deploy/web` is: `web` in the namespace `deploy` if it exists, or else the service that kubectl
+/// calls a deployment. All other names remain as they are.
+pub async fn settle(client: &mut Client, targets: impl IntoIterator<Item = &mut Target>) {
+    for target in targets {
+        let Some(namespace) = target.namespace.clone().filter(|_| target.may_be_kind) else { continue };
+        let key = ServiceKey { namespace, name: target.service.clone() };
+        // If the access token cannot read the namespace, the user means the kind.
+        let answer = query::status(client, StatusQuery::named([&key])).await;
+        if answer.map_or(true, |answer| answer.services.is_empty()) {
+            target.namespace = None;
+        }
+        target.may_be_kind = false;
+    }
+}
+
+/// Returns the key of the service that a target means.
+pub async fn key(client: &mut Client, global: &Global, target: &Target) -> ServiceKey {
+    let mut target = target.clone();
+    settle(client, [&mut target]).await;
+    target.key(&global.namespace)
+}
+
+/// Whether a text with the prefix of a kind names a service in a namespace that is called like the kind.
+pub async fn is_service(client: &mut Client, namespace: &Name, target: &Target) -> Result<bool, Failure> {
+    Ok(!query::status(client, StatusQuery::named([&target.key(namespace)])).await?.services.is_empty())
+}
+
+/// The object with a name such as `config/nginx`.
+pub enum Named {
+    ValueSet(Box<Found>),
+    Service(Target),
+}
+
+/// Finds the config or secret, or the service of the same name in a namespace called `config` or `secret`.
+pub async fn resolve(
+    client: &mut Client,
+    namespace: &Name,
+    target: &ValueSetTarget,
+) -> Result<Named, Failure> {
+    let key = target.key(namespace);
+    let found = value_sets::find(client, &key).await;
+    if let Ok(Some(found)) = found {
+        return Ok(Named::ValueSet(Box::new(found)));
+    }
+    // Servers of earlier versions and some tokens answer only for services.
+    if let Some(service) = &target.service
+        && is_service(client, namespace, service).await?
+    {
+        return Ok(Named::Service(service.clone()));
+    }
+    match found {
+        Err(error) => Err(error.into()),
+        Ok(_) => Err(value_sets::unknown(client, &key).await.into()),
+    }
+}

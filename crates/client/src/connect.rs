@@ -1,0 +1,270 @@
+//! Connections to the servers of a cluster, and the gRPC clients that share them.
+//!
+//! A connection is made before the first request, so that an unreachable server is reported as that. A server that has
+//! just started may not listen yet; clients wait up to [`STARTUP_TIMEOUT`] for it. All clients retry requests (`retry`).
+//! Start at [`Client::connect`].
+
+use std::{
+    error::Error as StdError,
+    io::{self, ErrorKind},
+    ops::{Deref, DerefMut},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use dial::{DialError, ServerEndpoint};
+use model::ClusterId;
+use proto::{
+    MAX_MESSAGE_BYTES,
+    v1::{
+        cluster_client, control_client::ControlClient, image_registry_client::ImageRegistryClient,
+        join_client::JoinClient, metrics_client::MetricsClient,
+    },
+};
+use rustls::time_provider::DefaultTimeProvider;
+use tonic::codegen::http::{HeaderMap, HeaderValue, header::AUTHORIZATION};
+use trust::{
+    certificate::Pin,
+    identity::any_server_name,
+    tls::{ClientAuth, ServerTrust, client_config},
+    token::access::AccessTokenText,
+};
+use zeroize::Zeroizing;
+
+use crate::{
+    Error,
+    retry::RetryChannel,
+    server_pool::{ServerPool, Unreachable, root_cause},
+};
+
+/// A client for members, settings, certificates and tokens.
+pub type ClusterClient = cluster_client::ClusterClient<RetryChannel>;
+/// A client for pushing images.
+pub type ImageClient = ImageRegistryClient<RetryChannel>;
+/// Receives a line for users when a wait takes more than a moment, such as `waiting up to 15 s: no leader`.
+pub type OnWait = fn(&str);
+
+/// The address and credentials of a cluster.
+#[derive(Clone, Debug)]
+pub enum ConnectionTarget {
+    /// The socket of a server on this host.
+    Socket(PathBuf),
+    Remote(Box<RemoteCluster>),
+}
+
+/// A cluster that is reached over TLS.
+#[derive(Clone, Debug)]
+pub struct RemoteCluster {
+    /// The setting that selected the cluster, for errors: `context prod`.
+    pub selected_by: String,
+    /// Host and port of servers, at least one, in the order in which they are tried.
+    pub addresses: Vec<String>,
+    pub token: AccessTokenText,
+    /// The SHA-256 of the CA's public key.
+    pub pin: Pin,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct ConnectOptions {
+    pub consistency: Consistency,
+    pub if_refused: IfRefused,
+    pub on_wait: OnWait,
+}
+
+/// The consistency of reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consistency {
+    /// Reads return every write that was acknowledged before them.
+    Linearizable,
+    /// Any server answers from its local state, without a leader.
+    Stale,
+    /// The leader answers, also requests that every server could answer.
+    Leader,
+}
+
+/// The reaction to a host on which no server listens. A server may be starting or restarting there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfRefused {
+    Wait,
+    Fail,
+}
+
+/// A connection to a cluster. It dereferences to the gRPC client for services, nodes, logs and containers. Clones share
+/// the connection.
+#[derive(Clone, Debug)]
+pub struct Client {
+    control: ControlClient<RetryChannel>,
+    pub(crate) channel: RetryChannel,
+}
+
+impl Client {
+    /// Returns after a server has accepted the connection.
+    pub async fn connect(target: &ConnectionTarget, options: ConnectOptions) -> Result<Client, Error> {
+        let mut headers = HeaderMap::new();
+        let read = match options.consistency {
+            Consistency::Linearizable => None,
+            Consistency::Stale => Some("stale"),
+            Consistency::Leader => Some("leader"),
+        };
+        if let Some(read) = read {
+            headers.insert("wharf-read", HeaderValue::from_static(read));
+        }
+        let pool = match target {
+            ConnectionTarget::Socket(socket) => ServerPool::new(vec![ServerEndpoint::Socket(socket.clone())]),
+            ConnectionTarget::Remote(cluster) => {
+                headers.insert(AUTHORIZATION, authorization(cluster)?);
+                tls_pool(cluster.token.token.cluster, cluster.pin, &cluster.addresses)?
+            }
+        };
+        let connected = match options.if_refused {
+            IfRefused::Wait => connect_while_starting(&pool, target, options.on_wait).await,
+            IfRefused::Fail => pool.channel().await.map(drop),
+        };
+        connected.map_err(|unreachable| match target {
+            ConnectionTarget::Socket(socket) => explain_unreachable(socket, unreachable),
+            ConnectionTarget::Remote(cluster) => unreachable.into_error(&cluster.selected_by),
+        })?;
+        let channel = RetryChannel { pool, headers, on_wait: options.on_wait };
+        let control = ControlClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        Ok(Client { control: control.max_encoding_message_size(MAX_MESSAGE_BYTES), channel })
+    }
+
+    pub fn cluster(&self) -> ClusterClient {
+        let client = ClusterClient::new(self.channel.clone());
+        client.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub fn images(&self) -> ImageClient {
+        ImageClient::new(self.channel.clone())
+    }
+
+    /// Returns a client for Prometheus metrics.
+    pub fn metrics(&self) -> MetricsClient<RetryChannel> {
+        MetricsClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+}
+
+impl Deref for Client {
+    type Target = ControlClient<RetryChannel>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.control
+    }
+}
+
+impl DerefMut for Client {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.control
+    }
+}
+
+/// Connects without credentials, for a host that joins the cluster.
+pub async fn join_client(
+    cluster: ClusterId,
+    pin: Pin,
+    addresses: &[String],
+    on_wait: OnWait,
+) -> Result<JoinClient<RetryChannel>, Error> {
+    let pool = tls_pool(cluster, pin, addresses)?;
+    let help = "use the address and port in a server's --advertise, and check the firewalls in between";
+    pool.channel().await.map_err(|unreachable| unreachable.into_error("the cluster").help(help))?;
+    Ok(JoinClient::new(RetryChannel { pool, headers: HeaderMap::new(), on_wait }))
+}
+
+/// The longest time that a server takes from its start until it listens.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The shorter wait on a host with no sign that a server was ever started there.
+const STARTUP_TIMEOUT_WITHOUT_SERVER: Duration = Duration::from_secs(1);
+/// Shorter waits are not reported to the user.
+const REPORT_WAITS_AFTER: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Connects, and retries while a server may be starting.
+async fn connect_while_starting(
+    pool: &ServerPool,
+    target: &ConnectionTarget,
+    on_wait: OnWait,
+) -> Result<(), Unreachable> {
+    let began = Instant::now();
+    let mut is_reported = false;
+    loop {
+        let Err(unreachable) = pool.channel().await else { return Ok(()) };
+        let timeout = unreachable.tried.iter().map(|error| startup_timeout(error, target)).max();
+        if began.elapsed() >= timeout.unwrap_or_default() {
+            return Err(unreachable);
+        }
+        if began.elapsed() > REPORT_WAITS_AFTER && !is_reported {
+            on_wait(&format!("waiting up to {} s: {unreachable}", STARTUP_TIMEOUT.as_secs()));
+            is_reported = true;
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Zero if the error does not come from a host on which no server listens.
+fn startup_timeout(error: &DialError, target: &ConnectionTarget) -> Duration {
+    // The first server on a host creates the folder of its socket.
+    let had_server = match target {
+        ConnectionTarget::Socket(socket) => socket.parent().is_some_and(Path::exists),
+        ConnectionTarget::Remote(_) => true,
+    };
+    match io_error(error).map(io::Error::kind) {
+        Some(ErrorKind::ConnectionRefused | ErrorKind::NotFound) if had_server => STARTUP_TIMEOUT,
+        Some(ErrorKind::ConnectionRefused | ErrorKind::NotFound) => STARTUP_TIMEOUT_WITHOUT_SERVER,
+        Some(_) | None => Duration::ZERO,
+    }
+}
+
+fn authorization(cluster: &RemoteCluster) -> Result<HeaderValue, Error> {
+    let text = Zeroizing::new(format!("Bearer {}", *cluster.token.bearer()));
+    let value = HeaderValue::try_from(text.as_str());
+    let mut value = value.map_err(|error| Error::new("the access token cannot be sent").caused_by(error))?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+fn tls_pool(cluster: ClusterId, pin: Pin, addresses: &[String]) -> Result<ServerPool, Error> {
+    let trust = ServerTrust::Pin(cluster, pin);
+    let config = client_config(ClientAuth::NoCertificate, trust, Arc::new(DefaultTimeProvider));
+    let config = Arc::new(config.map_err(|error| Error::new("TLS cannot be set up").caused_by(error))?);
+    let name = any_server_name(cluster);
+    let endpoint = |address: &String| ServerEndpoint::Tls {
+        address: address.clone(),
+        name: name.clone(),
+        config: config.clone(),
+    };
+    Ok(ServerPool::new(addresses.iter().map(endpoint).collect()))
+}
+
+fn explain_unreachable(socket: &Path, unreachable: Unreachable) -> Error {
+    const HELP: &str = "start a local cluster with `wharf dev`, name another socket with --socket or \
+                        WHARF_SOCKET, or add a remote cluster with `wharf context add`";
+    let failure = Error::new(format!("no server answers at {}", socket.display()));
+    let Some(error) = unreachable.tried.first() else { return failure.help(HELP) };
+    let Some(io) = io_error(error) else {
+        return failure.because(root_cause(error)).help(HELP);
+    };
+    match io.kind() {
+        ErrorKind::NotFound => failure.because("the socket does not exist").help(HELP),
+        ErrorKind::ConnectionRefused => {
+            failure.because("the server that created the socket is not running").help(HELP)
+        }
+        ErrorKind::PermissionDenied if !rustix::process::geteuid().is_root() => failure
+            .because("only root can access the socket")
+            .help("use sudo, name another socket with --socket, or use an access token: `wharf context add`"),
+        _ => failure.because(io.to_string()).help(HELP),
+    }
+}
+
+/// Returns the first I/O error in the chain of causes.
+fn io_error(error: &DialError) -> Option<&io::Error> {
+    let mut next: Option<&(dyn StdError + 'static)> = Some(error.source.as_ref());
+    while let Some(error) = next {
+        match error.downcast_ref() {
+            Some(io) => return Some(io),
+            None => next = error.source(),
+        }
+    }
+    None
+}

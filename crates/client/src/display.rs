@@ -1,0 +1,201 @@
+//! Short texts that tables, JSON and descriptions share: states, ports and sizes.
+//!
+//! The states are part of the JSON output, so they are a stable interface.
+
+use jiff::tz::TimeZone;
+use model::{
+    Bytes, ContainerObserved, ContainerState, Desired, Observed, Phase, Probe, ProbeAction, Replica,
+    RevisionStatus, RolloutPhase, Scheduling, Service, ServiceKey, ServiceSpec, Timestamp, probe::ProbePort,
+    value_set::UNNAMED, waiting::roughly,
+};
+use proto::v1;
+
+use crate::{status::NodeView, text::printable};
+
+pub const NOTHING: &str = "-";
+
+pub fn or_dash<T: ToString>(value: Option<T>) -> String {
+    value.map_or_else(|| NOTHING.to_owned(), |value| value.to_string())
+}
+
+/// Returns a dash for an empty text.
+pub fn text_or_dash(text: &str) -> String {
+    if text.is_empty() { NOTHING } else { text }.to_owned()
+}
+
+pub fn rollout(service: &Service) -> &'static str {
+    if service.deleting_since.is_some() { "deleting" } else { service.rollout.phase.as_str() }
+}
+
+/// The reason why a rollout has failed; `None` if it has not.
+pub fn rollout_failure(phase: &RolloutPhase) -> Option<&str> {
+    match phase {
+        RolloutPhase::Progressing | RolloutPhase::Completed { .. } => None,
+        RolloutPhase::RollingBack { reason, .. }
+        | RolloutPhase::RolledBack { reason, .. }
+        | RolloutPhase::Paused { reason, .. } => Some(reason),
+    }
+}
+
+/// The published ports: `8080->80,53->53/udp`, or a dash.
+pub fn published(spec: &ServiceSpec) -> String {
+    let shown = spec.template.ports.iter().filter_map(|port| {
+        let publish = port.publish?;
+        Some(match port.protocol {
+            model::Protocol::Tcp => format!("{publish}->{}", port.port),
+            model::Protocol::Udp => format!("{publish}->{}/udp", port.port),
+        })
+    });
+    text_or_dash(&shown.collect::<Vec<_>>().join(","))
+}
+
+/// The keys of a config or secret. A single value without a key has none.
+pub fn keys<'a>(keys: impl Iterator<Item = &'a String>) -> String {
+    keys.filter(|key| key.as_str() != UNNAMED).cloned().collect::<Vec<_>>().join(",")
+}
+
+pub fn service_name(key: &v1::ServiceKey) -> String {
+    match ServiceKey::try_from(key.clone()) {
+        Ok(key) => key.to_string(),
+        Err(_) => printable(&key.name),
+    }
+}
+
+pub fn users(services: &[v1::ServiceKey]) -> String {
+    services.iter().map(service_name).collect::<Vec<_>>().join(",")
+}
+
+/// The state of a replica in one word, from its desired and its observed state.
+pub fn state(replica: &Replica, observed: Option<&Observed>) -> &'static str {
+    let desired = replica.desired;
+    let Some(observed) = observed else {
+        return match (desired, replica.node) {
+            (Desired::Stopped, _) => "stopping",
+            (Desired::Prepared | Desired::Running, None) => "pending",
+            (Desired::Prepared | Desired::Running, Some(_)) => "unknown",
+        };
+    };
+    let is_backing_off = |c: &ContainerObserved| matches!(c.state, ContainerState::BackingOff { .. });
+    match observed.phase {
+        Phase::Running if desired == Desired::Stopped => "stopping",
+        Phase::Running if observed.containers.iter().any(is_backing_off) => "backing-off",
+        Phase::Assigned
+        | Phase::Preparing
+        | Phase::Prepared
+        | Phase::Running
+        | Phase::Stopping
+        | Phase::Completed
+        | Phase::Failed
+        | Phase::Removed => observed.phase.as_str(),
+    }
+}
+
+/// The state of a container in one word.
+pub fn container_state(state: &ContainerState) -> &'static str {
+    match state {
+        ContainerState::Waiting => "waiting",
+        ContainerState::Running { .. } => "running",
+        ContainerState::BackingOff { .. } => "backing-off",
+        ContainerState::Ended => "ended",
+    }
+}
+
+/// The readiness of a node, with its scheduling state if it gets no new replicas: `ready`, `down,drained`.
+pub fn node_state(found: &NodeView) -> String {
+    let scheduling = match &found.node.scheduling {
+        Scheduling::Open => return found.readiness.as_str().to_owned(),
+        Scheduling::Cordoned { .. } => "cordoned",
+        Scheduling::Draining { .. } if found.replicas == 0 => "drained",
+        Scheduling::Draining { .. } => "draining",
+    };
+    format!("{},{scheduling}", found.readiness.as_str())
+}
+
+/// The result of a revision and the reason of a failure.
+pub fn revision_status(status: &RevisionStatus) -> (&'static str, &str) {
+    match status {
+        RevisionStatus::Untried => ("untried", ""),
+        RevisionStatus::Stable => ("stable", ""),
+        RevisionStatus::Failed { reason } => ("failed", reason),
+    }
+}
+
+pub fn restarts(seen: &Observed) -> u32 {
+    seen.containers.iter().map(|container| container.restarts).sum()
+}
+
+/// The size of the files that containers have written outside mounts and volumes; `None` before the first measurement.
+pub fn written(seen: &Observed) -> Option<String> {
+    let measured = seen.containers.iter().filter_map(|container| container.written);
+    measured.map(|written| written.0).reduce(|a, b| a + b).map(size)
+}
+
+/// The main container, which is always the last one.
+pub fn main_container(seen: &Observed) -> Option<&ContainerObserved> {
+    seen.containers.last()
+}
+
+pub(crate) fn port(port: &ProbePort) -> String {
+    match port {
+        ProbePort::Number(number) => number.to_string(),
+        ProbePort::Named(name) => name.to_string(),
+    }
+}
+
+/// Describes a probe: `sh -c curl -f localhost; every 30s, within 5s`.
+pub fn probe(probe: &Probe) -> String {
+    let asks = match &probe.action {
+        ProbeAction::Http { port: at, path } => format!("GET {path} on port {}", port(at)),
+        ProbeAction::Tcp { port: at } => format!("a connection to port {}", port(at)),
+        ProbeAction::Exec { command } => printable(&command.join(" ")),
+    };
+    format!("{asks}; every {}, within {}", probe.interval, probe.timeout)
+}
+
+/// The slot of a replica: `web.3`, or `shop/web.3` outside the namespace `default`.
+pub fn slot_name(replica: &Replica) -> String {
+    format!("{}.{}", replica.service, replica.slot)
+}
+
+/// The time between two steps; `None` if one of them has not happened yet.
+pub fn elapsed(from: Option<Timestamp>, to: Option<Timestamp>) -> Option<String> {
+    Some(roughly(to?.since(from?)))
+}
+
+/// Formats a time in UTC (RFC 3339), for JSON and YAML.
+pub fn utc(at: Timestamp) -> String {
+    format_time(at, TimeZone::UTC, "%Y-%m-%dT%H:%M:%S%.3fZ")
+}
+
+/// Formats a time as strftime(3) does.
+pub fn format_time(at: Timestamp, zone: TimeZone, format: &str) -> String {
+    match i64::try_from(at.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok()) {
+        Some(time) => time.to_zoned(zone).strftime(format).to_string(),
+        None => format!("{}ms after 1970", at.0),
+    }
+}
+
+/// The warning for a node with little free disk space.
+pub fn low_disk(free: Bytes) -> String {
+    format!("low disk space: {} free for images and containers", size(free.0))
+}
+
+/// Formats a number of bytes, rounded: `812Ki`, `109.6Mi`.
+pub fn size(bytes: u64) -> String {
+    match bytes {
+        0 => "0".to_owned(),
+        bytes if bytes < 1 << 20 => format!("{}Ki", bytes.div_ceil(1 << 10)),
+        bytes if bytes < 1 << 30 => format!("{:.1}Mi", bytes as f64 / f64::from(1 << 20)),
+        bytes => format!("{:.1}Gi", bytes as f64 / f64::from(1 << 30)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_a_full_disk_as_0_free() {
+        assert_eq!(low_disk(Bytes(0)), "low disk space: 0 free for images and containers");
+    }
+}

@@ -1,0 +1,30 @@
+//! The client library of a cluster: connections that survive the loss of a server, queries, watches and views.
+//!
+//! The crate prints nothing and has no exit codes. It returns an [`Error`] whose texts are written for users, and
+//! reports long waits to an [`OnWait`] function. Start at [`Client::connect`], then at [`query::status`].
+
+mod connect;
+mod error;
+mod retry;
+mod server_pool;
+
+pub mod exec_stream;
+pub mod namespaces;
+pub mod nodes;
+pub mod query;
+pub mod status;
+pub mod value_sets;
+pub mod volumes;
+pub mod watch;
+
+pub mod display;
+pub mod failed;
+pub mod policy;
+pub mod text;
+pub mod views;
+
+pub use connect::{
+    Client, ClusterClient, ConnectOptions, ConnectionTarget, Consistency, IfRefused, ImageClient, OnWait,
+    RemoteCluster, join_client,
+};
+pub use error::Error;

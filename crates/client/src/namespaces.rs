@@ -1,0 +1,51 @@
+//! Namespaces: requests for them, and errors for those that do not exist.
+
+use model::{Name, Namespace, Timestamp};
+use proto::v1;
+
+use crate::{Client, Error, status::decoded};
+
+/// A namespace that was declared or has services.
+#[derive(Clone, Debug)]
+pub struct NamespaceView {
+    pub name: String,
+    pub declared: Option<Namespace>,
+    /// The number of services.
+    pub services: u32,
+    /// The services to which the rules of the namespace apply.
+    pub without_rules: Vec<v1::ServiceKey>,
+}
+
+#[derive(Debug)]
+pub struct Namespaces {
+    pub found: Vec<NamespaceView>,
+    pub narrowed_to: Vec<String>,
+    /// The time of the server.
+    pub now: Timestamp,
+}
+
+pub async fn list(client: &mut Client, name: Option<&Name>) -> Result<Namespaces, Error> {
+    let request = v1::ListNamespacesRequest { name: name.map(ToString::to_string) };
+    let answer = client.list_namespaces(request).await?.into_inner();
+    let view = |status: v1::NamespaceStatus| {
+        let declared = decoded(status.declared.map(Namespace::try_from).transpose())?;
+        let v1::NamespaceStatus { name, services, without_rules, .. } = status;
+        Ok(NamespaceView { name, declared, services, without_rules })
+    };
+    Ok(Namespaces {
+        found: answer.namespaces.into_iter().map(view).collect::<Result<_, Error>>()?,
+        narrowed_to: answer.narrowed_to,
+        now: Timestamp(answer.now_unix_ms),
+    })
+}
+
+/// Returns one namespace with the time of the server, or an error with a suggestion.
+pub async fn get(client: &mut Client, name: &Name) -> Result<(NamespaceView, Timestamp), Error> {
+    let Namespaces { mut found, now, .. } = list(client, Some(name)).await?;
+    if let Some(found) = found.pop() {
+        return Ok((found, now));
+    }
+    let known = list(client, None).await.map(|known| known.found).unwrap_or_default();
+    let failure = Error::new(format!("namespace {name} has no services and no settings"));
+    Err(failure.suggest(name.as_str(), known.iter().map(|known| known.name.as_str())))
+}

@@ -1,0 +1,218 @@
+//! The callers that may connect to a service: for `wharf describe`, `wharf diff` and questions about one caller.
+
+use std::{collections::BTreeSet, fmt, str::FromStr};
+
+use model::{AllowRule, Caller, ListedRule, Name, Port, Protocol, ServiceSpec};
+use serde::Serialize;
+
+use crate::{display, status::ServiceView, views::Metadata};
+
+/// The rules that apply to a service, and the object that declares them.
+struct Rules<'a> {
+    rules: &'a [AllowRule],
+    /// As in `allowFrom of namespace shop`.
+    declared_by: String,
+}
+
+/// Returns `None` if everybody may connect.
+fn rules<'a>(
+    spec: &'a ServiceSpec,
+    of_namespace: Option<&'a [AllowRule]>,
+    namespace: &Name,
+) -> Option<Rules<'a>> {
+    let own = spec.allow_from.as_deref();
+    let own = own.map(|rules| Rules { rules, declared_by: "allowFrom of the service".to_owned() });
+    let declared_by = || format!("allowFrom of namespace {namespace}");
+    own.or_else(|| of_namespace.map(|rules| Rules { rules, declared_by: declared_by() }))
+}
+
+fn rules_of(found: &ServiceView) -> Option<Rules<'_>> {
+    rules(&found.service.spec, found.namespace_allow_from.as_deref(), &found.service.key.namespace)
+}
+
+fn no_rules(namespace: &Name) -> String {
+    format!("neither the service nor namespace {namespace} has allowFrom")
+}
+
+/// Formats a rule as in `service web, ports http, 9100`.
+pub fn rule(rule: &AllowRule) -> String {
+    let ports: Vec<String> = rule.ports.iter().map(display::port).collect();
+    match ports.as_slice() {
+        [] => rule.from.to_string(),
+        [port] => format!("{}, port {port}", rule.from),
+        ports => format!("{}, ports {}", rule.from, ports.join(", ")),
+    }
+}
+
+/// Lists the rules in order, and the decision about all other callers.
+pub fn callers(found: &ServiceView) -> Vec<String> {
+    let Some(Rules { rules, declared_by }) = rules_of(found) else {
+        return vec![format!("everybody may connect: {}", no_rules(&found.service.key.namespace))];
+    };
+    let numbered = (1..).zip(rules).map(|(number, allowed)| format!("{number}. allowed: {}", rule(allowed)));
+    let mut lines: Vec<String> = numbered.collect();
+    lines.push(format!("all others are refused: {declared_by}"));
+    lines.push("always allowed: replicas of the service, and the hosts of the cluster".to_owned());
+    lines.extend(closed_ports(&found.service.spec, Some(rules)).as_deref().map(closed_ports_note));
+    if !found.unprotected_nodes.is_empty() {
+        let nodes = found.unprotected_nodes.join(", ");
+        lines.push(format!("NOT ENFORCED on {nodes}: upgrade the agents there"));
+    }
+    lines
+}
+
+/// Returns the published ports that refuse all callers outside of the cluster. `None` if there are none.
+pub fn closed_ports(spec: &ServiceSpec, of_namespace: Option<&[AllowRule]>) -> Option<Vec<u16>> {
+    let rules = spec.allow_from.as_deref().or(of_namespace)?;
+    let is_closed = |port: &&Port| !rules.iter().any(|rule| rule.has_addresses() && rule.opens(port));
+    let closed: Vec<u16> =
+        spec.template.ports.iter().filter(is_closed).filter_map(|port| port.publish).collect();
+    (!closed.is_empty()).then_some(closed)
+}
+
+pub fn closed_ports_note(ports: &[u16]) -> String {
+    let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
+    let (noun, verb) = if ports.len() == 1 { ("port", "refuses") } else { ("ports", "refuse") };
+    format!(
+        "published {noun} {} {verb} everybody outside of the cluster: no rule has their `addresses`",
+        ports.join(", ")
+    )
+}
+
+/// A port in a question about a caller: `5432`, `53/udp`, or the name of a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AskedPort {
+    Number(u16, Option<Protocol>),
+    Named(Name),
+}
+
+impl FromStr for AskedPort {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<AskedPort, String> {
+        let (number, protocol) = match text.split_once('/') {
+            Some((number, "tcp")) => (number, Some(Protocol::Tcp)),
+            Some((number, "udp")) => (number, Some(Protocol::Udp)),
+            Some(_) => return Err("expected a port such as 5432, 53/udp or http".to_owned()),
+            None => (text, None),
+        };
+        match (number.parse(), protocol) {
+            (Ok(0), _) => Err("ports begin with 1".to_owned()),
+            (Ok(number), _) => Ok(AskedPort::Number(number, protocol)),
+            (Err(_), None) => Name::new(text)
+                .map(AskedPort::Named)
+                .map_err(|error| format!("{text:?} is not a name: {error}")),
+            (Err(_), Some(_)) => Err(format!("{number:?} is not the number of a port")),
+        }
+    }
+}
+
+impl fmt::Display for AskedPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AskedPort::Number(number, None) => write!(f, "{number}"),
+            AskedPort::Number(number, Some(protocol)) => write!(f, "{number}/{}", protocol.as_str()),
+            AskedPort::Named(name) => write!(f, "{name}"),
+        }
+    }
+}
+
+impl AskedPort {
+    /// Returns the port with its protocols: that of the question, those of the service's ports, or else TCP.
+    fn resolve(&self, ports: &[&Port]) -> Result<Vec<(Protocol, u16)>, String> {
+        let known = |is_it: &dyn Fn(&Port) -> bool| -> Vec<(Protocol, u16)> {
+            ports.iter().filter(|port| is_it(port)).map(|port| (port.protocol, port.port)).collect()
+        };
+        match self {
+            AskedPort::Number(number, Some(protocol)) => Ok(vec![(*protocol, *number)]),
+            AskedPort::Number(number, None) => match known(&|port| port.port == *number) {
+                none if none.is_empty() => Ok(vec![(Protocol::Tcp, *number)]),
+                known => Ok(known),
+            },
+            AskedPort::Named(name) => match known(&|port| port.name == *name) {
+                none if none.is_empty() => Err(format!("the service has no port {name}")),
+                known => Ok(known),
+            },
+        }
+    }
+}
+
+/// Whether a caller may connect to a service.
+#[derive(Clone, Debug, Serialize)]
+pub struct Answer {
+    pub metadata: Metadata,
+    /// The service or the address of the caller.
+    pub from: Option<String>,
+    pub allowed: bool,
+    /// The ports for which the answer holds, such as `53/udp`. `None` for all.
+    pub ports: Option<Vec<String>>,
+    /// The rule or the default that decides.
+    pub reason: String,
+    /// The service with the ports, in words: `web on port http`.
+    #[serde(skip)]
+    target: String,
+}
+
+impl Answer {
+    /// `caller` is for example `service web`.
+    pub fn text(&self, caller: &str) -> String {
+        let Answer { target, reason, .. } = self;
+        match self.allowed {
+            true => format!("yes: {caller} may connect to service {target}: {reason}"),
+            false => format!("no: {caller} may not connect to service {target}: {reason}"),
+        }
+    }
+}
+
+fn port_names(ports: &BTreeSet<(Protocol, u16)>) -> Vec<String> {
+    ports.iter().map(|(protocol, port)| format!("{port}/{}", protocol.as_str())).collect()
+}
+
+/// Answers whether a caller may connect. Without a port, the question is about all of them.
+pub fn answer(found: &ServiceView, caller: &Caller, port: Option<&AskedPort>) -> Result<Answer, String> {
+    let key = &found.service.key;
+    let ports: Vec<&Port> = found.revisions.iter().flat_map(|revision| &revision.template.ports).collect();
+    let asked = port.map(|port| port.resolve(&ports)).transpose()?;
+    let asked: Option<BTreeSet<(Protocol, u16)>> = asked.map(|ports| ports.into_iter().collect());
+    let on = port.map(|port| format!(" on port {port}")).unwrap_or_default();
+    let from = caller.service.as_ref().map(|key| format!("{}/{}", key.namespace, key.name));
+    let decided = |allowed, reason| Answer {
+        metadata: Metadata::new(&key.name, &key.namespace),
+        from: from.clone().or_else(|| caller.addresses.first().map(ToString::to_string)),
+        allowed,
+        ports: asked.as_ref().map(port_names),
+        reason,
+        target: format!("{key}{on}"),
+    };
+    if caller.service.as_ref() == Some(key) {
+        return Ok(decided(true, "replicas of one service always reach each other".to_owned()));
+    }
+    let Some(Rules { rules, declared_by }) = rules_of(found) else {
+        return Ok(decided(true, no_rules(&key.namespace)));
+    };
+    let matching = (1..).zip(rules).filter_map(|(number, declared)| {
+        let listed = declared.resolve(&key.namespace, ports.iter().copied());
+        let opens = asked.as_ref().is_none_or(|asked| asked.iter().any(|port| listed.opens(*port)));
+        (listed.allows(caller) && opens).then_some((number, declared, listed))
+    });
+    let matching: Vec<(u32, &AllowRule, ListedRule)> = matching.collect();
+    // Without a port in the question, a rule for all ports says most.
+    let decisive = matching.iter().find(|(_, _, listed)| listed.ports.is_none()).or(matching.first());
+    let Some((number, declared, listed)) = decisive else {
+        return Ok(decided(false, format!("no rule in {declared_by} allows it")));
+    };
+    let allowed = decided(true, format!("rule {number} in {declared_by} allows {}", rule(declared)));
+    Ok(match &asked {
+        Some(asked) => {
+            let is_open =
+                |port: &&(Protocol, u16)| matching.iter().any(|(_, _, listed)| listed.opens(**port));
+            Answer { ports: Some(port_names(&asked.iter().filter(is_open).copied().collect())), ..allowed }
+        }
+        None if listed.ports.is_none() => allowed,
+        None => {
+            let opened = matching.iter().flat_map(|(_, _, listed)| listed.ports.iter().flatten().copied());
+            let opened = port_names(&opened.collect());
+            Answer { target: format!("{key} on {}", opened.join(", ")), ports: Some(opened), ..allowed }
+        }
+    })
+}

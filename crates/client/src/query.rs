@@ -1,0 +1,227 @@
+//! Status queries, and errors for services, replicas and nodes that do not exist.
+//!
+//! The errors suggest the object that was probably meant. Start at [`status`].
+
+use model::{Name, ServiceKey};
+use proto::v1::{self, Reason, status_request::Services};
+
+use crate::{
+    Client, Error,
+    status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
+    text::{count, nearest},
+};
+
+/// The services and events to query. Nodes are always included, because messages refer to them.
+#[derive(Clone, Debug)]
+pub struct StatusQuery {
+    pub services: Option<Services>,
+    /// The maximum number of events; `None` for no events.
+    pub events: Option<u32>,
+}
+
+impl StatusQuery {
+    pub fn all() -> StatusQuery {
+        StatusQuery { services: Some(Services::All(v1::status_request::All {})), events: None }
+    }
+
+    pub fn namespace(namespace: &Name) -> StatusQuery {
+        StatusQuery { services: Some(Services::Namespace(namespace.to_string())), events: None }
+    }
+
+    pub fn named<'a>(keys: impl IntoIterator<Item = &'a ServiceKey>) -> StatusQuery {
+        let keys = keys.into_iter().map(v1::ServiceKey::from).collect();
+        StatusQuery {
+            services: Some(Services::Named(v1::status_request::ServiceKeys { keys })),
+            events: None,
+        }
+    }
+
+    pub fn nodes() -> StatusQuery {
+        StatusQuery { services: None, events: None }
+    }
+
+    pub fn with_events(self, at_most: u32) -> StatusQuery {
+        StatusQuery { events: Some(at_most), ..self }
+    }
+
+    pub fn request(&self) -> v1::StatusRequest {
+        v1::StatusRequest {
+            services: self.services.clone(),
+            nodes: true,
+            events: self.events.is_some(),
+            event_limit: self.events.unwrap_or_default(),
+        }
+    }
+}
+
+pub async fn status(client: &mut Client, query: StatusQuery) -> Result<ClusterStatus, Error> {
+    ClusterStatus::read(client.status(query.request()).await?.into_inner())
+}
+
+/// Returns one service, or an error if it does not exist.
+pub async fn service(client: &mut Client, key: &ServiceKey) -> Result<ServiceView, Error> {
+    service_with_status(client, key).await.map(|(found, _)| found)
+}
+
+/// Like [`service`], and also returns the rest of the status.
+pub async fn service_with_status(
+    client: &mut Client,
+    key: &ServiceKey,
+) -> Result<(ServiceView, ClusterStatus), Error> {
+    let mut answer = status(client, StatusQuery::named([key])).await?;
+    match answer.services.pop() {
+        Some(found) => Ok((found, answer)),
+        None => Err(unknown_service(client, key).await),
+    }
+}
+
+/// Returns the answer to a request about one service, or the error of [`explain_refusal`].
+pub async fn answer_for<T>(
+    answer: Result<tonic::Response<T>, tonic::Status>,
+    client: &mut Client,
+    key: &ServiceKey,
+) -> Result<T, Error> {
+    match answer {
+        Ok(answer) => Ok(answer.into_inner()),
+        Err(status) => Err(explain_refusal(client, std::slice::from_ref(key), status).await),
+    }
+}
+
+/// Converts a refused request that named services into an error. If one of the services does not exist, the error says
+/// which one, with a suggestion.
+pub async fn explain_refusal(client: &mut Client, keys: &[ServiceKey], status: tonic::Status) -> Error {
+    if proto::reason::reason(&status) == Some(Reason::NotFound)
+        && let Ok(answer) = self::status(client, StatusQuery::named(keys)).await
+        && let Some(missing) = keys.iter().find(|key| answer.service(key).is_none())
+    {
+        return unknown_service(client, missing).await;
+    }
+    status.into()
+}
+
+/// The error for a service that does not exist.
+pub async fn unknown_service(client: &mut Client, key: &ServiceKey) -> Error {
+    let known: Vec<ServiceKey> = match status(client, StatusQuery::all()).await {
+        Ok(answer) => answer.services.into_iter().map(|found| found.service.key).collect(),
+        Err(_) => Vec::new(),
+    };
+    no_such_service(key, &known)
+}
+
+fn no_such_service(key: &ServiceKey, known: &[ServiceKey]) -> Error {
+    let failure = Error::new(format!("there is no service {} in namespace {}", key.name, key.namespace));
+    if let Some(elsewhere) = known.iter().find(|other| other.name == key.name) {
+        let namespace = &elsewhere.namespace;
+        return failure.help(format!(
+            "it exists in namespace {namespace}: use {namespace}/{} or -n {namespace}",
+            key.name
+        ));
+    }
+    let near = |same_namespace: bool| {
+        let names = known.iter().filter(|other| (other.namespace == key.namespace) == same_namespace);
+        let names: Vec<&ServiceKey> = names.collect();
+        let near = nearest(key.name.as_str(), names.iter().map(|other| other.name.as_str()))?.to_owned();
+        names.into_iter().find(|other| other.name.as_str() == near)
+    };
+    if let Some(near) =
+        near(true).map(|near| near.name.to_string()).or_else(|| near(false).map(ToString::to_string))
+    {
+        return failure.help(format!("did you mean {near}?"));
+    }
+    let namespaces: Vec<&Name> = known.iter().map(|other| &other.namespace).collect();
+    if known.is_empty() {
+        return failure.help("the cluster has no services; create one with `wharf apply -f FILE`");
+    }
+    if !namespaces.contains(&&key.namespace) {
+        let near = nearest(key.namespace.as_str(), namespaces.iter().map(|name| name.as_str()));
+        let meant = near.map_or_else(
+            || "list all services with `wharf get services -A`".to_owned(),
+            |near| format!("did you mean -n {near}?"),
+        );
+        return failure.help(format!("namespace {} has no services; {meant}", key.namespace));
+    }
+    failure.help(list(
+        "existing services",
+        known.iter().filter(|other| other.namespace == key.namespace).map(|other| other.name.as_str()),
+    ))
+}
+
+/// Returns a service of a status answer, or an error with a suggestion.
+pub async fn require_service<'a>(
+    client: &mut Client,
+    answer: &'a ClusterStatus,
+    key: &ServiceKey,
+) -> Result<&'a ServiceView, Error> {
+    match answer.service(key) {
+        Some(found) => Ok(found),
+        None => Err(unknown_service(client, key).await),
+    }
+}
+
+/// Returns the replicas in a slot, which are two while one replaces the other. An empty slot is an error.
+pub fn require_slot(found: &ServiceView, slot: u32) -> Result<Vec<&ReplicaView>, Error> {
+    let in_slot: Vec<_> = found.replicas.iter().filter(|found| found.replica.slot.get() == slot).collect();
+    if !in_slot.is_empty() {
+        return Ok(in_slot);
+    }
+    let (name, replicas) = (&found.service.key.name, count(found.service.spec.replicas, "replica"));
+    let help = format!("it is scaled to {replicas}; list them with `wharf get replicas {name}`");
+    Err(Error::new(format!("service {name} has no replica in slot {slot}")).help(help))
+}
+
+pub fn require_node<'a>(answer: &'a ClusterStatus, name: &str) -> Result<&'a NodeView, Error> {
+    answer.nodes.iter().find(|node| node.name() == name).ok_or_else(|| no_such_node(answer, name))
+}
+
+pub fn no_such_node(answer: &ClusterStatus, name: &str) -> Error {
+    let known: Vec<&str> = answer.nodes.iter().map(NodeView::name).collect();
+    let failure = Error::new(format!("there is no node {name}"));
+    let failure = match known[..] {
+        [] => failure.help("no agent has registered yet"),
+        _ => failure.help(list("existing nodes", known.iter().copied())),
+    };
+    failure.suggest(name, known.iter().copied())
+}
+
+/// Lists the first names. The commands that list objects show all of them.
+fn list<'a>(intro: &str, names: impl Iterator<Item = &'a str>) -> String {
+    const SHOWN: usize = 8;
+    let names: Vec<&str> = names.collect();
+    let more = names.len().saturating_sub(SHOWN);
+    let shown = names.iter().take(SHOWN).copied().collect::<Vec<_>>().join(", ");
+    if more == 0 { format!("{intro}: {shown}") } else { format!("{intro}: {shown} and {more} more") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(text: &str) -> ServiceKey {
+        let (namespace, name) = text.split_once('/').unwrap_or(("default", text));
+        ServiceKey { namespace: name_of(namespace), name: name_of(name) }
+    }
+
+    fn name_of(text: &str) -> Name {
+        Name::new(text).expect("a name")
+    }
+
+    #[test]
+    fn suggests_a_similar_or_existing_service_for_an_unknown_one() {
+        let check = |wanted: &str, known: &[&str], expected: &str| {
+            let known: Vec<ServiceKey> = known.iter().map(|text| key(text)).collect();
+            let help = no_such_service(&key(wanted), &known).help.unwrap_or_default();
+            assert_eq!(help, expected, "{wanted} of {known:?}");
+        };
+        check("web", &["shop/web"], "it exists in namespace shop: use shop/web or -n shop");
+        check("wev", &["web", "api"], "did you mean web?");
+        check("wev", &["shop/web", "api"], "did you mean shop/web?");
+        check("orders", &["web", "api"], "existing services: web, api");
+        check("shpo/orders", &["shop/web", "api"], "namespace shpo has no services; did you mean -n shop?");
+        check(
+            "zzz/orders",
+            &["web"],
+            "namespace zzz has no services; list all services with `wharf get services -A`",
+        );
+        check("web", &[], "the cluster has no services; create one with `wharf apply -f FILE`");
+    }
+}

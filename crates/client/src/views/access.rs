@@ -1,0 +1,67 @@
+//! Views of access tokens, join tokens and registry credentials. They contain no secrets.
+
+use model::{Scope, Timestamp, TokenId};
+use proto::v1::{self, HostRole};
+use serde::Serialize;
+
+use super::Time;
+use crate::{Error, status::decoded};
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AccessToken {
+    pub name: String,
+    pub id: String,
+    pub role: &'static str,
+    /// `None` if the token is valid in all namespaces.
+    pub namespaces: Option<Vec<String>>,
+    #[serde(skip)]
+    pub scope: Scope,
+    pub expires_at: Option<Time>,
+    pub created_at: Time,
+}
+
+pub fn access_token(token: v1::AccessToken) -> Result<AccessToken, Error> {
+    let role: model::AccessRole = decoded(token.role().try_into())?;
+    let scope = decoded(proto::trust::scope(token.namespaces))?;
+    Ok(AccessToken {
+        name: token.name,
+        id: TokenId(token.id).to_string(),
+        role: role.as_str(),
+        namespaces: proto::trust::namespaces(&scope).map(|namespaces| namespaces.names),
+        scope,
+        expires_at: token.expires_at_unix_ms.map(Timestamp).map(Time),
+        created_at: Time(Timestamp(token.created_at_unix_ms)),
+    })
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JoinToken {
+    pub id: String,
+    pub role: &'static str,
+    pub expires_at: Option<Time>,
+    /// `None` if the number of uses is not limited.
+    pub uses_left: Option<u32>,
+}
+
+pub fn join_token(token: v1::JoinToken) -> JoinToken {
+    let role = match token.role() {
+        HostRole::Server => "server",
+        HostRole::Agent => "agent",
+        HostRole::Unspecified => "unknown",
+    };
+    let expires_at = token.expires_at_unix_ms.map(Timestamp).map(Time);
+    JoinToken { id: TokenId(token.id).to_string(), role, expires_at, uses_left: token.uses_left }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct RegistryLogin {
+    pub registry: String,
+    pub username: String,
+    pub namespace: String,
+}
+
+pub fn registry_login(login: v1::RegistryLogin) -> RegistryLogin {
+    RegistryLogin { registry: login.registry, username: login.username, namespace: login.namespace }
+}

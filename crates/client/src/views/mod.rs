@@ -1,0 +1,61 @@
+//! Serializable views of the objects of a cluster, as `-o json` and `-o yaml` print them.
+//!
+//! Each function creates the view of the same name. The names and the order of the fields are a stable interface, which
+//! `deploy/commands.md` documents. Durations and sizes have their unit in the name of the field.
+
+mod access;
+mod cluster;
+mod declared;
+mod node;
+mod replica;
+mod service;
+mod usage;
+mod volume;
+
+use model::Timestamp;
+use serde::{Serialize, Serializer};
+use serde_json::Value as Json;
+
+pub use self::{access::*, cluster::*, declared::*, node::*, replica::*, service::*, usage::*, volume::*};
+use crate::display::utc;
+
+/// A time, serialized as RFC 3339 in UTC.
+#[derive(Clone, Copy, Debug)]
+pub struct Time(pub Timestamp);
+
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&utc(self.0))
+    }
+}
+
+/// The name and namespace of an object that has no manifest.
+#[derive(Clone, Debug, Serialize)]
+pub struct Metadata {
+    pub name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+}
+
+impl Metadata {
+    pub fn new(name: impl ToString, namespace: impl ToString) -> Metadata {
+        Metadata { name: name.to_string(), namespace: Some(namespace.to_string()) }
+    }
+
+    fn without_namespace(name: &str) -> Metadata {
+        Metadata { name: name.to_owned(), namespace: None }
+    }
+}
+
+/// A manifest with an additional `status`. The crate `manifest` defines the fields of manifests.
+#[derive(Clone, Debug, Serialize)]
+pub struct WithStatus<S> {
+    #[serde(flatten)]
+    pub manifest: Json,
+    pub status: S,
+}
+
+/// Converts a view into a JSON value, with its fields in order.
+pub fn to_json(view: impl Serialize) -> Json {
+    serde_json::to_value(view).expect("the keys of views are texts")
+}

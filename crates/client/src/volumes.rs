@@ -1,0 +1,194 @@
+//! Volumes and unknown copies as a server lists them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use model::{CopyId, CopyProgress, Name, NodeId, Transfer, TransferPhase, Volume, VolumeKey};
+use proto::v1;
+use tokio::time::sleep;
+
+use crate::{
+    Client, Error,
+    display::size,
+    watch::{RECONNECT_TIMEOUT, is_transient},
+};
+
+/// The pause between two listings of volumes that are expected to change.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    pub volumes: Vec<VolumeView>,
+    pub unknown: Vec<UnknownCopy>,
+}
+
+/// A volume that the cluster knows.
+#[derive(Clone, Debug)]
+pub struct VolumeView {
+    pub volume: Volume,
+    /// The name of the node with the present copy, or its id if it was removed.
+    pub node: String,
+    pub service: Option<String>,
+    pub transfer: Option<Transfer>,
+    pub transfer_to: String,
+    /// Why no replica may use the volume, with advice.
+    pub conflict: Option<String>,
+    pub is_moved_by_drain: bool,
+    /// The service that uses the volume again when it is scaled up.
+    pub scaled_down: Option<String>,
+    progress: Option<CopyProgress>,
+    nodes: BTreeMap<u64, String>,
+}
+
+/// A copy that a node has and the cluster does not know.
+#[derive(Clone, Debug)]
+pub struct UnknownCopy {
+    pub volume: VolumeKey,
+    pub id: CopyId,
+    pub node: String,
+    pub is_partial: bool,
+    pub is_newer: bool,
+}
+
+impl Listing {
+    fn read(wire: v1::ListVolumesResponse) -> Result<Listing, Error> {
+        Ok(Listing {
+            volumes: wire.volumes.into_iter().map(VolumeView::read).collect::<Result<_, _>>()?,
+            unknown: wire.unknown_copies.into_iter().map(UnknownCopy::read).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Returns the names of all volumes, including those that have only unknown copies.
+    pub fn keys(&self) -> BTreeSet<&VolumeKey> {
+        let known = self.volumes.iter().map(|shown| &shown.volume.key);
+        known.chain(self.unknown.iter().map(|unknown| &unknown.volume)).collect()
+    }
+
+    pub fn volume(&self, key: &VolumeKey) -> Option<&VolumeView> {
+        self.volumes.iter().find(|shown| shown.volume.key == *key)
+    }
+
+    pub fn unknown_of(&self, key: &VolumeKey) -> impl Iterator<Item = &UnknownCopy> {
+        self.unknown.iter().filter(move |unknown| unknown.volume == *key)
+    }
+}
+
+pub async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Error> {
+    let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
+    Listing::read(client.list_volumes(request).await?.into_inner())
+}
+
+/// Like [`list`], for callers that have reached a server before. Waits for one that restarts.
+pub async fn list_again(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Error> {
+    let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
+    let began = Instant::now();
+    loop {
+        match client.list_volumes(request.clone()).await {
+            Err(status) if is_transient(&status) && began.elapsed() < RECONNECT_TIMEOUT => {
+                sleep(POLL_INTERVAL).await
+            }
+            // Servers from before volumes.
+            Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Listing::default()),
+            answer => return Listing::read(answer?.into_inner()),
+        }
+    }
+}
+
+fn unreadable(error: proto::DecodeError) -> Error {
+    Error::new("the server sent an invalid answer").caused_by(error)
+}
+
+fn nameless() -> Error {
+    Error::new("the server sent a volume without a name")
+}
+
+impl VolumeView {
+    fn read(wire: v1::VolumeStatus) -> Result<VolumeView, Error> {
+        let volume = Volume::try_from(wire.volume.ok_or_else(nameless)?).map_err(unreadable)?;
+        let nodes = wire.node_names;
+        Ok(VolumeView {
+            node: name(&nodes, volume.current.node),
+            volume,
+            scaled_down: wire.mounted_by.filter(|_| wire.service.is_none()),
+            service: wire.service.map(|service| service.name),
+            transfer: wire.transfer.map(Transfer::try_from).transpose().map_err(unreadable)?,
+            transfer_to: wire.transfer_to.unwrap_or_default(),
+            conflict: wire.conflict,
+            is_moved_by_drain: wire.is_moved_by_drain,
+            progress: wire.progress.map(CopyProgress::try_from).transpose().map_err(unreadable)?,
+            nodes,
+        })
+    }
+
+    /// Returns the name of a node with one of the copies, or its id if it was removed.
+    pub fn node_name(&self, id: NodeId) -> String {
+        name(&self.nodes, id)
+    }
+
+    pub fn is_on_removed_node(&self) -> bool {
+        !self.nodes.contains_key(&self.volume.current.node.0)
+    }
+
+    /// Describes what happens to the volume at present.
+    pub fn state(&self) -> String {
+        match self.transfer.as_ref().map(|transfer| &transfer.phase) {
+            Some(TransferPhase::Copying | TransferPhase::Switching { .. }) => {
+                format!("copying to {}: {}", self.transfer_to, self.progress())
+            }
+            _ if self.conflict.is_some() => "blocked until a copy is adopted".to_owned(),
+            Some(TransferPhase::Failed { reason, .. }) => {
+                format!("not copied to {}: {reason}", self.transfer_to)
+            }
+            None if self.service.is_none() => "unused".to_owned(),
+            None => "in use".to_owned(),
+        }
+    }
+
+    /// Describes the progress of the transfer.
+    pub fn progress(&self) -> String {
+        let Some(progress) = &self.progress else { return "starting".to_owned() };
+        if let Some(problem) = &progress.problem {
+            return format!("waiting: {problem}");
+        }
+        match self.transfer.as_ref().is_some_and(Transfer::is_switching) {
+            true if self.service.is_none() => "copying the last changes".to_owned(),
+            true => "copying the last changes; the replica is stopped".to_owned(),
+            false if progress.total_bytes == 0 => "comparing the files".to_owned(),
+            false => format!("copied {} of {}", size(progress.copied_bytes), size(progress.total_bytes)),
+        }
+    }
+}
+
+fn name(nodes: &BTreeMap<u64, String>, id: NodeId) -> String {
+    nodes.get(&id.0).cloned().unwrap_or_else(|| id.to_string())
+}
+
+impl UnknownCopy {
+    fn read(wire: v1::UnknownCopy) -> Result<UnknownCopy, Error> {
+        let v1::UnknownCopy { volume, id, node_name, is_partial, is_newer } = wire;
+        let volume = volume.ok_or_else(nameless)?.try_into().map_err(unreadable)?;
+        Ok(UnknownCopy { volume, id: CopyId(id), node: node_name, is_partial, is_newer })
+    }
+
+    pub fn state(&self) -> String {
+        match (self.is_partial, self.is_newer) {
+            (true, _) => format!("unknown copy {}, incomplete", self.id),
+            (false, true) => format!("unknown copy {}, with the newest data", self.id),
+            (false, false) => format!("unknown copy {}", self.id),
+        }
+    }
+
+    /// Returns the commands that users have for this copy.
+    pub fn advice(&self) -> String {
+        let copy = format!("{} --copy {}", self.volume, self.id);
+        match (self.is_partial, self.is_newer) {
+            (true, _) => format!("unless a restore is writing it, `wharf volume rm {copy}` deletes it"),
+            (false, true) => format!("`wharf volume adopt {copy}` uses it"),
+            (false, false) => {
+                format!("`wharf volume adopt {copy}` uses it, and `wharf volume rm {copy}` deletes it")
+            }
+        }
+    }
+}
