@@ -104,7 +104,7 @@ pub fn local_conflicts<'a>(
     published.into_iter().filter_map(find).collect()
 }
 
-/// The same for the services in manifests.
+/// Returns the conflicts on this machine for the services in manifests.
 pub fn local_conflicts_of(manifests: &[Manifest]) -> Vec<PortConflict> {
     local_conflicts(manifests.iter().map(|manifest| (&manifest.key, &manifest.spec)))
 }

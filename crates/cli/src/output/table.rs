@@ -10,7 +10,7 @@ pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
-/// What to print of a table.
+/// The options for printing a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
     pub without_headings: bool,

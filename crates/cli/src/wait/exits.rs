@@ -1,6 +1,6 @@
 //! Reports containers that exit during a rollout, with their last log lines.
 //!
-//! So the reason of a failing deployment is visible before the rollout ends.
+//! Users then see the reason of a failing deployment before the rollout ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

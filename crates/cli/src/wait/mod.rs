@@ -31,8 +31,8 @@ use crate::{
 
 /// How long to wait for a replica that no node can run. Other replicas may free resources in the meantime.
 const UNPLACEABLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same while nodes are unreachable. After the failure of the leader's host, agents need some seconds to find the
-/// next leader.
+/// How long to wait for such a replica while nodes are unreachable. After the failure of the leader's host, agents need
+/// some seconds to find the next leader.
 const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state of a service in which a wait ends successfully.

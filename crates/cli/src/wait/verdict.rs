@@ -146,7 +146,7 @@ fn first_waiting(waiting_on: &[Waiting]) -> Option<String> {
     })
 }
 
-/// The same in one line.
+/// Returns the current step of a service in one line.
 pub(super) fn summary(found: &ServiceView) -> String {
     let Step { headline, detail } = current_step(found);
     detail.map_or_else(|| headline.clone(), |detail| format!("{headline}; {detail}"))

@@ -1,6 +1,6 @@
 //! The network between the simulated hosts. It is one more network of crate `network`, in which each host is a sandbox.
 //!
-//! So hosts have what sandboxes have: access to other networks through this machine, reserved addresses, and names by
+//! Like all sandboxes, hosts have access to other networks through this machine, reserved addresses, and names by
 //! which the next run finds them even after a crash. All runs share one state folder, because only one `wharf dev` can
 //! run at a time.
 
