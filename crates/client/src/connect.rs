@@ -33,8 +33,8 @@ use trust::{
 use zeroize::Zeroizing;
 
 use crate::{
-    Error,
-    retry::RetryChannel,
+    error::Error,
+    retry::{OnWait, RetryChannel},
     server_pool::{ServerPool, Unreachable, root_cause},
 };
 
@@ -42,8 +42,6 @@ use crate::{
 pub type ClusterClient = cluster_client::ClusterClient<RetryChannel>;
 /// A client for pushing images.
 pub type ImageClient = ImageRegistryClient<RetryChannel>;
-/// Receives a line for users when a wait takes more than a moment, such as `waiting up to 15 s: no leader`.
-pub type OnWait = fn(&str);
 
 /// The address and credentials of a cluster.
 #[derive(Clone, Debug)]

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::Client;
+use crate::connect::Client;
 
 const CHUNK_BYTES: usize = 16 << 10;
 

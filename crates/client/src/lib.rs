@@ -24,7 +24,8 @@ pub mod text;
 pub mod views;
 
 pub use connect::{
-    Client, ClusterClient, ConnectOptions, ConnectionTarget, Consistency, IfRefused, ImageClient, OnWait,
+    Client, ClusterClient, ConnectOptions, ConnectionTarget, Consistency, IfRefused, ImageClient,
     RemoteCluster, join_client,
 };
 pub use error::Error;
+pub use retry::OnWait;

@@ -3,7 +3,7 @@
 use model::{Name, Namespace, Timestamp};
 use proto::v1;
 
-use crate::{Client, Error, status::decoded};
+use crate::{connect::Client, error::Error, status::decoded};
 
 /// A namespace that was declared or has services.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use model::NodeReadiness;
 
-use crate::{Client, Error, query::StatusQuery, watch::StatusWatch};
+use crate::{connect::Client, error::Error, query::StatusQuery, watch::StatusWatch};
 
 /// Longer than the default time after which a node without heartbeats is down (`model::Settings::node_lost_after`).
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);

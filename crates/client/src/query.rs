@@ -6,7 +6,8 @@ use model::{Name, ServiceKey};
 use proto::v1::{self, Reason, status_request::Services};
 
 use crate::{
-    Client, Error,
+    connect::Client,
+    error::Error,
     status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
     text::{count, nearest},
 };

@@ -34,10 +34,7 @@ use tonic::{
 use tower::ServiceExt as _;
 
 use self::Idempotency::{Idempotent, NotIdempotent};
-use crate::{
-    OnWait,
-    server_pool::{ServerPool, Unreachable},
-};
+use crate::server_pool::{ServerPool, Unreachable};
 
 /// Enough for several elections, also on slow hosts.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -104,6 +101,9 @@ enum Idempotency {
     /// A second execution has a further effect, or is refused because of the first.
     NotIdempotent,
 }
+
+/// Receives a line for users when a wait takes more than a moment, such as `waiting up to 15 s: no leader`.
+pub type OnWait = fn(&str);
 
 #[derive(Clone, Debug)]
 pub struct RetryChannel {

@@ -14,7 +14,7 @@ use dial::{DialError, ServerEndpoint, Timeouts, dial};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tonic::transport::Channel;
 
-use crate::Error;
+use crate::error::Error;
 
 const TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(5), silence: Duration::from_secs(15) };
 /// The delay before the next endpoint is tried in parallel. A host that is switched off sends no refusal, so waiting

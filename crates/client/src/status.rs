@@ -12,7 +12,7 @@ use model::{
 };
 use proto::{DecodeError, allow_from_from_wire, v1};
 
-use crate::{Error, text::by_name};
+use crate::{error::Error, text::by_name};
 
 /// The services, nodes and events that a [`StatusQuery`](crate::query::StatusQuery) selected.
 #[derive(Clone, Debug)]

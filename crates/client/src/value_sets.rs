@@ -3,7 +3,7 @@
 use model::{Name, Timestamp, ValueSet, ValueSetKey, ValueSetKind};
 use proto::v1;
 
-use crate::{Client, Error, status::decoded};
+use crate::{connect::Client, error::Error, status::decoded};
 
 /// The configs or secrets of a namespace, or of all namespaces.
 pub async fn list(

@@ -10,8 +10,9 @@ use proto::v1;
 use tokio::time::sleep;
 
 use crate::{
-    Client, Error,
+    connect::Client,
     display::size,
+    error::Error,
     watch::{RECONNECT_TIMEOUT, is_transient},
 };
 

@@ -12,7 +12,7 @@ use proto::{
 use tokio::{sync::mpsc, task::JoinHandle};
 use tonic::{Code, Status};
 
-use crate::{Client, Error, query::StatusQuery, status::ClusterStatus};
+use crate::{connect::Client, error::Error, query::StatusQuery, status::ClusterStatus};
 
 /// How long reconnecting may take: enough for the restart of a host.
 pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);

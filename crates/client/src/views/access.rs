@@ -5,7 +5,7 @@ use proto::v1::{self, HostRole};
 use serde::Serialize;
 
 use super::Time;
-use crate::{Error, status::decoded};
+use crate::{error::Error, status::decoded};
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
