@@ -10,6 +10,7 @@ mod replica_workers;
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use error_chain::chain;
 use model::{Assignment, Dispatch};
 use supervision::{KeptSockets, Watchdog};
 use tokio::{
@@ -25,21 +26,20 @@ use crate::{
     connectivity::{
         ipv6_ports,
         load_balancer::{self, LoadBalancerConfig},
-        names, packet_loss, reachability,
+        packet_loss, reachability, resolver,
     },
     core::{Change, ContainerId, ContainerStatus, Core, Event, Inventory, Record, ShutdownReason},
     error::Error,
     event::{EventSender, LoopEvent},
-    host::{Host, chain, firewalls, kept_logs},
-    images::{
-        copy::{self, Copier},
-        garbage,
-    },
+    host::{Host, firewalls, kept_logs},
+    images::{copy::Copier, garbage},
+    peer_server,
     session::{Session, ToServer, introduce},
     startup::{NodeSetup, RecoveredState, load_node, random, recover},
     state::{clock::Clock, ledger::Ledger},
     volumes,
 };
+
 use alarm::Alarm;
 use journal::{CommitScope, Deferred, Journal};
 use replica_workers::ReplicaWorkers;
@@ -109,7 +109,7 @@ pub async fn run(
     let balancer = load_balancer::spawn(host.clone(), event_sender.clone());
     reachability::spawn(host.clone(), answered_hosts, balancer.subscribe(), event_sender.clone());
     packet_loss::spawn(host.clone(), balancer.subscribe());
-    names::spawn(&host.names, subnet.gateway(), kept_sockets);
+    resolver::spawn(&host.names, subnet.gateway(), kept_sockets);
     ipv6_ports::spawn(balancer.subscribe());
     tokio::spawn(firewalls::keep_open(host.clone()));
     tokio::spawn(garbage::collect_periodically(host.clone(), event_sender.clone()));
@@ -120,7 +120,7 @@ pub async fn run(
         if has_encrypted && host.can_encrypt() {
             host.tunnel_keys.resume(tls.tunnel_key.borrow().clone());
         }
-        copy::serve(&host, Arc::clone(tls), balancer.subscribe());
+        peer_server::spawn(&host, Arc::clone(tls), balancer.subscribe());
     }
     let mut agent = Agent {
         core: Core::new(),

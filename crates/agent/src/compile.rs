@@ -28,7 +28,8 @@ use runtime::NfsSource;
 
 pub(crate) use healthcheck::image_probe;
 
-use crate::host::IDS_PER_REPLICA;
+/// The number of uids and gids of a replica. Images use ids up to 65,534, which is `nobody`.
+pub(crate) const IDS_PER_REPLICA: u32 = 65_536;
 
 /// The default search path of programs. Images rely on this value of Docker.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -1,7 +1,7 @@
 //! The configuration of an agent, and the paths of its files.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
     path::{Path, PathBuf},
 };
@@ -40,7 +40,7 @@ pub struct Config {
     /// Processor time and memory that replicas may not use.
     pub reserved_cpu: MilliCpu,
     pub reserved_memory: Bytes,
-    pub registries: crate::Registries,
+    pub registries: Registries,
     /// Whether to change other firewalls of the host that drop packets of replicas.
     pub open_firewalls: bool,
     /// Whether to stop all replicas and clean up when the agent ends. Otherwise containers keep running, and the next
@@ -48,6 +48,14 @@ pub struct Config {
     pub stop_on_exit: bool,
     /// The version of the program, which the node reports.
     pub version: String,
+}
+
+/// The registries from which a node pulls, and their connection settings.
+#[derive(Clone, Debug, Default)]
+pub struct Registries {
+    /// Domains such as `docker.io`. `None` allows all registries.
+    pub allowed: Option<BTreeSet<String>>,
+    pub client: registry::Config,
 }
 
 const LEDGER: &str = "ledger.redb";

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use tokio::task::JoinError;
 
 use crate::{
-    host::{HostError, fault::is_full_disk},
+    fault::is_full_disk,
+    host::HostError,
     session::EndpointsError,
     state::{identity::IdentityError, ledger::LedgerError},
 };

@@ -7,17 +7,19 @@
 mod adopt;
 mod clean;
 mod copy_locks;
+mod error;
 mod etc;
 mod exits;
-pub(crate) mod fault;
 pub(crate) mod firewalls;
 pub(crate) mod freezes;
 mod guard;
 pub(crate) mod kept_logs;
 pub(crate) mod network_problems;
+mod networking;
 mod nfs;
 mod node;
 mod prepare;
+pub(crate) mod puller;
 mod recover;
 mod run;
 mod server_ports;
@@ -27,9 +29,10 @@ mod usage;
 mod users;
 mod values;
 mod volumes;
+pub(crate) mod zone;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     net::Ipv4Addr,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -37,13 +40,11 @@ use std::{
 };
 
 use ::volumes::VolumeStore;
-pub(crate) use error_chain::chain;
 use image::{Prepared, Store};
 use model::{
-    Bytes, ContentId, CopyId, Directory, DirectoryEntry, Name, NodeId, ObservedIpv6, ReplicaId, ServiceKey,
-    SessionAffinity, Slot, Subnet, Usage, VolumeOrders,
+    Bytes, ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, Usage, VolumeOrders,
 };
-use network::{Addresses, Network, VirtualService};
+use network::{Addresses, Network};
 use oci_spec::runtime::Spec;
 use runtime::Runtime;
 use tokio::sync::watch;
@@ -51,25 +52,19 @@ use tonic::transport::Channel;
 
 use crate::{
     config::Config,
-    connectivity::names::Names,
-    core::{ContainerId, ServiceEndpoints},
+    core::ContainerId,
     counters::Counters,
-    images::{garbage::Removable, pull::Puller},
-    state::{
-        clock::Clock,
-        directory_file,
-        settled_time::SettledTime,
-        value_store::{ValueStore, ValueStoreError},
-    },
-    volumes::Inventory,
+    state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
 };
 
 pub(crate) use copy_locks::CopyLock;
+pub use error::HostError;
 pub(crate) use exits::{exit_of, unknown_exit};
 pub(crate) use node::node_info;
+use puller::Puller;
 use tunnel_keys::TunnelKeys;
 pub(crate) use usage::Meter;
-pub(crate) use users::IDS_PER_REPLICA;
+use zone::Names;
 
 /// The VXLAN network identifier of the overlay. It is constant, because a host belongs to one cluster only.
 const OVERLAY: u32 = 7_480;
@@ -155,30 +150,6 @@ impl std::fmt::Debug for Startable {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum HostError {
-    #[error("cannot create the directory {}", path.display())]
-    Directory { path: PathBuf, source: std::io::Error },
-    #[error("cannot write {}", path.display())]
-    Write { path: PathBuf, source: std::io::Error },
-    #[error("cannot open the image store")]
-    Images(#[source] image::Error),
-    #[error("cannot open the store of configs and secrets")]
-    Values(#[source] ValueStoreError),
-    #[error("cannot open the directory of volumes")]
-    Volumes(#[source] ::volumes::Error),
-    #[error("cannot set up the network; run `wharf doctor` to find the cause")]
-    Network(#[source] network::Error),
-    #[error("cannot list the containers on this host")]
-    List(#[source] runtime::Error),
-    #[error("cannot list the snapshots of containers")]
-    Snapshots(#[source] image::Error),
-    #[error("cannot read {path}")]
-    Read { path: &'static str, source: std::io::Error },
-    #[error("cannot remove the network and the runtime's files")]
-    Teardown(#[source] Box<dyn std::error::Error + Send + Sync>),
-}
-
 impl Host {
     /// Opens the image store and the network. `subnet` has the addresses of the node's replicas.
     pub(crate) fn open(
@@ -250,41 +221,6 @@ impl Host {
         self.state().sandboxes.get(&replica).cloned()
     }
 
-    /// Whether the kernel can encrypt packets to other nodes.
-    pub(crate) fn can_encrypt(&self) -> bool {
-        self.network.can_encrypt()
-    }
-
-    /// Restores the parts of the network that other programs have removed.
-    pub(crate) fn repair_network(&self) -> Result<(), network::Error> {
-        self.network.repair()
-    }
-
-    /// Stores the directory and connects the overlay network with its nodes. Without an overlay, published ports still
-    /// lead to the replicas of this host.
-    pub(crate) fn connect(&self, directory: &Directory) -> Result<(), network::Error> {
-        if let Err(error) = directory_file::write(&self.config.directory_path(), directory) {
-            tracing::warn!(
-                error = chain(&error),
-                "cannot store the directory of nodes; a restarted agent needs a server to reach other hosts"
-            );
-        }
-        let peer = |listing: &Arc<DirectoryEntry>| {
-            let subnet = listing.subnet?;
-            let key = listing.encryption.key().map(|key| network::PublicKey::new(key.0));
-            Some(network::Peer { address: listing.address, subnet, key })
-                .filter(|peer| !peer.address.is_loopback())
-        };
-        let peers: Vec<_> = directory.nodes().values().filter_map(peer).collect();
-        match self.network.connect(&peers, self.tunnel_keys.encryption().as_ref()) {
-            Err(error @ network::Error::NoOverlay) => {
-                tracing::error!(error = chain(&error), "cannot reach replicas on other hosts; see --address");
-                Ok(())
-            }
-            other => other,
-        }
-    }
-
     /// Notes a successful probe. Returns whether it is the first one of the container that this agent has seen.
     pub(crate) fn is_first_answer(&self, id: &ContainerId) -> bool {
         self.state().answered.insert(id.clone())
@@ -294,96 +230,10 @@ impl Host {
         self.state().answered.remove(id);
     }
 
-    pub(crate) fn has_ipv6(&self) -> bool {
-        self.network.has_ipv6()
-    }
-
-    /// Returns how others reach a replica over IPv6.
-    pub(crate) fn ipv6(&self, replica: ReplicaId) -> Result<Option<ObservedIpv6>, network::Error> {
-        let port = |(protocol, port)| match protocol {
-            network::Protocol::Tcp => (model::Protocol::Tcp, port),
-            network::Protocol::Udp => (model::Protocol::Udp, port),
-        };
-        let found = self.network.ipv6(&replica.to_string())?;
-        Ok(found.map(|found| ObservedIpv6 {
-            address: found.address,
-            ports: found.ports.into_iter().map(port).collect(),
-        }))
-    }
-
-    /// See [`network::Network::abandon`].
-    pub(crate) fn abandon(
-        &self,
-        hosts: &BTreeMap<Subnet, network::Abandon>,
-    ) -> Result<usize, network::Error> {
-        self.network.abandon(hosts)
-    }
-
-    /// See [`network::Network::reset_returned`].
-    pub(crate) fn reset_returned(&self, hosts: &BTreeSet<Subnet>) -> Result<usize, network::Error> {
-        self.network.reset_returned(hosts)
-    }
-
-    /// See [`network::Network::forget_dropped`].
-    pub(crate) fn forget_dropped(&self, hosts: &BTreeSet<Subnet>) {
-        self.network.forget_dropped(hosts);
-    }
-
     /// Returns a note for users about a replica that runs normally, for example about data in volumes that are not
     /// mounted.
     pub(crate) fn note(&self, replica: ReplicaId) -> Option<String> {
         self.state().sandboxes.get(&replica)?.note()
-    }
-
-    /// Replaces all network policies.
-    pub(crate) fn restrict(&self, policies: &network::Policies) -> Result<(), network::Error> {
-        self.network.restrict(policies)
-    }
-
-    /// Replaces all published ports, virtual addresses and names.
-    pub(crate) fn publish(
-        &self,
-        ports: &[crate::core::Published],
-        services: &BTreeMap<ServiceKey, ServiceEndpoints>,
-    ) -> Result<(), network::Error> {
-        let protocol = |protocol| match protocol {
-            model::Protocol::Tcp => network::Protocol::Tcp,
-            model::Protocol::Udp => network::Protocol::Udp,
-        };
-        let affinity = |affinity| match affinity {
-            SessionAffinity::None => network::Affinity::None,
-            SessionAffinity::ClientAddress => network::Affinity::ClientAddress,
-        };
-        let published = self.without_server_ports(ports).into_iter().map(|port| network::Published {
-            port: port.port,
-            protocol: protocol(port.protocol),
-            backends: port.backends.iter().map(|backend| (*backend.ip(), backend.port())).collect(),
-            affinity: affinity(port.affinity),
-            accepts_ipv6: port.accepts_ipv6,
-        });
-        let balanced = services.values().filter_map(|endpoints| {
-            let address = endpoints.listed.virtual_address?;
-            let ready = || endpoints.slots.values().flatten().copied();
-            let service = VirtualService {
-                address,
-                backends: ready().collect(),
-                ipv6_backends: ready().filter(|backend| endpoints.with_ipv6.contains(backend)).collect(),
-                affinity: affinity(endpoints.listed.session_affinity),
-            };
-            Some((address, service))
-        });
-        let mut balanced: BTreeMap<Ipv4Addr, VirtualService> = balanced.collect();
-        {
-            let known = &mut self.state().virtual_addresses;
-            known.extend(balanced.keys());
-            for address in known.iter() {
-                balanced.entry(*address).or_insert_with(|| VirtualService::new(*address, Vec::new()));
-            }
-        }
-        let virtual_services: Vec<_> = balanced.into_values().collect();
-        // The names come first, because changes of the firewall can take long.
-        self.names.set_services(services, &self.network);
-        self.network.publish(&published.collect::<Vec<_>>(), &virtual_services)
     }
 
     /// Whether free disk space for images and containers is low.
@@ -399,21 +249,6 @@ impl Host {
         }
         if let Err(error) = self.images.remove_old_parts(now) {
             tracing::warn!(%error, "parts of images that were pushed stay longer than needed");
-        }
-    }
-
-    /// Removes unused images. The next collection retries those that cannot be removed now. Returns whether the set of
-    /// images changed and has to be reported.
-    pub(crate) fn collect_garbage(&self, removable: &Removable) -> bool {
-        match self.images.collect_garbage(&removable.images, &removable.unpacked_only) {
-            Ok(freed) => {
-                tracing::debug!(?freed, "images collected");
-                freed.images > 0 || freed.blobs > 0
-            }
-            Err(error) => {
-                tracing::warn!(error = chain(&error), "cannot remove unused images");
-                false
-            }
         }
     }
 

@@ -5,6 +5,7 @@
 //! Invariants outside of the core:
 //! - Only the event loop (`agent.rs`) calls the core. Everything else sends it an event (`event.rs`).
 //! - No action that depends on a ledger change is executed before that change is on disk (`agent/journal.rs`).
+//! - Tasks call `host`, and `host` calls no task. It uses only `compile`, `state` and the modules in the last group below.
 //! - This crate never forks or creates a namespace. The runtime's launcher does, and exists before any thread.
 //!
 //! Start reading at [`core`], then `startup.rs`, `agent.rs` and `agent/replica_workers.rs`. `host.rs` has all changes
@@ -22,6 +23,7 @@ mod connectivity;
 mod containers;
 mod host;
 mod images;
+mod peer_server;
 mod relay;
 mod session;
 mod state;
@@ -31,13 +33,14 @@ mod volumes;
 mod async_fd;
 mod config;
 mod counters;
+mod fault;
 pub mod listening;
+mod tls;
 
 pub use agent::{Shutdown, run};
-pub use config::{Config, ServerAddress};
+pub use config::{Config, Registries, ServerAddress};
 pub use error::Error;
 pub use host::HostError;
-pub use images::pull::Registries;
 pub use session::{EndpointsError, write_servers};
 pub use state::{
     identity::{IdentityError, known_subnet},

@@ -14,11 +14,11 @@ mod heartbeats;
 mod introduction;
 mod pending;
 mod renewal;
-mod tls;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dial::{DialError, Timeouts, dial};
+use error_chain::chain;
 use model::{
     DirectoryUpdate, Dispatch, FeatureLevel, HeartbeatReply, HostTrust, IdSource, NodeInfo, Observed,
     Timestamp, Usage, VolumeOrders, VolumeReport,
@@ -39,19 +39,19 @@ use trust::tunnel_key::TunnelKeyPair;
 use crate::{
     core::Event,
     event::{EventSender, LoopEvent},
-    host::{Host, Meter, chain},
+    host::{Host, Meter},
     relay,
     state::{
         identity::{Identity, IdentityError},
         lease_file::LeaseFile,
     },
 };
+
 pub(crate) use endpoints::ServerEndpoints;
 pub use endpoints::{EndpointsError, write_servers};
 use heartbeats::Heartbeats;
 pub(crate) use introduction::introduce;
 use pending::Pending;
-pub(crate) use tls::HostTls;
 
 /// The minimum interval between reports. A single change is reported immediately, and further ones are collected. The
 /// interval is short for users and rollouts, but long compared to a burst of events.

@@ -9,3 +9,4 @@ pub(crate) mod lease_file;
 pub(crate) mod ledger;
 pub(crate) mod settled_time;
 pub(crate) mod value_store;
+pub(crate) mod volume_inventory;

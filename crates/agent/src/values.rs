@@ -9,10 +9,7 @@ use proto::{
 };
 use tokio::{task::spawn_blocking, time::timeout};
 
-use crate::{
-    core::ActionError,
-    host::{Host, fault::node_error},
-};
+use crate::{core::ActionError, fault::node_error, host::Host};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit of a set is 1 MiB with its keys, to which the encoding adds little.

@@ -1,17 +1,16 @@
 //! The work that the leader orders for volumes: copying them from other nodes, and deleting copies that are not needed.
 //!
 //! Each incoming copy has a thread of its own (`incoming`), which reads the source through `remote` or directly.
-//! `serve` answers the other nodes, and `inventory` lists the copies for the leader. The crate `volumes` does the work
-//! on directories.
+//! `serve` answers the other nodes. The crate `volumes` does the work on directories.
 
 mod incoming;
-mod inventory;
 mod remote;
 pub(crate) mod serve;
 mod wire;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use error_chain::chain;
 use model::{CopyId, IncomingCopy, NodeId, VolumeInventory, VolumeOrders, VolumeReport};
 use tokio::{
     sync::{Notify, watch},
@@ -22,11 +21,11 @@ use tokio::{
 use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
-    session::HostTls,
+    host::Host,
+    tls::HostTls,
 };
+
 use incoming::Incoming;
-pub(crate) use inventory::Inventory;
 
 /// The interval of reports while copies are in progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,7 +107,7 @@ pub(crate) async fn list(host: &Host) -> Result<VolumeInventory, volumes::Error>
     let host = host.clone();
     let listed = spawn_blocking(move || {
         host.volume_inventory.learn(&BTreeMap::new());
-        host.volume_inventory.list(&host)
+        host.volume_inventory.list(host.list_copies())
     });
     listed.await.map_err(volumes::Error::source)?
 }

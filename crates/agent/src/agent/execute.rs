@@ -68,7 +68,7 @@ impl Agent {
             let removable = garbage::find_removable(&host, in_use).await;
             let collected = spawn_blocking(move || {
                 host.remove_old_files(&contents);
-                host.collect_garbage(&removable)
+                garbage::remove(&host, &removable)
             })
             .await;
             if let Ok(true) = collected {

@@ -6,6 +6,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
+use error_chain::chain;
 use image::Store;
 use model::{Assignment, Digest, Name, ReplicaId};
 use tokio::{
@@ -17,7 +18,7 @@ use crate::{
     containers::{ipv6, monitor, probe, stop},
     core::{Action, ActionError, ContainerId, Event},
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
     images::{copy::Copier, pull},
     values,
 };

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use error_chain::chain;
 use model::{Directory, ServiceKey};
 use network::Policies;
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
@@ -18,7 +19,7 @@ use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 use crate::{
     core::{Event, Published, ServiceEndpoints},
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
 };
 
 /// The pause after a failed attempt.

@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use error_chain::chain;
 use model::{Directory, NodeId};
 use network::Echo;
 use tokio::{
@@ -19,11 +20,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{
-    async_fd,
-    connectivity::load_balancer::LoadBalancerConfig,
-    host::{Host, chain},
-};
+use crate::{async_fd, connectivity::load_balancer::LoadBalancerConfig, host::Host};
 
 /// The duration of a round, in which each host receives a small and a full-size ping.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);

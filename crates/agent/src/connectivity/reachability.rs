@@ -19,6 +19,7 @@ use std::{
     time::Instant,
 };
 
+use error_chain::chain;
 use model::{Directory, NodeId, Subnet};
 use network::Echo;
 use tokio::{io::Interest, sync::watch, time::sleep_until};
@@ -28,8 +29,9 @@ use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
     core::Event,
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
 };
+
 use peers::{Peers, Step};
 
 /// Starts the task for all hosts in the load balancer's configuration. It ends with the load balancer. The file

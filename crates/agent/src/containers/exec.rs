@@ -1,5 +1,6 @@
 //! Runs additional processes in a container, for probes and for users.
 
+use error_chain::chain;
 use proto::v1::ExecSettings;
 use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, StartError};
 use tokio::io::Interest;
@@ -7,10 +8,8 @@ use tokio::io::Interest;
 use crate::{
     async_fd,
     core::{ActionError, ContainerId},
-    host::{
-        Host, chain,
-        fault::{classify_start, node_error},
-    },
+    fault::{classify_start, node_error},
+    host::Host,
 };
 
 mod process;

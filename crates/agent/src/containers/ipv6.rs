@@ -5,13 +5,14 @@
 
 use std::{collections::BTreeSet, convert::Infallible, net::Ipv4Addr, time::Duration};
 
+use error_chain::chain;
 use model::{ObservedIpv6, ipv6_address};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
     core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
 };
 
 /// The first pause. It doubles after each observation, because most programs open their ports when they start.

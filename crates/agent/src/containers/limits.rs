@@ -5,13 +5,14 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use error_chain::chain;
 use model::LimitHits;
 use tokio::time::sleep;
 
 use crate::{
     core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
-    host::{Host, chain, runtime_id},
+    host::{Host, runtime_id},
 };
 
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use error_chain::chain;
 use model::Exit;
 use tokio::{io::Interest, task::spawn_blocking, time::sleep};
 
@@ -11,7 +12,7 @@ use crate::{
     containers::{ipv6, limits, storage},
     core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
-    host::{Host, chain, exit_of, runtime_id, unknown_exit},
+    host::{Host, exit_of, runtime_id, unknown_exit},
 };
 
 /// The pause after a failed attempt to watch the container.

@@ -3,6 +3,7 @@
 use std::{net::SocketAddrV4, time::Duration};
 
 use bytes::Bytes;
+use error_chain::chain;
 use http_body_util::Empty;
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
@@ -12,7 +13,8 @@ use tokio::net::TcpStream;
 use crate::{
     containers::exec,
     core::{ActionError, ContainerId, ProbeTarget},
-    host::{Host, chain, fault::classify},
+    fault::classify,
+    host::Host,
 };
 
 /// Runs the probe. Returns within `timeout`, unless a backup freezes the replica: the probe then runs afterwards.

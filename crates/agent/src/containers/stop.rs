@@ -5,13 +5,14 @@
 
 use std::{io, time::Duration};
 
+use error_chain::chain;
 use runtime::{Error, Stop, StopLook};
 use tokio::{io::Interest, task::spawn_blocking, time::timeout};
 
 use crate::{
     async_fd,
     core::{ContainerId, StopSignal},
-    host::{Host, chain},
+    host::Host,
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -5,13 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use error_chain::chain;
 use model::Bytes;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
     core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
 };
 
 /// The pause before the first measurement. It doubles after each one, so that a container that soon writes too much

@@ -2,10 +2,10 @@
 
 use std::{fs, io, path::Path};
 
+use error_chain::chain;
 use model::{ReplicaId, ServiceKey};
 
-use super::run::has_kept_volumes;
-use super::{Host, HostError, chain};
+use super::{Host, HostError, run::has_kept_volumes};
 use crate::core::{ContainerId, ShutdownReason, Volumes};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -6,10 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use error_chain::chain;
 use network::BlockingChain;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{Host, chain};
+use super::Host;
 
 /// The pause after a failed attempt to open a chain.
 const OPEN_RETRY_INTERVAL: Duration = Duration::from_secs(60);

@@ -9,30 +9,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::{Mount, Name, ReplicaTemplate};
+use model::{Mount, ReplicaTemplate};
 
-use super::Host;
+use super::{Host, error::GuardError};
 use crate::config::{Config, ServerAddress};
 
 const MOUNTS: &str = "/proc/self/mountinfo";
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum GuardError {
-    #[error(
-        "container {container}: the host path {} gives access to wharf's own {}, with which a container could take \
-         over the node; mount a different directory",
-        path.display(), own.display()
-    )]
-    WharfFolder { container: Name, path: PathBuf, own: PathBuf },
-    #[error(
-        "container {container}: the host path {} does not exist on this node; create it, or use a label to \
-         restrict the service to nodes that have it",
-        path.display()
-    )]
-    Missing { container: Name, path: PathBuf },
-    #[error("cannot check the host paths")]
-    Unreadable { source: io::Error },
-}
 
 impl Host {
     pub(super) fn guard_host_paths(&self, template: &ReplicaTemplate) -> Result<(), GuardError> {

@@ -15,13 +15,14 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use error_chain::chain;
 use model::{Assignment, Name, ReplicaId, ServiceKey};
 use tokio::{
     task::{JoinSet, spawn_blocking},
     time::{MissedTickBehavior, interval},
 };
 
-use super::{Host, HostError, chain, clean::remove_dir, make_dir};
+use super::{Host, HostError, clean::remove_dir, make_dir};
 use crate::core::ContainerId;
 
 /// The retention time for logs of a removed replica.

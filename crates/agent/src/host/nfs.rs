@@ -6,8 +6,8 @@
 use model::{Name, ReplicaId};
 use runtime::{NfsSource, Trial};
 
-use super::{Host, fault::classify_start};
-use crate::core::ActionError;
+use super::Host;
+use crate::{core::ActionError, fault::classify_start};
 
 impl Host {
     /// Tries the NFS mounts of one container, or of all. Creates missing directories on the servers. Takes up to ten

@@ -5,77 +5,11 @@ use std::{collections::HashMap, net::Ipv4Addr, sync::Arc, time::Duration};
 use image::{Prepared, User};
 use model::{Assignment, ContainerSpec, ReplicaId};
 
-use super::{
-    Host, HostError, Sandbox, Startable, chain,
-    fault::{classify, node_error},
-    guard::GuardError,
-    values::ValueError,
-};
+use super::{Host, Sandbox, Startable, error::Failure};
 use crate::{
-    compile::{self, CompileError, entrypoint},
+    compile::{self, entrypoint},
     core::{self, ActionError},
 };
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
-    #[error("container {container}: the image {reference} has no digest; apply the service again")]
-    NoDigest { container: String, reference: String },
-    #[error("the image {reference} ({digest}) is not on this node, and no other node has it; push it again")]
-    NotHere { reference: String, digest: String },
-    #[error("container {container}: the image {reference} cannot be used")]
-    Image { container: String, reference: String, source: Box<image::Error> },
-    #[error(transparent)]
-    Compile(#[from] CompileError),
-    #[error(transparent)]
-    Guard(#[from] GuardError),
-    #[error("cannot check whether the replica can have a user namespace")]
-    Users(#[source] runtime::StartError),
-    #[error("no address")]
-    Address(#[from] network::AddressError),
-    #[error("no network namespace")]
-    Network(#[from] network::Error),
-    #[error(transparent)]
-    Host(#[from] HostError),
-    #[error(transparent)]
-    Values(#[from] ValueError),
-    #[error(transparent)]
-    Volumes(#[from] volumes::Error),
-    #[error("volume {volume} has no place on this node; this is a fault of the server")]
-    NoCopy { volume: String },
-}
-
-impl Failure {
-    /// Decides whether a retry can help, and whether the node or the replica is at fault.
-    fn action_error(&self) -> ActionError {
-        match self {
-            Failure::NoDigest { .. } | Failure::NotHere { .. } | Failure::Compile(_) => {
-                ActionError::of_replica(chain(self))
-            }
-            Failure::Image { source, .. } => match source.cause() {
-                // The disk may be full only temporarily.
-                image::Error::Io(_) | image::Error::Unpack { .. } | image::Error::Panicked { .. } => {
-                    node_error(self)
-                }
-                _ => classify(self),
-            },
-            Failure::Guard(source) => match source {
-                GuardError::WharfFolder { .. } | GuardError::Missing { .. } => {
-                    ActionError::of_replica(chain(self))
-                }
-                GuardError::Unreadable { .. } => node_error(self),
-            },
-            Failure::Values(ValueError::Missing { .. }) | Failure::NoCopy { .. } => {
-                ActionError::of_replica(chain(self))
-            }
-            Failure::Users(_)
-            | Failure::Address(_)
-            | Failure::Network(_)
-            | Failure::Host(_)
-            | Failure::Volumes(_)
-            | Failure::Values(ValueError::Store(_)) => node_error(self),
-        }
-    }
-}
 
 impl Host {
     /// Prepares a replica. Idempotent. `address` is the previous address of the replica, if it had one.

@@ -2,17 +2,15 @@
 
 use std::{net::Ipv4Addr, path::Path, time::Duration};
 
+use error_chain::chain;
 use model::{Assignment, Name, OnPartition, ReplicaId};
 use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
 
-use super::{
-    Host, Sandbox, Startable, chain,
-    fault::{classify, classify_start, node_error},
-    make_dir, runtime_id,
-};
+use super::{Host, Sandbox, Startable, make_dir, runtime_id};
 use crate::{
     compile::SIGTERM,
     core::{ActionError, ContainerId, StopSignal},
+    fault::{classify, classify_start, node_error},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

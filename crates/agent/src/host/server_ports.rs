@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use error_chain::chain;
 use network::{Listener, Protocol};
 
 use super::Host;
@@ -25,7 +26,7 @@ impl Host {
         let found = if ports.is_empty() { Ok(Vec::new()) } else { network::listeners() };
         // Some kernels cannot list sockets. Ports must be published nevertheless.
         let listeners: Vec<Listener> = found.unwrap_or_else(|error| {
-            tracing::debug!(error = super::chain(&error), "cannot list listening sockets");
+            tracing::debug!(error = chain(&error), "cannot list listening sockets");
             Vec::new()
         });
         let mut state = self.state();

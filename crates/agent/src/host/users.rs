@@ -9,16 +9,13 @@
 
 use std::{fs, net::Ipv4Addr, path::PathBuf, sync::OnceLock};
 
+use error_chain::chain;
 use image::User;
 use model::{Assignment, Capabilities, ContainerSpec, Mount};
 use network::Subnet;
 use runtime::{Runtime, StartError, Trial};
 
-use super::chain;
-use crate::config::Config;
-
-/// The number of uids and gids of a replica. Images use ids up to 65,534, which is `nobody`.
-pub(crate) const IDS_PER_REPLICA: u32 = 65_536;
+use crate::{compile::IDS_PER_REPLICA, config::Config};
 
 /// An empty file in the data directory, which says that the last answer of a trial was "yes". An agent that starts on a
 /// full disk needs it to take over the replicas that run.

@@ -15,17 +15,12 @@ use model::{
     ValueSetKind, Values, value_set::UNNAMED,
 };
 
-use super::{Host, HostError, prepare::Failure, users::UserMapping};
-use crate::{compile::ContainerValues, state::value_store::ValueStoreError};
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ValueError {
-    #[error("the values of configs and secrets cannot be read")]
-    Store(#[from] ValueStoreError),
-    /// The leader checks this when a service is applied.
-    #[error("{kind} {name} does not have the value that the service uses; apply the service again")]
-    Missing { kind: &'static str, name: String },
-}
+use super::{
+    Host, HostError,
+    error::{Failure, ValueError},
+    users::UserMapping,
+};
+use crate::compile::ContainerValues;
 
 /// The owner and the permissions of files, with ids of the host.
 #[derive(Clone, Copy, Debug)]

@@ -5,11 +5,12 @@ use std::{
     time::Duration,
 };
 
+use error_chain::chain;
 use image::{Prepared, User};
 use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, VolumeKey};
 use volumes::{CopyName, Directory, Error, Limit, Listed, Owner, Stage, Temporary, Writers};
 
-use super::{CopyLock, Host, chain, copy_locks::Access, prepare::Failure};
+use super::{CopyLock, Host, copy_locks::Access, error::Failure};
 use crate::compile::ContainerValues;
 
 /// The permissions of a new volume, which images expect of a directory of their own.

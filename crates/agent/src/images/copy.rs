@@ -8,7 +8,7 @@
 //! benefit, and connections, flow control and TLS are the same as for sessions.
 
 mod search;
-mod serve;
+pub(crate) mod serve;
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use dial::{ServerEndpoint, Timeouts, dial};
+use dial::{ServerEndpoint, dial};
+use error_chain::chain;
 use image::{Origin, Store};
 use model::{Assignment, Digest, HostRole, NodeId};
 use proto::v1::{self, agents_client::AgentsClient, copies_client::CopiesClient};
@@ -34,19 +35,17 @@ use trust::identity::Identity;
 
 use crate::{
     core::{ActionError, Fault},
-    host::{Host, chain, fault::classify},
+    fault::classify,
+    host::Host,
     images::{
         chunks::{self, Chunks},
         pull::is_here,
     },
-    session::HostTls,
+    tls::{HostTls, PEER_PORT, PEER_TIMEOUTS},
 };
 
 use search::{Refusal, RefusalKind, Search, Step};
-pub(crate) use serve::serve;
 
-/// TCP port on which nodes serve images to each other. The tunnels of replicas use the same port number over UDP.
-pub(crate) const PORT: u16 = model::reserved_ports::OVERLAY;
 /// Limit of concurrent image copies. Each copy fetches several layers.
 const MAX_CONCURRENT_COPIES: usize = 3;
 /// The number of chunks that may wait to be written to disk.
@@ -58,8 +57,6 @@ const FIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the next chunk from another node.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 const TIMED_OUT: &str = "the transfer stalled";
-pub(crate) const DIAL_TIMEOUTS: Timeouts =
-    Timeouts { connect: Duration::from_secs(2), silence: Duration::from_secs(5) };
 
 #[derive(Debug)]
 pub(crate) struct Copier {
@@ -189,7 +186,7 @@ async fn find_sources(host: &Host, image: &Digest) -> Result<Vec<ImageSource>, S
         Err(status) => return Err(unknown(status.message())),
     };
     let source = |source: v1::find_image_response::Giver| {
-        let address = SocketAddr::new(source.address.parse().ok()?, PORT);
+        let address = SocketAddr::new(source.address.parse().ok()?, PEER_PORT);
         Some(ImageSource { node: NodeId(source.node), address })
     };
     Ok(answer.givers.into_iter().filter_map(source).collect())
@@ -206,7 +203,7 @@ async fn copy_from(
     let config = tls.to_agents.current();
     let way =
         ServerEndpoint::Tls { address: source.address.to_string(), name: identity.server_name(), config };
-    let channel = match dial(way, DIAL_TIMEOUTS).await {
+    let channel = match dial(way, PEER_TIMEOUTS).await {
         Ok(channel) => channel,
         Err(error) => return Ok(Err(Refusal { kind: RefusalKind::Unreachable, reason: chain(&error) })),
     };

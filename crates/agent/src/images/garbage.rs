@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use error_chain::chain;
 use model::Digest;
 use proto::v1::{self, agents_client::AgentsClient};
 use tokio::{
@@ -29,9 +30,9 @@ const KEEP_COPYABLE_FOR: Duration = Duration::from_secs(900);
 
 #[derive(Debug, Default)]
 pub(crate) struct Removable {
-    pub(crate) images: BTreeSet<Digest>,
+    images: BTreeSet<Digest>,
     /// Images of which only the packed form can be removed.
-    pub(crate) unpacked_only: BTreeSet<Digest>,
+    unpacked_only: BTreeSet<Digest>,
 }
 
 /// Returns the images, and packed forms of images, that are not needed. Without an answer from a server, these are only
@@ -67,6 +68,21 @@ pub(crate) async fn find_removable(host: &Host, in_use: BTreeSet<Digest>) -> Rem
         }
     }
     Removable { images, unpacked_only }
+}
+
+/// Removes unused images. The next collection retries those that cannot be removed now. Returns whether the set of
+/// images changed and has to be reported. Blocking.
+pub(crate) fn remove(host: &Host, removable: &Removable) -> bool {
+    match host.images.collect_garbage(&removable.images, &removable.unpacked_only) {
+        Ok(freed) => {
+            tracing::debug!(?freed, "images collected");
+            freed.images > 0 || freed.blobs > 0
+        }
+        Err(error) => {
+            tracing::warn!(error = chain(&error), "cannot remove unused images");
+            false
+        }
+    }
 }
 
 /// Requests garbage collections periodically, because the cluster may no longer need an image, or the disk may be

@@ -7,130 +7,28 @@
 //! starts (`agent/replica_workers.rs`), so that a slow registry does not delay containers whose images are on the node.
 
 use std::{
-    collections::BTreeSet,
     io::{self, Read},
-    sync::OnceLock,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use image::{Hasher, Origin, PullError, Store};
+use image::{Hasher, Origin, Store};
 use model::{Assignment, Digest, ImageRef, Name};
 use proto::v1::{self, agents_client::AgentsClient};
 use reference::Reference;
 use registry::{Blob, Client, Credentials};
-use tokio::{
-    runtime::Handle,
-    sync::{Semaphore, mpsc},
-    task::spawn_blocking,
-    time::timeout,
-};
+use tokio::{runtime::Handle, sync::mpsc, task::spawn_blocking, time::timeout};
 
 use crate::{
     core::ActionError,
-    host::{Host, chain, fault::classify},
+    host::{Host, puller::PullFailure},
     images::chunks::{self, Chunks},
 };
 
-/// Limit of concurrent pulls. Each pull fetches several layers.
-const MAX_CONCURRENT_PULLS: usize = 3;
 /// The number of chunks that may wait to be written to disk.
 const QUEUED_CHUNKS: usize = 32;
-/// Timeout for resolving a name, while a user waits.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
-
 /// Timeout for requesting credentials from the server.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The registries from which a node pulls, and their connection settings.
-#[derive(Clone, Debug, Default)]
-pub struct Registries {
-    /// Domains such as `docker.io`. `None` allows all registries.
-    pub allowed: Option<BTreeSet<String>>,
-    pub client: registry::Config,
-}
-
-/// Shared by all tasks that pull images.
-#[derive(Debug)]
-pub(crate) struct Puller {
-    registries: Registries,
-    /// Created for the first pull, because it reads the system's certificates.
-    client: OnceLock<Client>,
-    permits: Semaphore,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PullFailure {
-    #[error("{reference:?} is not a valid image name")]
-    Name { reference: String, source: reference::ReferenceError },
-    #[error("this node does not pull from {domain}: see the option --registries of its agent")]
-    NotAllowed { domain: String },
-    #[error("the registry settings of this node are invalid")]
-    Settings(#[from] registry::ConfigError),
-    #[error("the registry {domain} did not answer within {} seconds", RESOLVE_TIMEOUT.as_secs())]
-    Silent { domain: String },
-    #[error(transparent)]
-    Registry(#[from] registry::Error),
-    #[error(transparent)]
-    Store(#[from] PullError),
-    #[error("the pull panicked; see the log of the agent")]
-    Panicked(#[from] tokio::task::JoinError),
-}
-
-impl PullFailure {
-    fn action_error(&self) -> ActionError {
-        let mut causes = std::iter::successors(
-            Some(self as &(dyn std::error::Error + 'static)),
-            |error: &&(dyn std::error::Error + 'static)| (*error).source(),
-        );
-        let is_temporary = causes.any(|cause| {
-            let inside = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
-            let carried = inside.and_then(|inside| inside.downcast_ref::<registry::Error>());
-            carried.or_else(|| cause.downcast_ref()).is_some_and(registry::Error::is_temporary)
-        });
-        if is_temporary { ActionError::of_node(chain(self)) } else { classify(self) }
-    }
-}
-
-impl Puller {
-    pub(crate) fn new(registries: Registries) -> Puller {
-        Puller { registries, client: OnceLock::new(), permits: Semaphore::new(MAX_CONCURRENT_PULLS) }
-    }
-
-    fn client(&self) -> Result<&Client, PullFailure> {
-        if let Some(client) = self.client.get() {
-            return Ok(client);
-        }
-        let client = Client::new(self.registries.client.clone())?;
-        Ok(self.client.get_or_init(|| client))
-    }
-
-    fn parse(&self, reference: &str) -> Result<Reference, PullFailure> {
-        let bad = |source| PullFailure::Name { reference: reference.to_owned(), source };
-        let parsed: Reference = reference.parse().map_err(bad)?;
-        let domain = parsed.registry().unwrap_or_default().to_owned();
-        match &self.registries.allowed {
-            Some(allowed) if !allowed.contains(&domain) => Err(PullFailure::NotAllowed { domain }),
-            _ => Ok(parsed),
-        }
-    }
-
-    /// Returns the current digest of a name in its registry, or `None` if this node pulls from no registry.
-    pub(crate) async fn resolve(
-        &self,
-        reference: &str,
-        credentials: Option<&Credentials>,
-    ) -> Result<Option<Digest>, PullFailure> {
-        if self.registries.allowed.as_ref().is_some_and(BTreeSet::is_empty) {
-            return Ok(None);
-        }
-        let parsed = self.parse(reference)?;
-        let answer = timeout(RESOLVE_TIMEOUT, self.client()?.resolve(&parsed, credentials)).await;
-        let unreachable =
-            |_| PullFailure::Silent { domain: parsed.registry().unwrap_or_default().to_owned() };
-        Ok(Some(answer.map_err(unreachable)??.digest))
-    }
-}
 
 /// Pulls the missing images of a replica that come from registries. Returns whether there were any.
 pub(crate) async fn pull_missing(host: &Host, assignment: &Assignment) -> Result<bool, ActionError> {

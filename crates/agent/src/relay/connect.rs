@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use error_chain::chain;
 use model::ReplicaId;
 use proto::v1::{
     self,
@@ -21,7 +22,7 @@ use tokio::{
 };
 
 use super::{RelayStream, StreamError, exec};
-use crate::host::{Host, chain, runtime_id};
+use crate::host::{Host, runtime_id};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use error_chain::chain;
 use model::{Name, ReplicaId};
 use proto::v1::{
     self,
@@ -26,7 +27,7 @@ use crate::{
     async_fd,
     containers::exec::{self, Command, NotStarted},
     core::{ActionError, ContainerId},
-    host::{Host, chain},
+    host::Host,
 };
 
 pub(super) const CHUNK_BYTES: usize = 32 << 10;

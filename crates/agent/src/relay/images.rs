@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, thread};
 
+use error_chain::chain;
 use image::{Image, Store};
 use model::{Digest, NodeImage};
 use proto::v1::{self, relay_frame::Frame};
@@ -14,7 +15,7 @@ use tokio::{
 use super::{RelayStream, StreamError};
 use crate::{
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
     images::{
         chunks::Chunks,
         pull::{credentials, is_here, pull_image},

@@ -2,12 +2,13 @@
 
 use std::time::SystemTime;
 
+use error_chain::chain;
 use model::ServiceKey;
 use proto::v1::{self, relay_frame::Frame};
 use tokio::task::spawn_blocking;
 
 use super::{RelayStream, StreamError};
-use crate::host::{Host, chain, kept_logs::KeptLog};
+use crate::host::{Host, kept_logs::KeptLog};
 
 pub(super) async fn serve(
     host: &Host,

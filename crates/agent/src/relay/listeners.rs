@@ -2,6 +2,7 @@
 //!
 //! Servers request the list during a dry run. Reports in advance would be outdated when they are needed.
 
+use error_chain::chain;
 use network::Protocol;
 use proto::v1::{
     self,
@@ -11,7 +12,7 @@ use tokio::task::spawn_blocking;
 
 use super::{RelayStream, StreamError};
 use crate::{
-    host::{Host, chain},
+    host::Host,
     listening::{self, Listening, Program},
 };
 

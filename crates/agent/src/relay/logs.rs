@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use error_chain::chain;
 use model::{ContainerObserved, ContainerState, Name, Observed, Phase, ReplicaId, ServiceKey};
 use proto::v1::{self, relay_frame::Frame};
 use runtime::logs::{self, From, LogFollower, LogLine, Stream};
@@ -23,7 +24,7 @@ use super::{RelayStream, StreamClosed, StreamError};
 use crate::{
     async_fd,
     event::{EventSender, LoopEvent},
-    host::{Host, chain},
+    host::Host,
 };
 
 /// The interval at which a following stream checks whether its replica can still write logs.

@@ -5,13 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use error_chain::chain;
 use model::ReplicaId;
 use proto::v1::{self, relay_frame::Frame};
 use runtime::Runtime;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{RelayStream, StreamError};
-use crate::host::{Host, chain};
+use crate::host::Host;
 
 /// The period over which processor time is measured.
 const SPAN: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ::metrics::{Labels, Page};
+use error_chain::chain;
 use model::{Bytes, ContainerState, Name, ReplicaId};
 use proto::v1::relay_frame::Frame;
 use runtime::{Pressure, Statistics};
@@ -13,7 +14,7 @@ use crate::{
     core::Overview,
     counters::of_service,
     event::{EventSender, LoopEvent},
-    host::{Host, chain, network_problems::ProblemKind},
+    host::{Host, network_problems::ProblemKind},
 };
 
 /// The statistics of the latest attempt of each container.

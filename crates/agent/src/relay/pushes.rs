@@ -1,6 +1,7 @@
 //! Relay streams for images that users push into the cluster. The server chooses the node, and other nodes copy the
 //! image from there.
 
+use error_chain::chain;
 use image::{PushError, Store, Upload};
 use proto::v1::{self, relay_frame::Frame};
 use tokio::task::spawn_blocking;
@@ -105,5 +106,5 @@ async fn blocking<T: Send + 'static, E: std::error::Error + Send + 'static>(
 }
 
 fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(crate::host::chain(error))
+    StreamError::Failed(chain(error))
 }

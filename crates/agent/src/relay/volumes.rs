@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use error_chain::chain;
 use model::{CopyId, VolumeKey};
 use proto::v1::{self, relay_frame::Frame};
 use tokio::{
@@ -18,10 +19,8 @@ use tokio::{
 use volumes::{Error, Stage};
 
 use super::{RelayStream, StreamError};
-use crate::{
-    host::{Host, chain},
-    images::chunks::Chunks,
-};
+use crate::{host::Host, images::chunks::Chunks};
+
 use backup::Backup;
 
 /// The number of chunks that may wait for the disk.

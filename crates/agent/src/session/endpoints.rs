@@ -21,8 +21,11 @@ use trust::{
     tls::ConfigError,
 };
 
-use super::{renewal::CertificateRenewal, tls::HostTls};
-use crate::config::{Config, ServerAddress};
+use super::renewal::CertificateRenewal;
+use crate::{
+    config::{Config, ServerAddress},
+    tls::HostTls,
+};
 
 #[derive(Debug, thiserror::Error)]
 pub enum EndpointsError {

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use dial::dial;
+use error_chain::chain;
 use model::{NodeInfo, Subnet};
 use proto::{
     CLUSTER_HEADER, PROTOCOL_VERSION,
@@ -16,7 +17,7 @@ use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{DIAL_TIMEOUTS, RETRY_FIRST, RETRY_MAX, ServerEndpoints, SessionEnd};
-use crate::{host::chain, state::identity::Identity};
+use crate::state::identity::Identity;
 
 /// Returns the assigned subnet. Retries until the cluster has assigned one.
 pub(crate) async fn introduce(

@@ -21,9 +21,8 @@ use trust::{
 use super::{
     DIAL_TIMEOUTS,
     endpoints::{EndpointsError, Servers},
-    tls::HostTls,
 };
-use crate::{config::Config, state::clock};
+use crate::{config::Config, state::clock, tls::HostTls};
 
 #[derive(Debug, thiserror::Error)]
 enum RenewError {

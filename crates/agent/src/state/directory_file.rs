@@ -2,10 +2,9 @@
 
 use std::{io, path::Path};
 
+use error_chain::chain;
 use model::Directory;
 use proto::directory::{decode_directory, encode_directory};
-
-use crate::host::chain;
 
 /// Returns an empty directory if the file is missing or damaged. A leader sends a new one in any case.
 pub(crate) fn read(path: &Path) -> Directory {

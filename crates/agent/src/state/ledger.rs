@@ -17,12 +17,13 @@ use std::{
     time::Duration,
 };
 
+use error_chain::chain;
 use model::{ReplicaId, Timestamp};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
 use crate::{
     core::{Change, Record},
-    host::fault::is_full_disk,
+    fault::is_full_disk,
 };
 
 pub use entry::EntryError;
@@ -94,7 +95,7 @@ impl Ledger {
                 let aside = path.with_extension(format!("damaged-{}", now.0));
                 let failed = |source| LedgerError::SetAside { path: path.to_owned(), source };
                 fs::rename(path, &aside).map_err(failed)?;
-                let error = crate::host::chain(&damage);
+                let error = chain(&damage);
                 tracing::error!(error, aside = %aside.display(), "renamed the damaged ledger and created a new one");
                 Ok((Ledger::open(path)?, None))
             }
@@ -135,7 +136,7 @@ impl Ledger {
             match self.save_now(changes) {
                 Err(error) if error.is_full_disk() && !self.is_ending.load(Ordering::Relaxed) => {
                     if !std::mem::replace(&mut has_waited, true) {
-                        let error = crate::host::chain(&error);
+                        let error = chain(&error);
                         tracing::error!(
                             error,
                             "the disk is full: replicas keep running, but none can start or stop until space is free"

@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use error_chain::chain;
 use model::{CopyProgress, CopyState, IncomingCopy};
 use tokio::{
     runtime::Handle,
@@ -26,7 +27,8 @@ use tokio::{
 use volumes::{Activity, Copying, Error, Progress, Source, Stage, Watched, Writers};
 
 use super::{Peers, remote::RemoteVolume};
-use crate::host::{Host, chain};
+use crate::host::Host;
+
 use pace::{Attempt, Next, Pace};
 
 /// The pause before a failed copy begins again. Only leaders below feature level 15 keep its order for so long.

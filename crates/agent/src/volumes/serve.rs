@@ -1,5 +1,6 @@
 //! Serves volumes to the nodes that copy them. A node can read only the copies that the leader has ordered for it.
 
+use error_chain::chain;
 use model::{CopyId, NodeId, VolumeKey};
 use proto::v1::{
     self,
@@ -11,7 +12,7 @@ use tonic::{Request, Response, Status};
 use volumes::{Directory, Error, Source as _, Writers};
 
 use super::wire;
-use crate::host::{Host, chain};
+use crate::host::Host;
 
 /// Each message has up to 2 MiB.
 const QUEUED_MESSAGES: usize = 4;

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use error_chain::chain;
 use model::Subnet;
 use network::Abandon;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
-use crate::host::{Host, chain};
+use crate::host::Host;
 
 /// A step for the connections with the replicas in a subnet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

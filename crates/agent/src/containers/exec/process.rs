@@ -1,12 +1,14 @@
 //! Builds the OCI process of a command from the container's own process.
 
+use error_chain::chain;
 use image::User;
 use oci_spec::runtime::{Process, UserBuilder};
 
 use super::Command;
 use crate::{
     core::{ActionError, ContainerId},
-    host::{Host, chain, fault::classify, runtime_id},
+    fault::classify,
+    host::{Host, runtime_id},
 };
 
 /// The maximum size of `/etc/passwd` and `/etc/group`.

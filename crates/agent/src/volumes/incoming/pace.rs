@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use error_chain::chain;
 use model::{CopyState, Transfer};
 use volumes::{Error, Writers};
-
-use crate::host::chain;
 
 /// A pass that takes no longer is cheap enough to be repeated while the service is stopped.
 const SHORT_PASS: Duration = Duration::from_secs(3);

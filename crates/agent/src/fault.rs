@@ -3,10 +3,10 @@
 
 use std::{error::Error, io};
 
+use error_chain::chain;
 use runtime::{Failure, StartError, Step};
 use rustix::io::Errno;
 
-use super::chain;
 use crate::core::{ActionError, Fault};
 
 /// Errors that report a temporary shortage of descriptors, memory, disk space or local ports, or a failing disk.
@@ -98,6 +98,6 @@ mod tests {
     fn finds_a_shortage_among_the_causes_of_an_error() {
         let path = std::path::PathBuf::from("/x");
         let source = io::Error::from(Errno::NOSPC);
-        assert_eq!(classify(&super::super::HostError::Write { path, source }).fault, Fault::Node);
+        assert_eq!(classify(&crate::HostError::Write { path, source }).fault, Fault::Node);
     }
 }

@@ -10,11 +10,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+use error_chain::chain;
 use model::{
     CopyHistory, CopyId, CurrentCopy, HeldCopy, NodeId, VolumeGeneration, VolumeInventory, VolumeKey,
 };
-
-use crate::host::{Host, chain};
 
 #[derive(Debug)]
 pub(crate) struct Inventory {
@@ -61,14 +60,16 @@ impl Inventory {
         }
     }
 
-    pub(super) fn set_removal_problems(&self, problems: BTreeMap<CopyId, String>) {
+    pub(crate) fn set_removal_problems(&self, problems: BTreeMap<CopyId, String>) {
         self.known().removal_problems = problems;
     }
 
-    /// Lists the copies on this node. After an error, the last list counts, because an empty one would let the leader
-    /// create volumes again. Blocking.
-    pub(crate) fn list(&self, host: &Host) -> Result<VolumeInventory, volumes::Error> {
-        let listed = host.list_copies();
+    /// Returns the inventory for a listing of the directories. If the listing failed, the last one counts, because an
+    /// empty one would let the leader create volumes again.
+    pub(crate) fn list(
+        &self,
+        listed: Result<Vec<volumes::Listed>, volumes::Error>,
+    ) -> Result<VolumeInventory, volumes::Error> {
         let mut known = self.known();
         let listed = match (listed, &known.listed) {
             (Ok(listed), _) => known.listed.insert(listed).clone(),

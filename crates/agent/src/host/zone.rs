@@ -1,27 +1,17 @@
-//! The names of services for the replicas of this node, and the resolver that answers them.
-//!
-//! The resolver listens on the address of the bridge. The firewall leads the queries of replicas to it (see
-//! [`network::RESOLVER_PORT`]).
+//! The names of services for the replicas of this node. `connectivity/resolver.rs` answers queries for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
+    net::Ipv4Addr,
     sync::Arc,
-    time::Duration,
 };
 
 use model::{Name, ServiceKey, Slot};
-use names::{ServicePort, ServiceRecords, Sockets, Zone};
+use names::{ServicePort, ServiceRecords, Zone};
 use network::Network;
-use supervision::KeptSockets;
 use tokio::sync::watch;
 
-use crate::{core::ServiceEndpoints, host::chain};
-
-const HOST_RESOLVERS: &str = "/etc/resolv.conf";
-/// The pause after a failed attempt to listen.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+use crate::core::ServiceEndpoints;
 
 /// The names that the resolver knows.
 #[derive(Debug, Default)]
@@ -39,6 +29,10 @@ impl Names {
         self.0.send_modify(|zone| *zone = Arc::new(new.with_callers_of(zone)));
     }
 
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Zone>> {
+        self.0.subscribe()
+    }
+
     /// Notes the namespace of a replica of this node.
     pub(crate) fn add_caller(&self, address: Ipv4Addr, namespace: &Name) {
         self.change_callers(|zone| zone.add_caller(address, namespace.clone()));
@@ -48,7 +42,7 @@ impl Names {
         self.change_callers(|zone| zone.remove_caller(address));
     }
 
-    /// Notifies nobody, because [`spawn`] waits for the first services. The resolver reads the zone with each query.
+    /// Notifies nobody, because the resolver waits for the first services. It reads the zone with each query.
     fn change_callers(&self, change: impl FnOnce(&mut Zone)) {
         self.0.send_if_modified(|zone| {
             change(Arc::make_mut(zone));
@@ -78,52 +72,6 @@ fn records(endpoints: &ServiceEndpoints) -> ServiceRecords {
         with_ipv6: endpoints.with_ipv6.iter().copied().chain(virtual_ipv6).collect(),
         ports: endpoints.listed.ports.iter().map(port).collect(),
     }
-}
-
-/// Runs the resolver on this address of the bridge. Queries that arrived since the previous agent ended wait in `kept`.
-pub(crate) fn spawn(names: &Names, address: Ipv4Addr, kept: KeptSockets) {
-    let (mut zone, address) = (names.0.subscribe(), SocketAddrV4::new(address, network::RESOLVER_PORT));
-    tokio::spawn(async move {
-        // Until then, queries wait. An empty zone would deny all names.
-        if zone.changed().await.is_err() {
-            return;
-        }
-        let mut kept = usable(kept, address);
-        loop {
-            let sockets = kept.take().map_or_else(|| bind(address), Ok);
-            match sockets.and_then(|sockets| names::serve(sockets, zone.clone(), HOST_RESOLVERS.into())) {
-                Ok(_server) => return std::future::pending::<()>().await,
-                Err(error) => {
-                    tracing::error!(error = chain(&error), %address, "replicas cannot resolve names: cannot listen");
-                }
-            }
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
-    });
-}
-
-/// Returns the sockets of the previous agent if they have the address of this one.
-fn usable(kept: KeptSockets, address: SocketAddrV4) -> Option<Sockets> {
-    let is_it = |bound: io::Result<SocketAddr>| bound.is_ok_and(|bound| bound == address.into());
-    match kept {
-        KeptSockets { udp: Some(udp), tcp: Some(tcp) }
-            if is_it(udp.local_addr()) && is_it(tcp.local_addr()) =>
-        {
-            Some(Sockets { udp, tcp })
-        }
-        other => {
-            other.close();
-            None
-        }
-    }
-}
-
-/// Binds the sockets, and keeps them for the next agent. They are not bound to the bridge itself, which may be restored
-/// as another device. The firewall protects the port.
-fn bind(address: SocketAddrV4) -> io::Result<Sockets> {
-    let sockets = Sockets::bind(address)?;
-    KeptSockets::keep(&sockets.udp, &sockets.tcp);
-    Ok(sockets)
 }
 
 #[cfg(test)]

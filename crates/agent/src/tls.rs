@@ -1,7 +1,8 @@
 //! The TLS configurations of this host. New connections use the latest one, without a restart.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
+use dial::Timeouts;
 use rustls::{ClientConfig, ServerConfig, time_provider::DefaultTimeProvider};
 use tokio::sync::watch;
 use trust::{
@@ -10,6 +11,13 @@ use trust::{
     tls::{ConfigError, ReloadableConfig, agent_client_config, agent_server_config},
     tunnel_key::TunnelKeyPair,
 };
+
+/// The TCP port on which nodes serve images and volumes to each other. The tunnels of replicas use the same port number
+/// over UDP.
+pub(crate) const PEER_PORT: u16 = model::reserved_ports::OVERLAY;
+/// The timeouts of connections to that port.
+pub(crate) const PEER_TIMEOUTS: Timeouts =
+    Timeouts { connect: Duration::from_secs(2), silence: Duration::from_secs(5) };
 
 #[derive(Debug)]
 pub(crate) struct HostTls {
@@ -22,7 +30,7 @@ pub(crate) struct HostTls {
 }
 
 impl HostTls {
-    pub(super) fn new(stored: &StoredIdentity) -> Result<HostTls, ConfigError> {
+    pub(crate) fn new(stored: &StoredIdentity) -> Result<HostTls, ConfigError> {
         let (to_servers, to_agents, from_agents) = configs(stored)?;
         Ok(HostTls {
             identity: stored.credentials.identity(),
@@ -34,7 +42,7 @@ impl HostTls {
     }
 
     /// Replaces all configurations after a renewal.
-    pub(super) fn replace(&self, stored: &StoredIdentity) -> Result<(), ConfigError> {
+    pub(crate) fn replace(&self, stored: &StoredIdentity) -> Result<(), ConfigError> {
         let (to_servers, to_agents, from_agents) = configs(stored)?;
         self.to_servers.replace(to_servers);
         self.to_agents.replace(to_agents);

@@ -1,0 +1,126 @@
+//! The errors of changes to this host, and whether the node or the replica is at fault for them.
+
+use std::{io, path::PathBuf};
+
+use error_chain::chain;
+use model::Name;
+
+use crate::{
+    compile::CompileError,
+    core::ActionError,
+    fault::{classify, node_error},
+    state::value_store::ValueStoreError,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub enum HostError {
+    #[error("cannot create the directory {}", path.display())]
+    Directory { path: PathBuf, source: io::Error },
+    #[error("cannot write {}", path.display())]
+    Write { path: PathBuf, source: io::Error },
+    #[error("cannot open the image store")]
+    Images(#[source] image::Error),
+    #[error("cannot open the store of configs and secrets")]
+    Values(#[source] ValueStoreError),
+    #[error("cannot open the directory of volumes")]
+    Volumes(#[source] ::volumes::Error),
+    #[error("cannot set up the network; run `wharf doctor` to find the cause")]
+    Network(#[source] network::Error),
+    #[error("cannot list the containers on this host")]
+    List(#[source] runtime::Error),
+    #[error("cannot list the snapshots of containers")]
+    Snapshots(#[source] image::Error),
+    #[error("cannot read {path}")]
+    Read { path: &'static str, source: io::Error },
+    #[error("cannot remove the network and the runtime's files")]
+    Teardown(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// The reason why a replica cannot be prepared.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("container {container}: the image {reference} has no digest; apply the service again")]
+    NoDigest { container: String, reference: String },
+    #[error("the image {reference} ({digest}) is not on this node, and no other node has it; push it again")]
+    NotHere { reference: String, digest: String },
+    #[error("container {container}: the image {reference} cannot be used")]
+    Image { container: String, reference: String, source: Box<image::Error> },
+    #[error(transparent)]
+    Compile(#[from] CompileError),
+    #[error(transparent)]
+    Guard(#[from] GuardError),
+    #[error("cannot check whether the replica can have a user namespace")]
+    Users(#[source] runtime::StartError),
+    #[error("no address")]
+    Address(#[from] network::AddressError),
+    #[error("no network namespace")]
+    Network(#[from] network::Error),
+    #[error(transparent)]
+    Host(#[from] HostError),
+    #[error(transparent)]
+    Values(#[from] ValueError),
+    #[error(transparent)]
+    Volumes(#[from] volumes::Error),
+    #[error("volume {volume} has no place on this node; this is a fault of the server")]
+    NoCopy { volume: String },
+}
+
+impl Failure {
+    /// Decides whether a retry can help, and whether the node or the replica is at fault.
+    pub(super) fn action_error(&self) -> ActionError {
+        match self {
+            Failure::NoDigest { .. } | Failure::NotHere { .. } | Failure::Compile(_) => {
+                ActionError::of_replica(chain(self))
+            }
+            Failure::Image { source, .. } => match source.cause() {
+                // The disk may be full only temporarily.
+                image::Error::Io(_) | image::Error::Unpack { .. } | image::Error::Panicked { .. } => {
+                    node_error(self)
+                }
+                _ => classify(self),
+            },
+            Failure::Guard(source) => match source {
+                GuardError::WharfFolder { .. } | GuardError::Missing { .. } => {
+                    ActionError::of_replica(chain(self))
+                }
+                GuardError::Unreadable { .. } => node_error(self),
+            },
+            Failure::Values(ValueError::Missing { .. }) | Failure::NoCopy { .. } => {
+                ActionError::of_replica(chain(self))
+            }
+            Failure::Users(_)
+            | Failure::Address(_)
+            | Failure::Network(_)
+            | Failure::Host(_)
+            | Failure::Volumes(_)
+            | Failure::Values(ValueError::Store(_)) => node_error(self),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ValueError {
+    #[error("the values of configs and secrets cannot be read")]
+    Store(#[from] ValueStoreError),
+    /// The leader checks this when a service is applied.
+    #[error("{kind} {name} does not have the value that the service uses; apply the service again")]
+    Missing { kind: &'static str, name: String },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GuardError {
+    #[error(
+        "container {container}: the host path {} gives access to wharf's own {}, with which a container could take \
+         over the node; mount a different directory",
+        path.display(), own.display()
+    )]
+    WharfFolder { container: Name, path: PathBuf, own: PathBuf },
+    #[error(
+        "container {container}: the host path {} does not exist on this node; create it, or use a label to \
+         restrict the service to nodes that have it",
+        path.display()
+    )]
+    Missing { container: Name, path: PathBuf },
+    #[error("cannot check the host paths")]
+    Unreadable { source: io::Error },
+}

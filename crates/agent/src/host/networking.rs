@@ -1,0 +1,140 @@
+//! Applies the directory, the load balancer and the policies to the network of this host.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    sync::Arc,
+};
+
+use error_chain::chain;
+use model::{Directory, DirectoryEntry, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity, Subnet};
+use network::VirtualService;
+
+use super::Host;
+use crate::{
+    core::{Published, ServiceEndpoints},
+    state::directory_file,
+};
+
+impl Host {
+    /// Whether the kernel can encrypt packets to other nodes.
+    pub(crate) fn can_encrypt(&self) -> bool {
+        self.network.can_encrypt()
+    }
+
+    /// Restores the parts of the network that other programs have removed.
+    pub(crate) fn repair_network(&self) -> Result<(), network::Error> {
+        self.network.repair()
+    }
+
+    /// Stores the directory and connects the overlay network with its nodes. Without an overlay, published ports still
+    /// lead to the replicas of this host.
+    pub(crate) fn connect(&self, directory: &Directory) -> Result<(), network::Error> {
+        if let Err(error) = directory_file::write(&self.config.directory_path(), directory) {
+            tracing::warn!(
+                error = chain(&error),
+                "cannot store the directory of nodes; a restarted agent needs a server to reach other hosts"
+            );
+        }
+        let peer = |listing: &Arc<DirectoryEntry>| {
+            let subnet = listing.subnet?;
+            let key = listing.encryption.key().map(|key| network::PublicKey::new(key.0));
+            Some(network::Peer { address: listing.address, subnet, key })
+                .filter(|peer| !peer.address.is_loopback())
+        };
+        let peers: Vec<_> = directory.nodes().values().filter_map(peer).collect();
+        match self.network.connect(&peers, self.tunnel_keys.encryption().as_ref()) {
+            Err(error @ network::Error::NoOverlay) => {
+                tracing::error!(error = chain(&error), "cannot reach replicas on other hosts; see --address");
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    pub(crate) fn has_ipv6(&self) -> bool {
+        self.network.has_ipv6()
+    }
+
+    /// Returns how others reach a replica over IPv6.
+    pub(crate) fn ipv6(&self, replica: ReplicaId) -> Result<Option<ObservedIpv6>, network::Error> {
+        let port = |(protocol, port)| match protocol {
+            network::Protocol::Tcp => (model::Protocol::Tcp, port),
+            network::Protocol::Udp => (model::Protocol::Udp, port),
+        };
+        let found = self.network.ipv6(&replica.to_string())?;
+        Ok(found.map(|found| ObservedIpv6 {
+            address: found.address,
+            ports: found.ports.into_iter().map(port).collect(),
+        }))
+    }
+
+    /// See [`network::Network::abandon`].
+    pub(crate) fn abandon(
+        &self,
+        hosts: &BTreeMap<Subnet, network::Abandon>,
+    ) -> Result<usize, network::Error> {
+        self.network.abandon(hosts)
+    }
+
+    /// See [`network::Network::reset_returned`].
+    pub(crate) fn reset_returned(&self, hosts: &BTreeSet<Subnet>) -> Result<usize, network::Error> {
+        self.network.reset_returned(hosts)
+    }
+
+    /// See [`network::Network::forget_dropped`].
+    pub(crate) fn forget_dropped(&self, hosts: &BTreeSet<Subnet>) {
+        self.network.forget_dropped(hosts);
+    }
+
+    /// Replaces all network policies.
+    pub(crate) fn restrict(&self, policies: &network::Policies) -> Result<(), network::Error> {
+        self.network.restrict(policies)
+    }
+
+    /// Replaces all published ports, virtual addresses and names.
+    pub(crate) fn publish(
+        &self,
+        ports: &[Published],
+        services: &BTreeMap<ServiceKey, ServiceEndpoints>,
+    ) -> Result<(), network::Error> {
+        let protocol = |protocol| match protocol {
+            model::Protocol::Tcp => network::Protocol::Tcp,
+            model::Protocol::Udp => network::Protocol::Udp,
+        };
+        let affinity = |affinity| match affinity {
+            SessionAffinity::None => network::Affinity::None,
+            SessionAffinity::ClientAddress => network::Affinity::ClientAddress,
+        };
+        let published = self.without_server_ports(ports).into_iter().map(|port| network::Published {
+            port: port.port,
+            protocol: protocol(port.protocol),
+            backends: port.backends.iter().map(|backend| (*backend.ip(), backend.port())).collect(),
+            affinity: affinity(port.affinity),
+            accepts_ipv6: port.accepts_ipv6,
+        });
+        let balanced = services.values().filter_map(|endpoints| {
+            let address = endpoints.listed.virtual_address?;
+            let ready = || endpoints.slots.values().flatten().copied();
+            let service = VirtualService {
+                address,
+                backends: ready().collect(),
+                ipv6_backends: ready().filter(|backend| endpoints.with_ipv6.contains(backend)).collect(),
+                affinity: affinity(endpoints.listed.session_affinity),
+            };
+            Some((address, service))
+        });
+        let mut balanced: BTreeMap<Ipv4Addr, VirtualService> = balanced.collect();
+        {
+            let known = &mut self.state().virtual_addresses;
+            known.extend(balanced.keys());
+            for address in known.iter() {
+                balanced.entry(*address).or_insert_with(|| VirtualService::new(*address, Vec::new()));
+            }
+        }
+        let virtual_services: Vec<_> = balanced.into_values().collect();
+        // The names come first, because changes of the firewall can take long.
+        self.names.set_services(services, &self.network);
+        self.network.publish(&published.collect::<Vec<_>>(), &virtual_services)
+    }
+}

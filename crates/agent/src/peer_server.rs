@@ -1,0 +1,109 @@
+//! Accepts the connections of other nodes, which copy images and volumes from this one.
+//!
+//! Clients authenticate with the certificate of an agent of this cluster. Their node must also be in the directory,
+//! because the certificate of a removed node stays valid until it expires.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use error_chain::chain;
+use model::HostRole;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::{Semaphore, mpsc, watch},
+    time::{sleep, timeout},
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Server;
+use trust::tls::peer_identity;
+
+use crate::{
+    connectivity::load_balancer::LoadBalancerConfig,
+    host::Host,
+    images::copy,
+    tls::{HostTls, PEER_PORT},
+    volumes,
+};
+
+/// Older connections accept no new requests, because their node may have been removed from the cluster.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(600);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_HANDSHAKES: usize = 64;
+/// The pause after a failure to bind the port or to accept a connection.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+type Connection = io::Result<TlsStream<TcpStream>>;
+
+/// Starts the server. It ends with the load balancer, whose configuration has the directory of nodes.
+pub(crate) fn spawn(host: &Host, tls: Arc<HostTls>, configs: watch::Receiver<LoadBalancerConfig>) {
+    let address = SocketAddr::new(host.config.address.into(), PEER_PORT);
+    let image_server = copy::serve::service(host.images.clone());
+    let volume_server = volumes::serve::service(host.clone());
+    tokio::spawn(async move {
+        let mut until = configs.clone();
+        let ended = async move { while until.changed().await.is_ok() {} };
+        let (sender, connections) = mpsc::channel(MAX_CONCURRENT_HANDSHAKES);
+        tokio::spawn(accept(address, tls, configs, sender));
+        let mut server = Server::builder().max_connection_age(MAX_CONNECTION_AGE);
+        let server = server.add_service(image_server).add_service(volume_server);
+        let served = server.serve_with_incoming_shutdown(ReceiverStream::new(connections), ended).await;
+        if let Err(error) = served {
+            tracing::error!(error = chain(&error), "this node no longer serves images to other nodes");
+        }
+    });
+}
+
+async fn accept(
+    address: SocketAddr,
+    tls: Arc<HostTls>,
+    configs: watch::Receiver<LoadBalancerConfig>,
+    connections: mpsc::Sender<Connection>,
+) {
+    let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
+    let mut listener = None;
+    while !connections.is_closed() {
+        let accepted = async {
+            let listener = match &mut listener {
+                Some(listener) => listener,
+                None => listener.insert(TcpListener::bind(address).await?),
+            };
+            Ok::<_, io::Error>(listener.accept().await?.0)
+        };
+        let accepted = tokio::select! {
+            accepted = accepted => accepted,
+            () = connections.closed() => return,
+        };
+        let stream = match accepted {
+            Ok(stream) => stream,
+            Err(error) => {
+                tracing::warn!(%address, %error, "cannot accept connections for image copies");
+                sleep(BIND_RETRY_INTERVAL).await;
+                continue;
+            }
+        };
+        // The semaphore is never closed.
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
+        let (config, configs, connections) =
+            (tls.from_agents.current(), configs.clone(), connections.clone());
+        tokio::spawn(async move {
+            let shaken = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
+            drop(permit);
+            match shaken {
+                Ok(Ok(stream)) if is_cluster_node(&stream, &configs) => {
+                    drop(connections.send(Ok(stream)).await)
+                }
+                Ok(Ok(_)) => {
+                    tracing::info!("refused image copies to a host that is not a node of this cluster")
+                }
+                Ok(Err(error)) => tracing::info!(%error, "refused a connection for image copies"),
+                Err(_) => tracing::info!("a connection for image copies did not complete its handshake"),
+            }
+        });
+    }
+}
+
+fn is_cluster_node(stream: &TlsStream<TcpStream>, configs: &watch::Receiver<LoadBalancerConfig>) -> bool {
+    let identity = peer_identity(stream.get_ref().1).ok().flatten();
+    let agent = identity.filter(|identity| identity.role == HostRole::Agent);
+    agent.is_some_and(|agent| configs.borrow().directory.nodes().contains_key(&agent.node))
+}
