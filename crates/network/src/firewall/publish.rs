@@ -1,0 +1,115 @@
+//! Publishes services: writes the changes since the last publication, or everything if the state is unknown.
+
+use std::time::Instant;
+
+use super::{
+    Firewall, chains,
+    services::{self, Applied, Balanced, Retired, Service, Services},
+    table::{Family, Table},
+    transaction::generation,
+};
+use crate::{ip::IpVersion, netlink::Error};
+
+/// The effect of a publication. `opened` are the services that have backends now and, as far as known, had none
+/// before, in one of the versions of IP. `reduced` are those that lost a backend.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Publication {
+    Nothing,
+    Changed {
+        reduced: Vec<Service>,
+        opened: Vec<Service>,
+    },
+    /// Everything was written, because the previous state was unknown.
+    Rewritten {
+        opened: Vec<Service>,
+    },
+}
+
+impl Firewall {
+    /// Publishes exactly these services, atomically.
+    pub(crate) fn publish(&mut self, services: Services) -> Result<Publication, Error> {
+        self.check_generation()?;
+        let mut services = self.with_supported_affinity(services)?;
+        if !self.has_ipv6() {
+            services.retain(|service, _| !matches!(service, Service::Address(IpVersion::V6, _)));
+            services.values_mut().for_each(|balanced| balanced.accepts_ipv6 = false);
+        }
+        let was_open = |service: &Service, balanced: &Balanced| {
+            let chain = self.applied.as_ref().and_then(|applied| applied.chains.get(service));
+            chain.is_some_and(|chain| chain.versions.len() >= service.versions(balanced).len())
+        };
+        let has_backends = services.iter().filter(|(_, balanced)| !balanced.backends.is_empty());
+        let opened = has_backends.filter(|(service, balanced)| !was_open(service, balanced));
+        let opened = opened.map(|(service, _)| *service).collect();
+        let applied = match self.applied.take() {
+            Some(applied) if !self.foreign_change => applied,
+            _ => return self.publish_all(services, opened),
+        };
+        let changed = services::changed(&applied.services, &services);
+        if changed.is_empty() {
+            self.applied = Some(applied);
+            return Ok(Publication::Nothing);
+        }
+        let reduced = services::reduced(&applied.services, &services);
+        match self.publish_changes(applied, &services, &changed) {
+            Ok(()) => Ok(Publication::Changed { reduced, opened }),
+            // Another program changed the table. Writing all services does not depend on its contents.
+            Err(error) => {
+                tracing::warn!(%error, "the change of services was refused, writing all of them");
+                self.publish_all(services, opened)
+            }
+        }
+    }
+
+    fn publish_changes(
+        &mut self,
+        applied: Applied,
+        new: &Services,
+        changed: &[Service],
+    ) -> Result<(), Error> {
+        let (names, now) = (self.names.clone(), Instant::now());
+        let mut first = Table::new(&names.table, Family::Ipv4);
+        let resting = self.retired.write_deletions(&mut first, now);
+        let (creations, made) =
+            services::write_chains(first, changed, new, self.generation, self.publications);
+        let mut second = Table::new(&names.table, Family::Ipv4);
+        services::write_switch(&mut second, changed, &applied, new, &made);
+        self.commit_all(creations)?;
+        self.retired = resting;
+        self.commit(second.batch)?;
+
+        let mut chains = applied.chains;
+        let left = changed.iter().filter_map(|service| chains.remove(service)).collect::<Vec<_>>();
+        self.retired.add(now, left);
+        chains.extend(made);
+        self.applied = Some(Applied { services: new.clone(), chains });
+        self.publications += 1;
+        Ok(())
+    }
+
+    /// Writes all rules and services without relying on the previous state.
+    fn publish_all(&mut self, services: Services, opened: Vec<Service>) -> Result<Publication, Error> {
+        self.applied = None;
+        self.generation = generation(&mut self.socket)?;
+        let names = self.names.clone();
+        let mut found = chains::of_services(&mut self.socket, &names.table)?;
+        // The maps of a version that this host no longer has still refer to their chains.
+        found.retain(|chain| chain.versions.iter().all(|version| self.versions.contains(version)));
+        let all: Vec<_> = services.keys().copied().collect();
+        let first = self.static_rules(&names);
+        let (creations, chains) =
+            services::write_chains(first, &all, &services, self.generation, self.publications);
+        let mut second = Table::new(&names.table, Family::Ipv4);
+        services::write_switch_from_unknown(&mut second, self.versions, &services, &chains);
+        self.commit_all(creations)?;
+        self.commit(second.batch)?;
+        self.repair_policies()?;
+        self.write_antispoofing()?;
+        self.retired = Retired::default();
+        self.retired.add(Instant::now(), found);
+        self.applied = Some(Applied { services, chains });
+        self.publications += 1;
+        self.foreign_change = false;
+        Ok(Publication::Rewritten { opened })
+    }
+}

@@ -1,0 +1,164 @@
+//! The ends of rules: the choice of a backend, the translation of addresses and ports, and verdicts.
+
+use std::net::Ipv4Addr;
+
+use super::{End, NETWORK_HEADER, Rule, TRANSPORT_HEADER, go_to};
+use crate::{
+    firewall::uapi::{attr, reg},
+    ip::IpVersion,
+};
+
+impl Rule {
+    /// `numgen inc mod count map @turns`: takes the next backend from an anonymous map of this batch, round-robin.
+    pub(crate) fn next_backend(self, count: u32, map: &str, map_id: u32) -> Rule {
+        const INCREMENTAL: u32 = 0;
+        self.expression("numgen", |turn| {
+            turn.be32(attr::NG_DREG, reg::REG_1);
+            turn.be32(attr::NG_MODULUS, count);
+            turn.be32(attr::NG_TYPE, INCREMENTAL);
+        })
+        .lookup(map, Some(map_id), Some(reg::REG_1))
+    }
+
+    /// `jhash ip saddr mod count seed S map @buckets`: takes the backend of the client's address from an anonymous map
+    /// of this batch.
+    pub(crate) fn backend_of_client(self, count: u32, seed: u32, map: &str, map_id: u32) -> Rule {
+        self.client_bucket(count, seed).lookup(map, Some(map_id), Some(reg::REG_1))
+    }
+
+    /// `jhash ip saddr mod count seed S`: loads the number of the client's bucket.
+    pub(crate) fn client_bucket(self, count: u32, seed: u32) -> Rule {
+        const JENKINS: u32 = 0;
+        let (offset, length) = End::Source.position(self.version);
+        self.payload(NETWORK_HEADER, offset, length, reg::REG_1).expression("hash", |hash| {
+            hash.be32(attr::HASH_SREG, reg::REG_1);
+            hash.be32(attr::HASH_DREG, reg::REG_1);
+            hash.be32(attr::HASH_LEN, length);
+            hash.be32(attr::HASH_MODULUS, count);
+            hash.be32(attr::HASH_SEED, seed);
+            hash.be32(attr::HASH_TYPE, JENKINS);
+        })
+    }
+
+    /// `dnat ip to` the address and port of the chosen backend.
+    pub(crate) fn dnat_to_address_and_port(self) -> Rule {
+        let after_address = match self.version {
+            IpVersion::V4 => reg::REG32_01,
+            IpVersion::V6 => reg::REG_2,
+        };
+        self.dnat(&[(attr::NAT_REG_ADDR_MIN, reg::REG_1), (attr::NAT_REG_PROTO_MIN, after_address)])
+    }
+
+    /// `dnat ip to` the address of the chosen backend; the port is kept.
+    pub(crate) fn dnat_to_address(self) -> Rule {
+        self.dnat(&[(attr::NAT_REG_ADDR_MIN, reg::REG_1)])
+    }
+
+    /// `dnat ip to :port`; the address is kept.
+    pub(crate) fn dnat_to_port(self, port: u16) -> Rule {
+        self.load(&port.to_be_bytes()).dnat(&[(attr::NAT_REG_PROTO_MIN, reg::REG_1)])
+    }
+
+    fn dnat(self, registers: &[(u16, u32)]) -> Rule {
+        const TO_DESTINATION: u32 = 1;
+        let family = self.version.family();
+        self.expression("nat", |nat| {
+            nat.be32(attr::NAT_TYPE, TO_DESTINATION);
+            nat.be32(attr::NAT_FAMILY, family.into());
+            for (attribute, register) in registers {
+                nat.be32(*attribute, *register);
+            }
+        })
+    }
+
+    /// `masquerade fully-random`: without it, two connections that race for one source port lose a packet.
+    pub(crate) fn masquerade(self) -> Rule {
+        const FULLY_RANDOM: u32 = 1 << 4;
+        self.expression("masq", |masquerade| masquerade.be32(attr::MASQ_FLAGS, FULLY_RANDOM))
+    }
+
+    /// `snat ip to address fully-random`; see [`Rule::masquerade`].
+    pub(crate) fn translate_source(self, address: Ipv4Addr) -> Rule {
+        const TO_SOURCE: u32 = 0;
+        const FULLY_RANDOM: u32 = 1 << 4;
+        let version = self.version;
+        self.load(&version.octets(address)).expression("nat", |nat| {
+            nat.be32(attr::NAT_TYPE, TO_SOURCE);
+            nat.be32(attr::NAT_FAMILY, version.family().into());
+            nat.be32(attr::NAT_REG_ADDR_MIN, reg::REG_1);
+            nat.be32(attr::NAT_FLAGS, FULLY_RANDOM);
+        })
+    }
+
+    /// `udp dport set port`
+    pub(crate) fn set_destination_port(self, port: u16) -> Rule {
+        const INTERNET_CHECKSUM: u32 = 1;
+        const UDP_CHECKSUM_OFFSET: u32 = 6;
+        self.load(&port.to_be_bytes()).expression("payload", |payload| {
+            payload.be32(attr::PAYLOAD_SREG, reg::REG_1);
+            payload.be32(attr::PAYLOAD_BASE, TRANSPORT_HEADER);
+            payload.be32(attr::PAYLOAD_OFFSET, 2);
+            payload.be32(attr::PAYLOAD_LEN, 2);
+            payload.be32(attr::PAYLOAD_CSUM_TYPE, INTERNET_CHECKSUM);
+            payload.be32(attr::PAYLOAD_CSUM_OFFSET, UDP_CHECKSUM_OFFSET);
+        })
+    }
+
+    /// Loads a constant into register 1.
+    fn load(self, value: &[u8]) -> Rule {
+        self.expression("immediate", |immediate| {
+            immediate.be32(attr::IMMEDIATE_DREG, reg::REG_1);
+            immediate.nest(attr::IMMEDIATE_DATA, |data| data.bytes(attr::DATA_VALUE, value));
+        })
+    }
+
+    /// `notrack`
+    pub(crate) fn notrack(self) -> Rule {
+        self.expression("notrack", |_| {})
+    }
+
+    /// `reject with tcp reset`
+    pub(crate) fn reject_with_reset(self) -> Rule {
+        self.reject(1, 0)
+    }
+
+    /// `reject with icmp port-unreachable`
+    pub(crate) fn reject_as_unreachable(self) -> Rule {
+        match self.version {
+            IpVersion::V4 => self.reject(0, 3),
+            IpVersion::V6 => self.reject(0, 4),
+        }
+    }
+
+    fn reject(self, kind: u32, code: u8) -> Rule {
+        self.expression("reject", |reject| {
+            reject.be32(attr::REJECT_TYPE, kind);
+            reject.u8(attr::REJECT_ICMP_CODE, code);
+        })
+    }
+
+    pub(crate) fn drop(self) -> Rule {
+        self.verdict(0)
+    }
+
+    pub(crate) fn accept(self) -> Rule {
+        self.verdict(1)
+    }
+
+    /// `goto chain`
+    pub(crate) fn go_to(self, chain: &str) -> Rule {
+        self.expression("immediate", |immediate| {
+            immediate.be32(attr::IMMEDIATE_DREG, reg::VERDICT);
+            immediate.nest(attr::IMMEDIATE_DATA, |data| go_to(data, chain));
+        })
+    }
+
+    fn verdict(self, code: u32) -> Rule {
+        self.expression("immediate", |immediate| {
+            immediate.be32(attr::IMMEDIATE_DREG, reg::VERDICT);
+            immediate.nest(attr::IMMEDIATE_DATA, |data| {
+                data.nest(attr::DATA_VERDICT, |verdict| verdict.be32(attr::VERDICT_CODE, code));
+            });
+        })
+    }
+}

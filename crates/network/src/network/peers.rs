@@ -1,0 +1,75 @@
+//! Connects this host with the other hosts of the overlay.
+
+use std::sync::{MutexGuard, PoisonError};
+
+use super::{Connected, Network};
+use crate::{
+    Encryption, Overlay, Peer,
+    error::Error,
+    firewall::tunnel::VxlanPeers,
+    overlay::{self, LocalEnd, Tunnels},
+};
+
+impl Network {
+    /// Whether the kernel can encrypt the packets to other hosts.
+    pub fn can_encrypt(&self) -> bool {
+        self.encrypted_tunnel.is_some()
+    }
+
+    /// Connects the sandboxes of this host with those of exactly these peers, by address. With `encryption`, packets to
+    /// peers that have a key are encrypted, and other packets from them are dropped.
+    ///
+    /// Connections that an earlier process made are kept until the first call. A peer whose subnet is already in use is
+    /// excluded and logged. Tunnels without peers are deleted.
+    pub fn connect(&self, peers: &[Peer], encryption: Option<&Encryption>) -> Result<(), Error> {
+        let _open = self.require_open()?;
+        if self.config.overlay.is_none() && !peers.is_empty() {
+            return Err(Error::NoOverlay);
+        }
+        let mut known = self.connected();
+        let wanted = Connected { peers: peers.to_vec(), encryption: encryption.cloned() };
+        let is_news = known.as_ref() != Some(&wanted);
+        let excluded = self.update_tunnels(&wanted)?;
+        for error in excluded.iter().filter(|_| is_news) {
+            tracing::error!(%error, "a host of the overlay is excluded");
+        }
+        *known = Some(wanted);
+        Ok(())
+    }
+
+    /// Updates the tunnels and their firewall rules, and returns the reasons why peers are excluded.
+    pub(super) fn update_tunnels(&self, wanted: &Connected) -> Result<Vec<Error>, Error> {
+        let Some(overlay) = &self.config.overlay else { return Ok(Vec::new()) };
+        let own = self.config.subnet;
+        let (usable, excluded) =
+            overlay::usable(&mut self.factory.host(), &self.names, (own, overlay), &wanted.peers)?;
+        let encryption = self.encrypted_tunnel.as_ref().zip(wanted.encryption.as_ref());
+        let tunnels = Tunnels::to(&usable, encryption.is_some());
+        {
+            let mut balancer = self.balancer();
+            balancer.sandbox_subnets.extend(usable.iter().map(|peer| peer.subnet));
+            let addresses = tunnels.plain.iter().map(|peer| peer.address).collect();
+            let are_moved = tunnels.vxlan_port() != Overlay::PORT;
+            balancer.firewall.set_peers(VxlanPeers { addresses, are_moved })?;
+        }
+        *self.excluded() = excluded.iter().map(ToString::to_string).collect();
+        let versions = self.factory.versions();
+        let end = LocalEnd { names: &self.names, own, versions, overlay, mtu: self.config.mtu };
+        overlay::connect(&mut self.factory.host(), encryption, end, &tunnels)?;
+        Ok(excluded)
+    }
+
+    /// Returns the reasons why hosts of the overlay are excluded, for people.
+    pub fn unreachable_peers(&self) -> Vec<String> {
+        self.excluded().clone()
+    }
+
+    /// Returns the configured packet size of sandboxes in bytes; `None` if the kernel's default applies.
+    pub fn mtu(&self) -> Option<u32> {
+        self.config.mtu
+    }
+
+    fn excluded(&self) -> MutexGuard<'_, Vec<String>> {
+        self.excluded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

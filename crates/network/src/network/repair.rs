@@ -1,0 +1,78 @@
+//! Keeps the network working when other programs remove its objects or drop its packets.
+
+use std::sync::PoisonError;
+
+use super::{Lifecycle, Network};
+use crate::{
+    error::Error,
+    firewall::{self, BlockingChain, OpenError},
+    forwarding,
+    namespace::{self, is_pinned},
+    netlink::{self, Socket},
+};
+
+impl Network {
+    /// Restores objects that other programs removed: the bridge, its addresses and ports, kernel settings, the pins of
+    /// sandboxes, and routes to other hosts. Costs a few milliseconds if nothing is missing. [`Network::publish`]
+    /// restores the firewall rules. After [`Error::Ipv6Disabled`], the network has to be opened again.
+    pub fn repair(&self) -> Result<(), Error> {
+        let _open = self.require_open()?;
+        if self.has_ipv6() && forwarding::is_ipv6_disabled() {
+            return Err(Error::Ipv6Disabled);
+        }
+        let pins = self.pins();
+        for held in pins.values() {
+            let path = held.pin.path(&self.config.state_dir);
+            if !is_pinned(&path) {
+                tracing::warn!(sandbox = held.pin.id, "the pin of a sandbox was missing and is restored");
+                std::fs::create_dir_all(&self.config.state_dir)
+                    .map_err(|source| Error::StateDir { path: self.config.state_dir.clone(), source })?;
+                namespace::pin(&held.namespace, &path)?;
+            }
+        }
+        let ports: Vec<_> = pins.values().map(|held| (held.pin.port.clone(), held.pin.address)).collect();
+        drop(pins);
+        if self.factory.repair_bridge(&self.config, &self.former)? {
+            tracing::warn!(bridge = self.names.bridge, "the bridge was missing and is restored");
+            // Pooled sandboxes are connected to the old bridge.
+            self.pool.discard();
+            for (port, address) in ports {
+                self.factory.reattach_port(&port, address)?;
+            }
+            self.pool.refill();
+        }
+        match &*self.connected() {
+            Some(connected) => self.update_tunnels(connected).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the chains of other firewalls that drop forwarded packets of sandboxes, or packets of other hosts for
+    /// the overlay.
+    pub fn blocking_chains(&self) -> Result<Vec<BlockingChain>, Error> {
+        let _open = self.require_open()?;
+        let mut socket = Socket::open(netlink::Protocol::Netfilter)?;
+        Ok(firewall::blocking(
+            &mut socket,
+            &self.config.name,
+            self.factory.versions(),
+            self.config.overlay.is_some(),
+        )?)
+    }
+
+    /// Makes such a chain accept the packets, by the commands of [`BlockingChain::remedy`].
+    pub fn open_chain(&self, chain: &BlockingChain) -> Result<(), OpenError> {
+        match self.require_open() {
+            Ok(_open) => chain.open(&self.config.name),
+            // The network was torn down and has no packets.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Reverts [`Network::open_chain`] for all chains, and prevents further calls.
+    pub fn close_chains(&self) -> Result<(), Error> {
+        let mut lifecycle = self.lifecycle.write().unwrap_or_else(PoisonError::into_inner);
+        *lifecycle = Lifecycle::TornDown;
+        Ok(self.balancer().firewall.remove_foreign_rules()?)
+    }
+}

@@ -1,0 +1,148 @@
+//! Creates, finds and removes sandboxes.
+
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
+};
+
+use super::{LiveSandbox, Network};
+use crate::{
+    Protocol, Subnet,
+    enter::call_in_namespace,
+    error::Error,
+    ip::IpVersion,
+    ipv6_address,
+    namespace::unpin,
+    pin::{self, Pin},
+    pool::AttachedNamespace,
+    sockets,
+};
+
+/// A network namespace that is connected to the bridge.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sandbox {
+    pub id: String,
+    /// The path of the network namespace, for setns(2).
+    pub netns: PathBuf,
+    pub address: Ipv4Addr,
+    /// The host's address on the bridge, which is the default gateway.
+    pub gateway: Ipv4Addr,
+}
+
+/// How others reach a sandbox over IPv6.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ipv6 {
+    pub address: Ipv6Addr,
+    pub ports: BTreeSet<(Protocol, u16)>,
+}
+
+impl Network {
+    /// Creates a sandbox: `lo` and `eth0` up, the address, and a default route through the bridge. Returns the existing
+    /// sandbox if there is one with this id and address.
+    pub fn create_sandbox(&self, id: &str, address: Ipv4Addr) -> Result<Sandbox, Error> {
+        let _open = self.require_open()?;
+        if !pin::is_valid_id(id) {
+            return Err(Error::Id(id.to_string()));
+        }
+        if let Some(existing) = self.existing(id, address)? {
+            return Ok(self.sandbox(&existing));
+        }
+        if !self.config.subnet.is_usable(address) {
+            return Err(Error::Address { address, subnet: self.config.subnet });
+        }
+        let connected = match self.pool.take() {
+            Some(ready) => ready,
+            None => self.factory.make()?,
+        };
+        let sandbox = self.finish_sandbox(connected, id, address);
+        self.pool.refill();
+        sandbox
+    }
+
+    /// Gives a connected namespace its address, its route and its name.
+    fn finish_sandbox(
+        &self,
+        mut connected: AttachedNamespace,
+        id: &str,
+        address: Ipv4Addr,
+    ) -> Result<Sandbox, Error> {
+        let pin = Pin { id: id.to_string(), address, port: connected.port.clone() };
+        self.balancer().firewall.allow_port(&pin.port, address)?;
+        self.factory.assign_address(&mut connected, address, self.config.subnet)?;
+        connected.namespace.pin(&pin.path(&self.config.state_dir))?;
+        let sandbox = self.sandbox(&pin);
+        let namespace = connected.namespace.into_fd();
+        self.pins().insert(pin.id.clone(), LiveSandbox { pin, namespace });
+        Ok(sandbox)
+    }
+
+    /// Whether the sandboxes of this host have IPv6 addresses.
+    pub fn has_ipv6(&self) -> bool {
+        self.factory.versions().contains(&IpVersion::V6)
+    }
+
+    /// Returns the IPv6 address of a sandbox, and the ports at which its programs accept IPv6 connections. `None` for a
+    /// missing sandbox, and on a host without IPv6.
+    pub fn ipv6(&self, id: &str) -> Result<Option<Ipv6>, Error> {
+        if !self.has_ipv6() {
+            return Ok(None);
+        }
+        let Some(pin) = self.pins().get(id).map(|held| held.pin.clone()) else { return Ok(None) };
+        let ports = call_in_namespace(&pin.path(&self.config.state_dir), sockets::ipv6_ports);
+        Ok(Some(Ipv6 { address: ipv6_address(pin.address), ports: ports.map_err(Error::Visit)?? }))
+    }
+
+    /// Returns the ids and addresses of all sandboxes, including those of earlier processes.
+    pub fn sandboxes(&self) -> Result<Vec<(String, Ipv4Addr)>, Error> {
+        Ok(self.pins().values().map(|held| (held.pin.id.clone(), held.pin.address)).collect())
+    }
+
+    /// Removes a sandbox; succeeds if there is none. Its namespace and link disappear some milliseconds after its last
+    /// process.
+    pub fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
+        let Some(held) = self.pins().remove(id) else { return Ok(()) };
+        let path = held.pin.path(&self.config.state_dir);
+        if let Err(source) = unpin(&path) {
+            self.pins().insert(held.pin.id.clone(), held);
+            return Err(Error::StateDir { path, source });
+        }
+        let pin = held.pin;
+        Ok(self.balancer().firewall.revoke_port(&pin.port, pin.address)?)
+    }
+
+    /// Returns the number of sandboxes in the pool for [`Network::create_sandbox`].
+    pub fn pooled(&self) -> usize {
+        self.pool.ready()
+    }
+
+    fn existing(&self, id: &str, address: Ipv4Addr) -> Result<Option<Pin>, Error> {
+        let pins = self.pins();
+        match pins.get(id) {
+            Some(held) if held.pin.address == address => return Ok(Some(held.pin.clone())),
+            Some(held) => {
+                return Err(Error::Exists { id: id.to_string(), has: held.pin.address, wanted: address });
+            }
+            None => {}
+        }
+        match pins.values().map(|held| &held.pin).find(|pin| pin.address == address) {
+            Some(pin) => Err(Error::AddressTaken { address, holder: pin.id.clone(), id: id.to_string() }),
+            None => Ok(None),
+        }
+    }
+
+    fn sandbox(&self, pin: &Pin) -> Sandbox {
+        Sandbox {
+            id: pin.id.clone(),
+            netns: pin.path(&self.config.state_dir),
+            address: pin.address,
+            gateway: self.subnet_of(pin.address).gateway(),
+        }
+    }
+
+    /// Returns the subnet that contains the address of a sandbox.
+    fn subnet_of(&self, address: Ipv4Addr) -> Subnet {
+        let former = self.former.iter().copied().find(|subnet| subnet.contains(address));
+        former.filter(|_| !self.config.subnet.contains(address)).unwrap_or(self.config.subnet)
+    }
+}

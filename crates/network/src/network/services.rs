@@ -1,0 +1,98 @@
+//! Publishes services and enforces policies, and deletes the flows that contradict them.
+
+use std::net::IpAddr;
+
+use super::{Balancer, Network};
+use crate::{
+    Policies, Protocol, Published, VirtualService,
+    conntrack::{self, Scope},
+    error::Error,
+    firewall::{
+        Publication,
+        services::{Service, Services},
+    },
+    netlink::route,
+    published,
+};
+
+impl Network {
+    /// Enforces exactly these policies, in one transaction. Connections that they refuse end with their next packet.
+    ///
+    /// The policies of an earlier process stay in force until the first call. Before the next [`Network::publish`], so
+    /// that no port leads to a sandbox before its policy exists.
+    pub fn restrict(&self, policies: &Policies) -> Result<(), Error> {
+        let _open = self.require_open()?;
+        let mut balancer = self.balancer();
+        balancer.has_new_rules |= balancer.firewall.restrict(policies)?;
+        if balancer.has_new_rules {
+            self.delete_refused_flows(&mut balancer, policies)?;
+            balancer.has_new_rules = false;
+        }
+        Ok(())
+    }
+
+    /// Publishes exactly these services, in one transaction: ports to the outside, to the host (also at 127.0.0.1) and
+    /// to sandboxes, and virtual addresses to the sandboxes of this host.
+    ///
+    /// [`crate::Affinity`] decides how new connections are distributed. A backend that is removed keeps its TCP
+    /// connections and gets no new ones; UDP flows move to another backend. Publishing the same services again costs
+    /// microseconds, and repairs rules that other programs changed.
+    pub fn publish(&self, published: &[Published], virtual_services: &[VirtualService]) -> Result<(), Error> {
+        let _open = self.require_open()?;
+        let services = published::services(published, virtual_services)?;
+        let mut balancer = self.balancer();
+        let publication = balancer.firewall.publish(services.clone())?;
+        balancer.stale_scopes.extend(affected_flows(publication));
+        if !balancer.stale_scopes.is_empty() {
+            self.delete_stale_flows(&mut balancer, &services)?;
+        }
+        Ok(())
+    }
+
+    /// Ends connections that policies refuse. The next packet of each is checked like the first one of a connection.
+    fn delete_refused_flows(&self, balancer: &mut Balancer, policies: &Policies) -> Result<(), Error> {
+        let host = self.host_addresses()?;
+        let deleted =
+            conntrack::delete_refused(&mut balancer.flows, self.factory.versions(), policies, &host)?;
+        tracing::debug!(deleted, "connections that policies refuse were ended");
+        Ok(())
+    }
+
+    fn host_addresses(&self) -> Result<Vec<IpAddr>, Error> {
+        Ok(route::all_addresses(&mut self.factory.host())?)
+    }
+
+    fn delete_stale_flows(&self, balancer: &mut Balancer, services: &Services) -> Result<(), Error> {
+        let host = self.host_addresses()?;
+        let Balancer { flows, stale_scopes, sandbox_subnets, .. } = balancer;
+        let deleted = conntrack::delete_stale(
+            flows,
+            self.factory.versions(),
+            stale_scopes,
+            services,
+            sandbox_subnets,
+            &host,
+        )?;
+        stale_scopes.clear();
+        tracing::debug!(deleted, "outdated flows were deleted");
+        Ok(())
+    }
+}
+
+/// Returns the flows that a publication may have made outdated: UDP flows of services that lost a backend, and all flows
+/// of services that had none. Each listing takes milliseconds, and a busy port has a hundred thousand TCP flows, so
+/// listing more at each change would delay a rollout.
+fn affected_flows(publication: Publication) -> Vec<Scope> {
+    let of = |protocol, services: &[Service]| -> Vec<Scope> {
+        services.iter().filter_map(|service| Scope::of(*service, protocol)).collect()
+    };
+    match publication {
+        Publication::Nothing => Vec::new(),
+        Publication::Changed { reduced, opened } => {
+            [of(Protocol::Udp, &reduced), of(Protocol::Udp, &opened), of(Protocol::Tcp, &opened)].concat()
+        }
+        Publication::Rewritten { opened } => {
+            [vec![Scope::all(Protocol::Udp)], of(Protocol::Tcp, &opened)].concat()
+        }
+    }
+}
