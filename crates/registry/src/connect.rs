@@ -1,4 +1,8 @@
 //! Connections to registries: TCP, through a proxy if one is configured, and TLS.
+//!
+//! The `Tunnel` of hyper-util 0.1.21 is not used, because its error lacks the proxy's status. Retries need the status
+//! to tell a temporary 502 from a final 403, and users need it in the message. It also refuses 2xx answers other than
+//! 200.
 
 use std::{
     future::Future,

@@ -3,6 +3,10 @@
 //! curl and Go differ in details. As in curl, lower-case variables take precedence over upper-case ones, and
 //! `.example.com` in `no_proxy` includes `example.com` itself. As in Go, `no_proxy` may contain ports and address
 //! ranges, and requests to this host never use a proxy.
+//!
+//! The `Matcher` of hyper-util 0.1.21 is not used, because it would send requests past the proxy or to it against the
+//! configuration. It ignores an invalid proxy URL without an error, and splits a password at its first `@`. In
+//! `no_proxy`, it knows neither ports, `*.example.com` nor spaces as separators, and `*` does not match IP addresses.
 
 use std::{fmt, net::IpAddr};
 
