@@ -136,7 +136,10 @@ fn errors_name_the_container_and_the_invalid_setting() {
 
 #[test]
 fn accepts_all_capabilities_of_the_model() {
-    for name in Capabilities::ALL {
+    for (number, name) in Capabilities::ALL.into_iter().enumerate() {
+        // The runtime finds the number of a capability in this way.
+        let bits = rustix::thread::CapabilitySet::from_name(name).map(|set| set.bits());
+        assert_eq!(bits, Some(1 << number), "{name}");
         let mut asks = container("main");
         asks.capabilities.add.insert(name.into());
         assert!(compiled(&asks, &image(), &root()).is_ok(), "{name}");

@@ -1,6 +1,7 @@
 //! The process to execute, for starting a container and for exec.
 
 use oci_spec::runtime::{Capabilities, PosixRlimitType, Process};
+use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
 use super::{PlanError, refuse};
@@ -33,51 +34,6 @@ pub(crate) struct Rlimit {
     pub(crate) soft: u64,
     pub(crate) hard: u64,
 }
-
-/// Capability names in the kernel's order: the position is the number. Source: linux/capability.h.
-pub(crate) const CAPABILITIES: [&str; 41] = [
-    "CHOWN",
-    "DAC_OVERRIDE",
-    "DAC_READ_SEARCH",
-    "FOWNER",
-    "FSETID",
-    "KILL",
-    "SETGID",
-    "SETUID",
-    "SETPCAP",
-    "LINUX_IMMUTABLE",
-    "NET_BIND_SERVICE",
-    "NET_BROADCAST",
-    "NET_ADMIN",
-    "NET_RAW",
-    "IPC_LOCK",
-    "IPC_OWNER",
-    "SYS_MODULE",
-    "SYS_RAWIO",
-    "SYS_CHROOT",
-    "SYS_PTRACE",
-    "SYS_PACCT",
-    "SYS_ADMIN",
-    "SYS_BOOT",
-    "SYS_NICE",
-    "SYS_RESOURCE",
-    "SYS_TIME",
-    "SYS_TTY_CONFIG",
-    "MKNOD",
-    "LEASE",
-    "AUDIT_WRITE",
-    "AUDIT_CONTROL",
-    "SETFCAP",
-    "MAC_OVERRIDE",
-    "MAC_ADMIN",
-    "SYSLOG",
-    "WAKE_ALARM",
-    "BLOCK_SUSPEND",
-    "AUDIT_READ",
-    "PERFMON",
-    "BPF",
-    "CHECKPOINT_RESTORE",
-];
 
 impl ProcessPlan {
     pub(crate) fn of(process: &Process, seccomp: bool) -> Result<ProcessPlan, PlanError> {
@@ -173,10 +129,10 @@ fn mask(set: &Option<Capabilities>) -> Result<u64, PlanError> {
     let mut mask = 0;
     for capability in set.iter().flatten() {
         let name = capability.to_string();
-        let Some(number) = CAPABILITIES.iter().position(|known| *known == name) else {
+        let Some(known) = CapabilitySet::from_name(&name) else {
             return Err(PlanError::new("process.capabilities", format!("{name} is unknown")));
         };
-        mask |= 1 << number;
+        mask |= known.bits();
     }
     Ok(mask)
 }
