@@ -25,8 +25,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if !rustix::process::geteuid().is_root() {
-        println!("skipped: needs root");
-        return ExitCode::SUCCESS;
+        eprintln!("this test starts containers and must run as root");
+        return ExitCode::FAILURE;
     }
     if std::env::var_os(LAUNCHER_TEST).is_some() {
         return run_test(agent_ends_when_the_launcher_dies);

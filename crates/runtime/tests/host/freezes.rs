@@ -97,8 +97,7 @@ fn containers_freeze_without_cgroup2(_: &Host) {
         return println!("not here: no v1 freezer");
     }
     let mut command = Command::new("unshare");
-    let hide =
-        "umount -a -t cgroup2 || { echo 'not here: cgroup2 stays mounted'; exit; }; exec \"$0\" freezes::";
+    let hide = "umount -a -t cgroup2 && exec \"$0\" freezes::";
     command.args(["-m", "sh", "-c", hide]);
     command.arg(std::env::current_exe().unwrap()).env(kernels::WITHOUT, "all");
     assert!(command.status().unwrap().success());
