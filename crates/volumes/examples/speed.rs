@@ -9,7 +9,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use volumes::{Copying, Directory, Writers};
+use volumes::{Copying, LocalVolume, Writers};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let directory = std::env::args().nth(1).ok_or("name an existing directory with 4 GiB of free space")?;
@@ -54,7 +54,7 @@ fn measure(directory: &Path) -> Result<(), Box<dyn Error>> {
     for source in [large, small] {
         let target = source.with_extension("copy");
         fs::create_dir(&target)?;
-        let directory = Directory::open(&source)?;
+        let directory = LocalVolume::open(&source)?;
         let mut copying = Copying::new(&target)?;
         let mut pass = |what: &str, writers| -> Result<(), volumes::Error> {
             let before = processor_seconds();

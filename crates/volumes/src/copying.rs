@@ -19,7 +19,7 @@
 //! - It goes to a page that became writable after T. Then the ctime was set at that moment, after T. Such a ctime is not
 //!   settled, and the next pass reads the file again, whatever its version is.
 //!
-//! `directory` subtracts a margin from T for the granularity of the clocks, and for calls of write(2) in progress. All
+//! `local` subtracts a margin from T for the granularity of the clocks, and for calls of write(2) in progress. All
 //! times are of the file system of the source.
 //!
 //! The final pass needs no syncfs(2), because nothing writes after it. The files that it reads do not count as settled,
@@ -225,6 +225,6 @@ fn receive(source: &dyn Source, writers: Writers) -> Result<Vec<Entry>, Error> {
     // The listing must begin with the root directory, so that an empty answer cannot delete the target's content.
     match listing.first() {
         Some(root) if root.path.is_empty() => Ok(listing),
-        _ => Err(Error::unexpected("no directory", b"")),
+        _ => Err(Error::unexpected("a listing must start with the root of the volume", b"")),
     }
 }

@@ -81,14 +81,14 @@ impl Entry {
         check_path(&self.path)?;
         // chown(2) leaves an owner unchanged if it is -1.
         if [self.attributes.uid, self.attributes.gid].contains(&u32::MAX) {
-            return unexpected("an invalid owner");
+            return unexpected("its owner or group is out of range");
         }
         // utimensat(2) gives larger numbers a special meaning.
         if self.attributes.mtime.nanoseconds >= 1_000_000_000 {
-            return unexpected("an invalid time");
+            return unexpected("its modification time is out of range");
         }
         if self.path.is_empty() && !self.is_directory() {
-            return unexpected("a file in place of the directory");
+            return unexpected("the root of a volume must be a directory");
         }
         Ok(())
     }
@@ -101,7 +101,7 @@ pub(crate) fn check_path(path: &[u8]) -> Result<(), Error> {
     if path.is_empty() || path.split(|byte| *byte == b'/').all(is_plain) {
         return Ok(());
     }
-    Err(Error::unexpected("an invalid path", path))
+    Err(Error::unexpected("its path must be relative, without `.`, `..` and null bytes", path))
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ pub enum Error {
     /// An error of a [`crate::Source`] outside of this crate.
     #[error("cannot read the volume on the other node")]
     Source(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("refused {:?}, which was received with {what}", path.display())]
+    #[error("the received entry {:?} is invalid: {what}", path.display())]
     Unexpected { what: &'static str, path: PathBuf },
 }
 

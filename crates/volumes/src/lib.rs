@@ -17,7 +17,7 @@
 mod store;
 
 mod copying;
-mod directory;
+mod local;
 mod source;
 
 mod archive;
@@ -33,9 +33,9 @@ mod tree;
 
 pub use archive::{ArchiveError, Compression, restore_archive, write_archive};
 pub use copying::{Copying, PassReport, Progress};
-pub use directory::Directory;
 pub use entry::{Attributes, Device, Entry, Kind, Time, Version, Xattr};
 pub use error::Error;
+pub use local::LocalVolume;
 pub use source::{Activity, BLOCK_BYTES, BlockHash, Content, Piece, Source, Wanted, Watched, Writers};
 pub use space::Shortage;
 pub use store::{CopyName, Limit, Listed, Owner, Stage, Temporary, VolumeStore};

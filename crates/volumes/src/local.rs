@@ -24,15 +24,15 @@ const MESSAGE_BYTES: usize = 512 << 10;
 /// The time after which a message is sent, even an empty one, so that the receiver can tell work from a hang.
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A local directory that can be copied.
+/// The directory of a volume on this host, as the source of a copy or an archive.
 #[derive(Debug)]
-pub struct Directory {
+pub struct LocalVolume {
     tree: Tree,
 }
 
-impl Directory {
-    pub fn open(path: &Path) -> Result<Directory, Error> {
-        Ok(Directory { tree: Tree::open(path)? })
+impl LocalVolume {
+    pub fn open(path: &Path) -> Result<LocalVolume, Error> {
+        Ok(LocalVolume { tree: Tree::open(path)? })
     }
 
     pub(crate) fn tree(&self) -> &Tree {
@@ -124,7 +124,7 @@ impl Directory {
     }
 }
 
-impl Source for Directory {
+impl Source for LocalVolume {
     fn list(
         &self,
         writers: Writers,

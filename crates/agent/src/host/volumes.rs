@@ -8,7 +8,7 @@ use std::{
 use error_chain::chain;
 use image::{Prepared, User};
 use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, VolumeKey};
-use volumes::{CopyName, Directory, Error, Limit, Listed, Owner, Stage, Temporary, Writers};
+use volumes::{CopyName, Error, Limit, Listed, LocalVolume, Owner, Stage, Temporary, Writers};
 
 use super::{CopyLock, Host, copy_locks::Access, error::Failure};
 use crate::compile::ContainerValues;
@@ -169,12 +169,12 @@ impl Host {
         key: &VolumeKey,
         id: CopyId,
         writers: Writers,
-    ) -> Result<(Directory, CopyLock<'_>), Error> {
+    ) -> Result<(LocalVolume, CopyLock<'_>), Error> {
         let (path, lock) = self.lock_for_reading(key, id)?;
         if writers == Writers::Stopped && (self.runs_with_copy(id) || lock.has_seen_start()) {
             return Err(Error::StillRunning { path });
         }
-        Ok((Directory::open(&path)?, lock))
+        Ok((LocalVolume::open(&path)?, lock))
     }
 }
 

@@ -9,7 +9,7 @@ use proto::v1::{
 use tokio::{sync::mpsc, task::spawn_blocking};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
-use volumes::{Directory, Error, Source as _, Writers};
+use volumes::{Error, LocalVolume, Source as _, Writers};
 
 use super::wire;
 use crate::host::Host;
@@ -62,7 +62,7 @@ impl VolumeServer {
         caller: NodeId,
         of: Option<v1::CopyOfVolume>,
         writers: Writers,
-        read: impl FnOnce(&Directory, &dyn Fn(M) -> Result<(), Error>) -> Result<(), Error> + Send + 'static,
+        read: impl FnOnce(&LocalVolume, &dyn Fn(M) -> Result<(), Error>) -> Result<(), Error> + Send + 'static,
     ) -> Answer<M> {
         let of = of.ok_or_else(|| Status::invalid_argument("the request names no volume"))?;
         let id = CopyId(of.copy);

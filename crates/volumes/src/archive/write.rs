@@ -10,9 +10,9 @@ use tar::{EntryType, Header};
 
 use super::pax;
 use crate::blocks::{self, BUFFER_BYTES};
-use crate::directory::Directory;
 use crate::entry::{Entry, Kind};
 use crate::error::{At, Error};
+use crate::local::LocalVolume;
 use crate::source::{Source, Writers};
 use crate::tree;
 
@@ -34,7 +34,7 @@ pub enum Compression {
 /// With [`Writers::Running`], files may change meanwhile, and the archive can contain a mixture of their versions. With
 /// [`Writers::Stopped`], that is an error.
 pub fn write_archive(
-    directory: &Directory,
+    directory: &LocalVolume,
     writers: Writers,
     compression: Compression,
     output: impl Write,
@@ -57,7 +57,7 @@ pub fn write_archive(
     }
 }
 
-fn write<W: Write>(directory: &Directory, writers: Writers, output: W) -> Result<W, Error> {
+fn write<W: Write>(directory: &LocalVolume, writers: Writers, output: W) -> Result<W, Error> {
     let mut archive = Archive { directory, writers, output, linked: HashMap::new() };
     directory.list(writers, &mut |batch| batch.iter().try_for_each(|entry| archive.add(entry)))?;
     // Two empty blocks mark the end.
@@ -66,7 +66,7 @@ fn write<W: Write>(directory: &Directory, writers: Writers, output: W) -> Result
 }
 
 struct Archive<'a, W> {
-    directory: &'a Directory,
+    directory: &'a LocalVolume,
     writers: Writers,
     output: W,
     /// The first path of each file that has several hard links.

@@ -82,7 +82,7 @@ impl Transfer<'_> {
 
     fn write(&self, parts: &[&Part<'_>], piece: Piece, open: &mut Option<(u32, File)>) -> Result<(), Error> {
         let Some(part) = parts.get(piece.wanted as usize) else {
-            return Err(Error::unexpected("content that was not requested", b""));
+            return Err(Error::unexpected("this content was not requested", b""));
         };
         let path = &part.job.entry().path;
         let length = match &piece.content {
@@ -98,7 +98,7 @@ impl Transfer<'_> {
         };
         let end = piece.offset.checked_add(length);
         if piece.offset < part.offset || end.is_none_or(|end| end > part.offset + part.length) {
-            return Err(Error::unexpected("content that was not requested", path));
+            return Err(Error::unexpected("this content was not requested", path));
         }
         part.job.hashes.forget(piece.offset..piece.offset + length);
         let file = match open {

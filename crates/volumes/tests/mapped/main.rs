@@ -18,7 +18,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use volumes::{Copying, Directory, Writers};
+use volumes::{Copying, LocalVolume, Writers};
 
 use sources::{Disturbed, Moment, directories, wait_until};
 
@@ -102,7 +102,7 @@ fn writes_to_pages_that_were_writable_before_a_pass_are_found_after_it() {
     wait_until("the ctime to be settled", || {
         rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse).tv_sec > ctime() + 3
     });
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     let mut copying = Copying::new(&target).unwrap();
     let disturb = |moment| {
         if moment == Moment::Sent {
@@ -131,7 +131,7 @@ fn writes_to_pages_that_became_writable_during_a_pass_are_found_after_it() {
     let file = source.join("last");
     fs::write(&file, vec![0; 1 << 20]).unwrap();
     let mut program = Program::start(ON_REQUEST, &file);
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     let mut copying = Copying::new(&target).unwrap();
     let mut value = 0;
     let mut listed = 0;
@@ -159,7 +159,7 @@ fn a_directory_that_changes_without_pause_is_equal_after_the_final_pass() {
     fs::write(source.join("table"), vec![0; 5 << 20]).unwrap();
     let mut program = Program::start(WITHOUT_PAUSE, &source);
     program.expect("writing");
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     let mut copying = Copying::new(&target).unwrap();
     for _ in 0..5 {
         copying.pass(&directory, Writers::Running).unwrap();

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::fs::XattrFlags;
-use volumes::{Compression, Directory, Error, Writers, restore_archive, write_archive};
+use volumes::{Compression, Error, LocalVolume, Writers, restore_archive, write_archive};
 
 use crate::snapshot;
 use crate::sources::directories;
@@ -43,7 +43,7 @@ fn fill(root: &Path) {
 
 fn archive(source: &Path, compression: Compression) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write_archive(&Directory::open(source).unwrap(), Writers::Stopped, compression, &mut bytes).unwrap();
+    write_archive(&LocalVolume::open(source).unwrap(), Writers::Stopped, compression, &mut bytes).unwrap();
     bytes
 }
 

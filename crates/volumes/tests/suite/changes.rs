@@ -8,7 +8,7 @@ use std::sync::Mutex;
 
 use proptest::prelude::*;
 use rustix::fs::{CWD, FallocateFlags, FileType, Mode, XattrFlags};
-use volumes::{Copying, Directory, Error, Writers};
+use volumes::{Copying, Error, LocalVolume, Writers};
 
 use crate::snapshot;
 use crate::sources::{Disturbed, Impatient, directories};
@@ -141,7 +141,7 @@ proptest! {
     ) {
         let (_dir, source, target) = directories();
         fs::create_dir_all(source.join("d/e")).unwrap();
-        let impatient = Impatient(Directory::open(&source).unwrap());
+        let impatient = Impatient(LocalVolume::open(&source).unwrap());
         let mut copying = Copying::new(&target).unwrap();
         for (before, during, steps) in &rounds {
             // Many changes are impossible in the current tree, which is intended.
@@ -176,7 +176,7 @@ fn a_file_that_returns_to_earlier_content_is_copied() {
     let link = || vec![write("b", 2), Change::Remove("a"), Change::HardLink("b", "a"), write("a", 1)];
     for detour in [vec![write("a", 2)], vec![hole()], vec![cut()], vec![Change::Remove("a")], link()] {
         let (_dir, source, target) = directories();
-        let (directory, mut copying) = (Directory::open(&source).unwrap(), Copying::new(&target).unwrap());
+        let (directory, mut copying) = (LocalVolume::open(&source).unwrap(), Copying::new(&target).unwrap());
         for changes in [vec![write("a", 1), write("b", 2)], vec![], detour, vec![write("a", 1)]] {
             changes.iter().for_each(|change| apply(&source, change).unwrap());
             copying.pass(&directory, Writers::Stopped).unwrap();

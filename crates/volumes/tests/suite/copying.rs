@@ -7,7 +7,7 @@ use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use volumes::{BLOCK_BYTES, Copying, Directory, Entry, Error, Piece, Source, Wanted, Writers};
+use volumes::{BLOCK_BYTES, Copying, Entry, Error, LocalVolume, Piece, Source, Wanted, Writers};
 
 use crate::snapshot;
 use crate::sources::{Disturbed, Impatient, Moment, directories};
@@ -20,7 +20,7 @@ fn only_blocks_that_changed_are_sent() {
     for number in 0..1000 {
         fs::write(source.join(format!("small-{number}")), format!("text {number}")).unwrap();
     }
-    let directory = Impatient(Directory::open(&source).unwrap());
+    let directory = Impatient(LocalVolume::open(&source).unwrap());
     let mut copying = Copying::new(&target).unwrap();
     let first = copying.pass(&directory, Writers::Running).unwrap();
     assert_eq!((first.entries, first.changed), (1002, 1002));
@@ -45,7 +45,7 @@ fn holes_stay_holes_and_new_holes_free_space() {
     file.set_len(10 << 30).unwrap();
     file.write_all_at(&[1; 4096], 3 << 30).unwrap();
     file.write_all_at(&[1; 1 << 20], 5 << 30).unwrap();
-    let directory = Impatient(Directory::open(&source).unwrap());
+    let directory = Impatient(LocalVolume::open(&source).unwrap());
     let mut copying = Copying::new(&target).unwrap();
     let first = copying.pass(&directory, Writers::Running).unwrap();
     assert_eq!(first.bytes_sent, 4096 + (1 << 20));
@@ -71,7 +71,7 @@ fn unusual_names_and_types_are_copied_and_sockets_are_not() {
     symlink("/nowhere", source.join("link")).unwrap();
     fs::hard_link(source.join("link"), source.join("link-2")).unwrap();
     let _listener = UnixListener::bind(source.join("socket")).unwrap();
-    Copying::new(&target).unwrap().pass(&Directory::open(&source).unwrap(), Writers::Stopped).unwrap();
+    Copying::new(&target).unwrap().pass(&LocalVolume::open(&source).unwrap(), Writers::Stopped).unwrap();
     snapshot::assert_equal(&source, &target);
     assert!(!target.join("socket").exists());
 }
@@ -83,7 +83,7 @@ fn separated_hard_links_become_separate_files() {
     fs::write(&one, "old").unwrap();
     fs::hard_link(&one, &two).unwrap();
     fs::hard_link(&one, &three).unwrap();
-    let directory = Impatient(Directory::open(&source).unwrap());
+    let directory = Impatient(LocalVolume::open(&source).unwrap());
     let mut copying = Copying::new(&target).unwrap();
     copying.pass(&directory, Writers::Running).unwrap();
     snapshot::assert_equal(&source, &target);
@@ -100,7 +100,7 @@ fn files_that_were_out_of_reach_during_a_pass_are_copied_by_the_next() {
     let [there, away] = ["there", "away"].map(|name| source.join(name));
     fs::create_dir(&there).unwrap();
     fs::write(there.join("table"), "text").unwrap();
-    let directory = Impatient(Directory::open(&source).unwrap());
+    let directory = Impatient(LocalVolume::open(&source).unwrap());
     let disturb = |moment| match moment {
         Moment::Listed => fs::rename(&there, &away).map_err(Error::source),
         Moment::Sent => fs::rename(&away, &there).map_err(Error::source),
@@ -120,7 +120,7 @@ fn interrupted_passes_continue_from_what_was_copied() {
     for request in 0..32 {
         file.write_all_at(&[1; 4096], request * 512 * BLOCK_BYTES).unwrap();
     }
-    let directory = Impatient(Directory::open(&source).unwrap());
+    let directory = Impatient(LocalVolume::open(&source).unwrap());
     let mut copying = Copying::new(&target).unwrap();
     let mut sent = 0;
     let disturb = |moment| {
@@ -140,7 +140,7 @@ fn the_final_pass_fails_if_a_program_still_writes() {
     let (_dir, source, target) = directories();
     let file = source.join("table");
     fs::write(&file, "text").unwrap();
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     let mut copying = Copying::new(&target).unwrap();
     let disturb = |_| {
         fs::write(&file, "more").unwrap();
@@ -156,7 +156,7 @@ fn the_final_pass_fails_if_a_program_still_writes() {
 
 /// Changes what another node sends.
 struct Dishonest<'a> {
-    source: &'a Directory,
+    source: &'a LocalVolume,
     change: fn(&mut Vec<Entry>),
 }
 
@@ -187,7 +187,7 @@ fn another_node_cannot_reach_files_outside_of_the_target() {
     fs::write(source.join("file"), "text").unwrap();
     fs::write(target.join("kept"), "text").unwrap();
     symlink(dir.path(), target.join("link")).unwrap();
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     let changes: [fn(&mut Vec<Entry>); 5] = [
         |batch| batch[1].path = b"../escaped".to_vec(),
         |batch| batch[1].path = b"/tmp/escaped".to_vec(),

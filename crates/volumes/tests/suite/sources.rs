@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
-use volumes::{Directory, Entry, Error, Piece, Source, Time, Wanted, Writers};
+use volumes::{Entry, Error, LocalVolume, Piece, Source, Time, Wanted, Writers};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
@@ -59,7 +59,7 @@ pub fn directories() -> (tempfile::TempDir, PathBuf, PathBuf) {
 ///
 /// This is correct for tests that only change files by complete system calls: before a pass, the clock for ctimes moves
 /// on from that of the last change.
-pub struct Impatient(pub Directory);
+pub struct Impatient(pub LocalVolume);
 
 impl Source for Impatient {
     fn list(

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-use volumes::{Compression, Copying, Directory, Error, Owner, Shortage, VolumeStore, Writers};
+use volumes::{Compression, Copying, Error, LocalVolume, Owner, Shortage, VolumeStore, Writers};
 
 use crate::sources::{Disturbed, Moment, directories};
 
@@ -57,7 +57,7 @@ fn a_pass_is_refused_before_it_writes_and_holes_and_copied_files_need_no_space()
     let (_dir, source, target) = directories();
     let disk = Disk::mount(&target);
     let mut copying = Copying::new(&disk.directory("copy")).unwrap();
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     File::create(source.join("sparse")).unwrap().set_len(100 << 20).unwrap();
     fs::write(source.join("table"), vec![1; 8 * MIB]).unwrap();
     fs::hard_link(source.join("table"), source.join("link")).unwrap();
@@ -74,7 +74,7 @@ fn a_pass_leaves_the_reserve_if_files_grow_meanwhile() {
     let (_dir, source, target) = directories();
     let disk = Disk::mount(&target);
     fs::write(source.join("table"), vec![1; 8 * MIB]).unwrap();
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     // The file is listed as a hole, so only the checks of the writes can notice its size.
     let growing = File::create(source.join("growing")).unwrap();
     growing.set_len(8 << 20).unwrap();
@@ -95,7 +95,7 @@ fn a_restore_leaves_the_reserve() {
     let disk = Disk::mount(&target);
     (0..20).for_each(|number| fs::write(source.join(number.to_string()), vec![1; MIB]).unwrap());
     let mut archive = Vec::new();
-    let directory = Directory::open(&source).unwrap();
+    let directory = LocalVolume::open(&source).unwrap();
     volumes::write_archive(&directory, Writers::Stopped, Compression::None, &mut archive).unwrap();
     let shortage = shortage(volumes::restore_archive(archive.as_slice(), &disk.directory("copy")));
     assert!(disk.free_bytes() > 1 << 20, "{shortage}");

@@ -12,7 +12,7 @@ use std::{
 
 use model::{CopyId, VolumeKey};
 use runtime::FreezeError;
-use volumes::{Compression, Copying, Directory, Temporary, Watched, Writers};
+use volumes::{Compression, Copying, LocalVolume, Temporary, Watched, Writers};
 
 use crate::host::{CopyLock, Host, freezes::MAX_FREEZE};
 
@@ -59,7 +59,7 @@ impl Backup<'_> {
         match self.snapshot(&path) {
             Ok(snapshot) => {
                 drop(lock);
-                let directory = Directory::open(snapshot.path())?;
+                let directory = LocalVolume::open(snapshot.path())?;
                 Ok(volumes::write_archive(&directory, Writers::Stopped, Compression::Zstd, output)?)
             }
             Err(Error::Volume(error)) if error.is_out_of_space() => {
@@ -76,7 +76,7 @@ impl Backup<'_> {
 
     /// Returns a copy with the files of one moment.
     fn snapshot(&self, path: &Path) -> Result<Temporary, Error> {
-        let (directory, snapshot) = (Directory::open(path)?, self.host.create_temporary_copy()?);
+        let (directory, snapshot) = (LocalVolume::open(path)?, self.host.create_temporary_copy()?);
         let source = Watched { source: &directory, watch: &|_| self.check() };
         let mut copying = Copying::temporary(&snapshot)?;
         let mut last = Duration::MAX;
@@ -128,7 +128,7 @@ impl Backup<'_> {
 /// Reads a copy without writers. `lock` is older than the knowledge that no container runs with it.
 fn write_unused(path: &Path, lock: &CopyLock<'_>, output: impl Write) -> Result<(), Error> {
     let output = UntilStart { output, lock };
-    match volumes::write_archive(&Directory::open(path)?, Writers::Stopped, Compression::Zstd, output) {
+    match volumes::write_archive(&LocalVolume::open(path)?, Writers::Stopped, Compression::Zstd, output) {
         Err(_) if lock.has_seen_start() => Err(Error::Started),
         written => Ok(written?),
     }
