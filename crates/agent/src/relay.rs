@@ -77,6 +77,9 @@ async fn dial_back(
     let mut stream = RelayStream { outbound, inbound: answer.into_inner() };
     let result = match open.request {
         Some(Request::Logs(request)) => logs::serve(&host, request, &mut stream, &events).await,
+        Some(Request::Exec(v1::open::NodeExec { replica, connect: Some(to), .. })) => {
+            connect::serve(&host, model::ReplicaId(replica), to, &mut stream).await
+        }
         Some(Request::Exec(request)) => exec::serve(&host, request, &mut stream).await,
         Some(Request::LoadImage(request)) => images::load(&host, request, &mut stream, &events).await,
         Some(Request::ListImages(request)) => images::list(&host, request, &mut stream).await,

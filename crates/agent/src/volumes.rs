@@ -43,6 +43,39 @@ struct Peers {
     configs: watch::Receiver<LoadBalancerConfig>,
 }
 
+/// The deletion of unwanted copies. It runs in the background, because a large copy takes long and must not delay the
+/// last pass of another one.
+#[derive(Default)]
+struct Removals {
+    unwanted: Vec<CopyId>,
+    /// The copies that were deleted since the last orders.
+    removed: Vec<CopyId>,
+    /// At most one task, which returns the copies that are gone.
+    attempt: JoinSet<Vec<CopyId>>,
+}
+
+impl Removals {
+    fn order(&mut self, host: &Host, unwanted: Vec<CopyId>) {
+        (self.unwanted, self.removed) = (unwanted, Vec::new());
+        self.start(host);
+    }
+
+    fn start(&mut self, host: &Host) {
+        if self.attempt.is_empty() && !self.unwanted.is_empty() {
+            let (host, unwanted) = (host.clone(), self.unwanted.clone());
+            self.attempt.spawn_blocking(move || remove(&host, unwanted));
+        }
+    }
+
+    /// Records the result of an attempt. One that deleted nothing is not repeated immediately.
+    fn finish(&mut self, host: &Host, gone: &[CopyId]) {
+        self.removed.extend(self.unwanted.extract_if(.., |id| gone.contains(id)));
+        if !gone.is_empty() {
+            self.start(host);
+        }
+    }
+}
+
 /// Executes the orders in [`Host::volume_orders`] until the agent ends.
 pub(crate) fn spawn(
     host: Host,
@@ -58,15 +91,12 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
     let mut orders = host.volume_orders.subscribe();
     let mut copies: BTreeMap<CopyId, Incoming> = BTreeMap::new();
     let progressed = Arc::new(Notify::new());
-    let (mut unwanted, mut removed): (Vec<CopyId>, Vec<CopyId>) = Default::default();
-    // Deleting a large copy takes long, and must not delay the last pass of another one.
-    let mut removal: JoinSet<Vec<CopyId>> = JoinSet::new();
+    let mut removals = Removals::default();
     let mut reported = None;
     loop {
         // A replica that is stopping can still use a copy that has to be deleted.
-        let is_idle = copies.is_empty() && unwanted.is_empty();
-        let wait = if is_idle { IDLE_INTERVAL } else { REPORT_INTERVAL };
-        let mut has_just_tried = false;
+        let was_idle = copies.is_empty() && removals.unwanted.is_empty();
+        let wait = if was_idle { IDLE_INTERVAL } else { REPORT_INTERVAL };
         tokio::select! {
             changed = orders.changed() => {
                 if changed.is_err() {
@@ -75,27 +105,20 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
                 let ordered: VolumeOrders = orders.borrow_and_update().clone();
                 follow(&host, &peers, &progressed, &mut copies, ordered.incoming).await;
                 // The orders may be those of a new session, which has not received the last report.
-                (unwanted, removed, reported) = (ordered.unwanted, Vec::new(), None);
+                reported = None;
+                removals.order(&host, ordered.unwanted);
             }
-            Some(gone) = removal.join_next() => {
-                let gone = gone.unwrap_or_default();
-                removed.extend(unwanted.extract_if(.., |id| gone.contains(id)));
-                has_just_tried = gone.is_empty();
-            }
-            _ = timeout(wait, progressed.notified()) => {}
+            Some(gone) = removals.attempt.join_next() => removals.finish(&host, &gone.unwrap_or_default()),
+            _ = timeout(wait, progressed.notified()) => removals.start(&host),
         };
-        if removal.is_empty() && !unwanted.is_empty() && !has_just_tried {
-            let (host, unwanted) = (host.clone(), unwanted.clone());
-            removal.spawn_blocking(move || remove(&host, unwanted));
-        }
         let inventory = list(&host).await.ok().filter(|listed| reported.as_ref() != Some(listed));
         if inventory.is_some() {
             reported.clone_from(&inventory);
-        } else if is_idle && copies.is_empty() {
+        } else if was_idle && copies.is_empty() {
             continue;
         }
         let incoming = copies.iter().map(|(id, copy)| (*id, copy.progress())).collect();
-        let report = VolumeReport { incoming, removed: removed.clone(), inventory };
+        let report = VolumeReport { incoming, removed: removals.removed.clone(), inventory };
         if events.send(LoopEvent::VolumesReported(report)).is_err() {
             return;
         }

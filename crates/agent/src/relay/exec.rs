@@ -22,7 +22,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{RelayStream, StreamError, connect};
+use super::{RelayStream, StreamError};
 use crate::{
     async_fd,
     containers::exec::{self, Command, NotStarted},
@@ -48,9 +48,6 @@ pub(super) async fn serve(
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
     let replica = ReplicaId(request.replica);
-    if let Some(to) = request.connect {
-        return connect::serve(host, replica, to, stream).await;
-    }
     let no_command = || StreamError::Failed("the request has no command".to_owned());
     let (start, settings) = request.into_parts().ok_or_else(no_command)?;
     let container = container_name(&start)?;
