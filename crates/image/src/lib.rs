@@ -45,7 +45,6 @@ mod pull;
 mod push;
 mod snapshot;
 mod store;
-mod tarball;
 mod unpack;
 mod user;
 mod volumes;

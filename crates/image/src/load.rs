@@ -33,11 +33,11 @@ use crate::document::{self, ConfigDocument, Descriptor, Platform, host_architect
 use crate::durable::{At, IoError, sync_directory};
 use crate::index::Listed;
 use crate::store::{Image, Store};
-use crate::tarball::{TarError, shown};
 use flat::Flat;
 use names::Request;
 use reference::Digest;
 use reference::{ReferenceError, TaggedName};
+use tarball::{TarError, shown};
 
 /// The largest number of layers. Overlayfs supports 500 (OVL_MAX_STACK in fs/overlayfs/params.h). One is reserved for
 /// inherited attributes (see `inherited`), and one for a layer that callers add below all images.

@@ -28,9 +28,9 @@ use std::rc::Rc;
 
 use crate::digest::Hashing;
 use crate::durable::advice;
-use crate::tarball::{Kind, Member, Members, TarError, shown};
 use entry_path::{EntryPath, MAX_PATH_BYTES, Role};
 use reference::Digest;
+use tarball::{Kind, Member, Members, TarError, shown};
 use tree::{Location, Tree};
 
 pub(crate) use tree::{OPAQUE_XATTR, is_whiteout, open_in_root, rename_new};
@@ -209,8 +209,8 @@ struct Unpacker {
 
 impl Unpacker {
     fn run(&mut self, input: &mut impl Read) -> Result<(), UnpackError> {
-        let mut members = Members::new(input);
-        while let Some(member) = members.next().map_err(|error| self.stream(error))? {
+        let mut members = Members::new(input, tarball::Rules::Image);
+        while let Some(member) = members.next_member().map_err(|error| self.stream(error))? {
             self.current = Some(shown(&member.path));
             self.charge(&member)?;
             self.entry(&member, &mut members)?;

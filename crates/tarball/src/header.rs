@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::sparse::Extent;
+use crate::{Extent, Rules};
 
 pub(crate) const BLOCK: usize = 512;
 
@@ -16,6 +16,8 @@ const CHECKSUM: Range<usize> = 148..156;
 const KIND: usize = 156;
 const LINK: Range<usize> = 157..257;
 const MAGIC: Range<usize> = 257..263;
+const DEVICE_MAJOR: Range<usize> = 329..337;
+const DEVICE_MINOR: Range<usize> = 337..345;
 const PREFIX: Range<usize> = 345..500;
 const GNU_SPARSE: Range<usize> = 386..482;
 const GNU_MORE: usize = 482;
@@ -25,65 +27,87 @@ const EXTENSION_MORE: usize = 504;
 
 /// A header block with a valid checksum.
 #[derive(Debug)]
-pub(crate) struct Header([u8; BLOCK]);
+pub(crate) struct Header {
+    block: [u8; BLOCK],
+    rules: Rules,
+}
 
 impl Header {
-    pub(crate) fn parse(block: [u8; BLOCK]) -> Option<Header> {
-        let stated = number(&block[CHECKSUM])?;
+    pub(crate) fn parse(block: [u8; BLOCK], rules: Rules) -> Option<Header> {
+        let header = Header { block, rules };
+        let stated = header.number(CHECKSUM)?;
         let masked =
             block.iter().enumerate().map(|(i, byte)| if CHECKSUM.contains(&i) { b' ' } else { *byte });
         // Some old programs summed signed bytes.
         let unsigned = masked.clone().map(i64::from).sum::<i64>();
         let signed = masked.map(|byte| i64::from(byte.cast_signed())).sum::<i64>();
-        (stated == unsigned || stated == signed).then_some(Header(block))
+        (stated == unsigned || stated == signed && rules == Rules::Image).then_some(header)
+    }
+
+    fn number(&self, field: Range<usize>) -> Option<i64> {
+        let field = &self.block[field];
+        number(field).filter(|_| self.rules == Rules::Image || is_well_formed(field))
+    }
+
+    fn unsigned(&self, field: Range<usize>) -> Option<u64> {
+        u64::try_from(self.number(field)?).ok()
     }
 
     pub(crate) fn kind(&self) -> u8 {
-        self.0[KIND]
+        self.block[KIND]
     }
 
     pub(crate) fn path(&self) -> Vec<u8> {
-        let name = text(&self.0[NAME]);
-        let prefix = text(&self.0[PREFIX]);
+        let name = text(&self.block[NAME]);
+        let prefix = text(&self.block[PREFIX]);
         // GNU's format (magic "ustar  ") uses the prefix field for other data.
-        if &self.0[MAGIC] == b"ustar\0" && !prefix.is_empty() {
+        if &self.block[MAGIC] == b"ustar\0" && !prefix.is_empty() {
             return [prefix, b"/", name].concat();
         }
         name.to_vec()
     }
 
     pub(crate) fn link(&self) -> Vec<u8> {
-        text(&self.0[LINK]).to_vec()
+        text(&self.block[LINK]).to_vec()
     }
 
     pub(crate) fn size(&self) -> Option<u64> {
-        unsigned(&self.0[SIZE])
+        self.unsigned(SIZE)
     }
 
     pub(crate) fn real_size(&self) -> Option<u64> {
-        unsigned(&self.0[GNU_REAL_SIZE])
+        self.unsigned(GNU_REAL_SIZE)
     }
 
     /// Permission bits including setuid, setgid and sticky.
     pub(crate) fn mode(&self) -> Option<u32> {
-        u32::try_from(number(&self.0[MODE])? & 0o7777).ok()
+        u32::try_from(self.number(MODE)? & 0o7777).ok()
     }
 
     pub(crate) fn uid(&self) -> Option<u64> {
-        unsigned(&self.0[UID])
+        self.unsigned(UID)
     }
 
     pub(crate) fn gid(&self) -> Option<u64> {
-        unsigned(&self.0[GID])
+        self.unsigned(GID)
     }
 
     pub(crate) fn mtime(&self) -> Option<i64> {
-        number(&self.0[MTIME])
+        self.number(MTIME)
+    }
+
+    /// Returns the major and the minor number. Headers from before ustar have none.
+    pub(crate) fn device(&self) -> Option<(u32, u32)> {
+        let number = |field| u32::try_from(self.unsigned(field)?).ok();
+        number(DEVICE_MAJOR).zip(number(DEVICE_MINOR)).filter(|_| self.block[MAGIC].starts_with(b"ustar"))
     }
 
     /// Returns the first extents of a sparse file in the old GNU format, and whether extension blocks follow.
     pub(crate) fn sparse(&self) -> Option<(Vec<Extent>, bool)> {
-        Some((extents(&self.0[GNU_SPARSE])?, self.0[GNU_MORE] != 0))
+        if self.rules == Rules::Backup && &self.block[MAGIC] != b"ustar " {
+            return None;
+        }
+        Some((extents(&self.block[GNU_SPARSE])?, self.block[GNU_MORE] != 0))
     }
 }
 
@@ -104,6 +128,12 @@ fn text(field: &[u8]) -> &[u8] {
 
 fn unsigned(field: &[u8]) -> Option<u64> {
     u64::try_from(number(field)?).ok()
+}
+
+/// Whether a field has one number that is not negative, and nothing else.
+fn is_well_formed(field: &[u8]) -> bool {
+    let digits = text(field).trim_ascii();
+    field[0] == 0x80 || !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
 }
 
 /// Parses octal text, or base 256 if the highest bit is set (GNU); a blank field is zero.

@@ -2,7 +2,7 @@
 //! itself. Source: POSIX, pax, "Extended Header".
 
 /// Returns the key and the value of each record. The last item is `None` if a record is malformed.
-pub fn records(mut bytes: &[u8]) -> impl Iterator<Item = Option<(&[u8], &[u8])>> {
+pub(crate) fn records(mut bytes: &[u8]) -> impl Iterator<Item = Option<(&[u8], &[u8])>> {
     std::iter::from_fn(move || {
         if bytes.is_empty() {
             return None;
@@ -27,13 +27,13 @@ fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 }
 
 /// Parses digits only, without a sign or spaces.
-pub fn number(bytes: &[u8]) -> Option<u64> {
+pub(crate) fn number(bytes: &[u8]) -> Option<u64> {
     let is_number = !bytes.is_empty() && bytes.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(bytes).ok().filter(|_| is_number)?.parse().ok()
 }
 
 /// Parses seconds with an optional fraction, such as `1350244992.023960108` or `-1.5`. Returns seconds and nanoseconds.
-pub fn time(bytes: &[u8]) -> Option<(i64, u32)> {
+pub(crate) fn time(bytes: &[u8]) -> Option<(i64, u32)> {
     let text = std::str::from_utf8(bytes).ok()?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits: String = fraction.chars().chain(std::iter::repeat('0')).take(9).collect();

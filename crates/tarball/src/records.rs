@@ -1,8 +1,8 @@
 //! The records of PAX extended headers that affect unpacking.
 
-use ::pax::{number, time};
-
-use super::sparse::{Extent, Sparse, pairs};
+use crate::pax::{number, time};
+use crate::sparse::{Sparse, pairs};
+use crate::{Extent, Rules};
 
 /// The records that affect unpacking.
 #[derive(Debug, Default)]
@@ -18,17 +18,17 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    /// Returns `None` if a record is malformed. An empty value resets a record, as POSIX specifies.
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Records> {
+    /// Returns `None` if a record is malformed. In images, an empty value resets a record, as POSIX specifies.
+    pub(crate) fn parse(bytes: &[u8], rules: Rules) -> Option<Records> {
         let mut records = Records::default();
-        for record in ::pax::records(bytes) {
+        for record in crate::pax::records(bytes) {
             let (key, value) = record?;
-            records.apply(key, value)?;
+            records.apply(key, value, rules)?;
         }
         Some(records)
     }
 
-    fn apply(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+    fn apply(&mut self, key: &[u8], value: &[u8], rules: Rules) -> Option<()> {
         if let Some(name) = key.strip_prefix(b"SCHILY.xattr.") {
             self.xattrs.push((name.to_vec(), value.to_vec()));
             return Some(());
@@ -36,7 +36,7 @@ impl Records {
         if let Some(field) = key.strip_prefix(b"GNU.sparse.") {
             return self.apply_sparse(field, value);
         }
-        let given = !value.is_empty();
+        let given = !value.is_empty() || rules == Rules::Backup;
         match key {
             b"path" => self.path = given.then(|| value.to_vec()),
             b"linkpath" => self.link = given.then(|| value.to_vec()),
@@ -54,6 +54,8 @@ impl Records {
         let sparse = self.sparse.get_or_insert_default();
         match field {
             b"name" => sparse.name = Some(value.to_vec()),
+            b"major" => sparse.version[0] = number(value),
+            b"minor" => sparse.version[1] = number(value),
             b"size" | b"realsize" => sparse.real_size = number(value)?,
             // Version 0.1: the whole map in one record.
             b"map" => {

@@ -2,29 +2,24 @@
 
 use std::io::Read;
 
-use super::TarError;
-use super::header::{self, Header};
-use super::stream::Stream;
-use ::pax::number;
-
-/// A range of a file whose bytes are stored in the archive.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
-    pub(crate) offset: u64,
-    pub(crate) length: u64,
-}
+use crate::header::{self, Header};
+use crate::pax::number;
+use crate::stream::Stream;
+use crate::{Extent, TarError};
 
 /// The PAX records of a sparse file.
 #[derive(Debug, Default)]
-pub(super) struct Sparse {
-    pub(super) name: Option<Vec<u8>>,
-    pub(super) real_size: u64,
+pub(crate) struct Sparse {
+    pub(crate) name: Option<Vec<u8>>,
+    /// Major and minor. GNU tar states only version 1.0.
+    pub(crate) version: [Option<u64>; 2],
+    pub(crate) real_size: u64,
     /// `None` in version 1.0, where the map precedes the data.
-    pub(super) map: Option<Vec<Extent>>,
+    pub(crate) map: Option<Vec<Extent>>,
 }
 
 /// Reads a map in the old format: part of it is in the header, the rest in the following blocks.
-pub(super) fn read_gnu_map(
+pub(crate) fn read_gnu_map(
     stream: &mut Stream<impl Read>,
     at: u64,
     header: &Header,
@@ -41,7 +36,7 @@ pub(super) fn read_gnu_map(
 }
 
 /// Reads a map of PAX version 1.0: text at the start of the data, padded to a block.
-pub(super) fn read_pax_map(stream: &mut Stream<impl Read>, at: u64) -> Result<Vec<Extent>, TarError> {
+pub(crate) fn read_pax_map(stream: &mut Stream<impl Read>, at: u64) -> Result<Vec<Extent>, TarError> {
     let mut map = MapReader::default();
     loop {
         match map.push(&stream.header_block_in_data(at)?) {
@@ -53,7 +48,7 @@ pub(super) fn read_pax_map(stream: &mut Stream<impl Read>, at: u64) -> Result<Ve
 }
 
 /// Whether the extents are ascending, do not overlap, lie inside the file, and match the stored size.
-pub(super) fn extents_fit(extents: &[Extent], stored: u64, size: u64) -> bool {
+pub(crate) fn extents_fit(extents: &[Extent], stored: u64, size: u64) -> bool {
     let mut end = 0_u64;
     let mut sum = 0_u64;
     for extent in extents {
@@ -112,7 +107,7 @@ impl MapReader {
     }
 }
 
-pub(super) fn pairs(numbers: &[u64]) -> Option<Vec<Extent>> {
+pub(crate) fn pairs(numbers: &[u64]) -> Option<Vec<Extent>> {
     if !numbers.len().is_multiple_of(2) {
         return None;
     }

@@ -4,8 +4,7 @@
 //! hard links and holes (GNU sparse format 1.0). With GNU tar, use `--numeric-owner --xattrs --xattrs-include='*'` to keep
 //! all of them.
 //!
-//! The crate `tar` is used for headers only. Its reader splits PAX records at newlines, which many binary attributes
-//! contain, and does not know holes in PAX archives.
+//! The crate `tarball` reads archives. The crate `tar` only builds the headers that are written.
 
 mod pax;
 mod read;

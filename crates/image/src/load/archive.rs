@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use super::{LoadError, Source};
 use crate::blob::{StageError, Staged, Staging};
 use crate::compression::decompress;
-use crate::tarball::{Kind, Members, TarError, shown};
+use tarball::{Kind, Members, TarError, shown};
 
 /// The largest number of entries. An image has a handful of files per layer.
 const MAX_MEMBERS: usize = 100_000;
@@ -33,12 +33,12 @@ pub(super) fn read(
     let mut found = ArchiveFiles::default();
     let unreadable = |source| LoadError::Archive { after: None, source };
     let plain = decompress(input).map_err(|error| unreadable(TarError::Read(error)))?;
-    let mut members = Members::new(plain);
+    let mut members = Members::new(plain, tarball::Rules::Image);
     let mut after: Option<String> = None;
     let (mut count, mut name_bytes) = (0, 0);
     loop {
         let failed = |source| LoadError::Archive { after: after.clone(), source };
-        let Some(member) = members.next().map_err(failed)? else { break };
+        let Some(member) = members.next_member().map_err(failed)? else { break };
         count += 1;
         if count > MAX_MEMBERS {
             return Err(LoadError::TooManyFiles { limit: MAX_MEMBERS });

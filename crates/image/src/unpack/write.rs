@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use super::entry_path::EntryPath;
 use super::tree::{Doing, Location};
 use super::{Refusal, UnpackError, Unpacker};
-use crate::tarball::{Member, Members};
+use tarball::{Member, Members};
 
 type Step<T> = Result<T, (&'static str, Errno)>;
 

@@ -1,6 +1,4 @@
-//! The records of PAX extended headers that volumes need: see [`::pax`].
-
-use ::pax::number;
+//! Writes the records of PAX extended headers: `length key=value\n`, where the length includes itself.
 
 use crate::entry::{Time, Xattr};
 
@@ -40,54 +38,8 @@ pub(super) fn time(time: Time) -> String {
     }
 }
 
-/// The records that affect restored files.
-#[derive(Debug, Default)]
-pub(super) struct Records {
-    pub(super) path: Option<Vec<u8>>,
-    pub(super) link: Option<Vec<u8>>,
-    pub(super) size: Option<u64>,
-    pub(super) uid: Option<u32>,
-    pub(super) gid: Option<u32>,
-    pub(super) mtime: Option<Time>,
-    pub(super) xattrs: Vec<Xattr>,
-    /// The version of a sparse map, such as `1` and `0`.
-    pub(super) sparse: [Option<u64>; 2],
-    pub(super) real_size: Option<u64>,
-}
-
-impl Records {
-    /// Returns `None` if a record is malformed.
-    pub(super) fn parse(bytes: &[u8]) -> Option<Records> {
-        let mut records = Records::default();
-        for record in ::pax::records(bytes) {
-            let (key, value) = record?;
-            records.apply(key, value)?;
-        }
-        Some(records)
-    }
-
-    fn apply(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        match key {
-            b"path" | b"GNU.sparse.name" => self.path = Some(value.to_vec()),
-            b"linkpath" => self.link = Some(value.to_vec()),
-            b"size" => self.size = Some(number(value)?),
-            b"uid" => self.uid = Some(number(value)?.try_into().ok()?),
-            b"gid" => self.gid = Some(number(value)?.try_into().ok()?),
-            b"mtime" => self.mtime = Some(parse_time(value)?),
-            b"GNU.sparse.major" => self.sparse[0] = Some(number(value)?),
-            b"GNU.sparse.minor" => self.sparse[1] = Some(number(value)?),
-            b"GNU.sparse.realsize" | b"GNU.sparse.size" => self.real_size = Some(number(value)?),
-            key => {
-                if let Some(name) = key.strip_prefix(XATTR) {
-                    self.xattrs.push(Xattr { name: decode(name), value: value.to_vec() });
-                }
-            }
-        }
-        Some(())
-    }
-}
-
-fn decode(name: &[u8]) -> Vec<u8> {
+/// Reverses the escapes of [`add_xattr`].
+pub(super) fn decode_xattr_name(name: &[u8]) -> Vec<u8> {
     let text = name.split_inclusive(|byte| *byte == b'%').collect::<Vec<_>>();
     let mut decoded = Vec::new();
     for (number, part) in text.iter().enumerate() {
@@ -107,13 +59,27 @@ fn decode(name: &[u8]) -> Vec<u8> {
     decoded
 }
 
-fn parse_time(bytes: &[u8]) -> Option<Time> {
-    ::pax::time(bytes).map(|(seconds, nanoseconds)| Time { seconds, nanoseconds })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Entry;
+
+    /// Returns the entry of an empty file with these records; `None` if they are refused.
+    fn read(records: &[u8]) -> Option<Entry> {
+        let mut archive = tar::Builder::new(Vec::new());
+        for (kind, data) in [(tar::EntryType::XHeader, records), (tar::EntryType::Regular, b"")] {
+            let mut header = tar::Header::new_ustar();
+            header.set_entry_type(kind);
+            header.set_mode(0o644);
+            header.set_uid(0);
+            header.set_gid(0);
+            header.set_size(data.len() as u64);
+            archive.append_data(&mut header, "file", data).unwrap();
+        }
+        let bytes = archive.into_inner().unwrap();
+        let mut members = tarball::Members::new(&bytes[..], tarball::Rules::Backup);
+        Some(crate::archive::read::next_member(&mut members).ok()??.entry)
+    }
 
     #[test]
     fn records_survive_writing_and_reading() {
@@ -124,9 +90,9 @@ mod tests {
             .into();
         add(&mut bytes, b"path", &long);
         xattrs.iter().for_each(|xattr| add_xattr(&mut bytes, xattr));
-        let records = Records::parse(&bytes).unwrap();
-        assert_eq!((records.path, records.xattrs), (Some(long), xattrs));
-        assert!(Records::parse(b"11 size=-1\n").is_none());
+        let entry = read(&bytes).unwrap();
+        assert_eq!((entry.path, entry.attributes.xattrs), (long, xattrs));
+        assert!(read(b"11 size=-1\n").is_none());
     }
 
     #[test]
@@ -140,7 +106,9 @@ mod tests {
         ] {
             let value = Time { seconds, nanoseconds };
             assert_eq!(time(value), text);
-            assert_eq!(parse_time(text.as_bytes()), Some(value));
+            let mut bytes = Vec::new();
+            add(&mut bytes, b"mtime", text.as_bytes());
+            assert_eq!(read(&bytes).unwrap().attributes.mtime, value);
         }
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use super::read::{ArchiveError, Member, Members, decompress};
+use tarball::{Members, Rules};
+
+use super::read::{ArchiveError, Member, decompress, next_member};
 use crate::blocks;
 use crate::entry::{Attributes, Entry, Kind, Time, Version};
 use crate::error::Error;
@@ -21,10 +23,10 @@ pub fn restore_archive(input: impl Read, directory: &Path) -> Result<(), Error> 
     if !target.is_empty()? {
         return Err(Error::NotEmpty { path: directory.to_owned() });
     }
-    let mut members = Members::new(decompress(input)?);
+    let mut members = Members::new(decompress(input)?, Rules::Backup);
     // Their times change with their content, so they are set at the end.
     let (mut directories, mut first) = (BTreeMap::new(), None);
-    while let Some(mut member) = members.next()? {
+    while let Some(mut member) = next_member(&mut members)? {
         member.entry.path = clean(&member.entry.path);
         first.get_or_insert_with(|| member.entry.clone());
         member.entry.check()?;
@@ -68,7 +70,7 @@ fn restore(target: &Target, member: &Member, members: &mut Members<impl Read>) -
         let mut buffer = blocks::buffer(&(0..entry.version.size));
         for block in member.parts.iter().cloned().flat_map(blocks::blocks) {
             let buffer = &mut buffer[..(block.end - block.start) as usize];
-            members.read_data(buffer)?;
+            members.fill(buffer).map_err(ArchiveError::from)?;
             target.write(&entry.path, &file, buffer, block.start)?;
         }
     }

@@ -212,7 +212,7 @@ impl<W: Write> Archive<'_, W> {
 }
 
 /// Returns the number of padding bytes that fill the last block of data of this length.
-pub(super) fn padding(length: u64) -> usize {
+fn padding(length: u64) -> usize {
     (length.next_multiple_of(512) - length) as usize
 }
 
