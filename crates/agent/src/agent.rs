@@ -117,7 +117,7 @@ pub async fn run(
     volumes::spawn(host.clone(), node.id, tls.clone(), balancer.subscribe(), event_sender.clone());
     if let Some(tls) = &tls {
         let has_encrypted = directory.nodes().values().any(|listing| listing.encryption.key().is_some());
-        if has_encrypted && host.can_encrypt() {
+        if has_encrypted && host.network.can_encrypt() {
             host.tunnel_keys.resume(tls.tunnel_key.borrow().clone());
         }
         peer_server::spawn(&host, Arc::clone(tls), balancer.subscribe());

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use tokio::task::JoinError;
 
 use crate::{
-    fault::is_full_disk,
+    fault::{causes, is_full_disk},
     host::HostError,
     session::EndpointsError,
     state::{identity::IdentityError, ledger::LedgerError},
@@ -46,7 +46,6 @@ impl Error {
         if let Error::Ledger(error) = self {
             return error.is_full_disk();
         }
-        let mut causes = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
-        causes.any(|cause| cause.downcast_ref::<std::io::Error>().is_some_and(is_full_disk))
+        causes(self).any(|cause| cause.downcast_ref::<std::io::Error>().is_some_and(is_full_disk))
     }
 }

@@ -29,8 +29,7 @@ pub(crate) fn node_error(error: &(dyn Error + 'static)) -> ActionError {
 
 /// Returns a failure of the node if one of the causes is a shortage, otherwise a failure of the replica.
 pub(crate) fn classify(error: &(dyn Error + 'static)) -> ActionError {
-    let mut causes = std::iter::successors(Some(error), |error: &&(dyn Error + 'static)| (*error).source());
-    let fault = if causes.any(is_shortage) { Fault::Node } else { Fault::Replica };
+    let fault = if causes(error).any(is_shortage) { Fault::Node } else { Fault::Replica };
     ActionError { reason: chain(error), fault }
 }
 
@@ -52,6 +51,13 @@ pub(crate) fn classify_start(error: &StartError) -> ActionError {
         | StartError::NotRunning(_) => Fault::Replica,
     };
     ActionError { reason: chain(error), fault }
+}
+
+/// Returns an error and all its sources.
+pub(crate) fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
 }
 
 /// Whether the file system or the quota is full.

@@ -91,7 +91,7 @@ pub(crate) struct Host {
     /// The node id and the connection to the current session's server, while there is one.
     pub(crate) uplink: Arc<watch::Sender<Option<(NodeId, Channel)>>>,
     pub(crate) clock: Clock,
-    network: Arc<Network>,
+    pub(crate) network: Arc<Network>,
     pub(crate) tunnel_keys: Arc<TunnelKeys>,
     firewalls: Arc<firewalls::Firewalls>,
     packet_loss: Arc<network_problems::PacketLoss>,

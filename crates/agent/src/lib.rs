@@ -5,7 +5,7 @@
 //! Invariants outside of the core:
 //! - Only the event loop (`agent.rs`) calls the core. Everything else sends it an event (`event.rs`).
 //! - No action that depends on a ledger change is executed before that change is on disk (`agent/journal.rs`).
-//! - Tasks call `host`, and `host` calls no task. It uses only `compile`, `state` and the modules in the last group below.
+//! - The tasks (`session`, `relay`, `images`, `volumes`, `containers`, `connectivity`) use `host`, never the reverse.
 //! - This crate never forks or creates a namespace. The runtime's launcher does, and exists before any thread.
 //!
 //! Start reading at [`core`], then `startup.rs`, `agent.rs` and `agent/replica_workers.rs`. `host.rs` has all changes

@@ -246,7 +246,7 @@ impl Session {
         let channel = dial(self.endpoints.next(), DIAL_TIMEOUTS).await.map_err(SessionEnd::Dial)?;
         let volumes = crate::volumes::list(&self.host).await?;
         let observed = self.collect_observed().await?;
-        let tls = self.endpoints.tls().filter(|_| self.host.can_encrypt());
+        let tls = self.endpoints.tls().filter(|_| self.host.network.can_encrypt());
         self.tunnel_key = tls.map(|tls| tls.tunnel_key.subscribe());
         let announced = self.tunnel_key.as_mut().map(|key| key.borrow_and_update().clone());
         let tunnel_key = announced.map(|key| self.host.tunnel_keys.announce(key));

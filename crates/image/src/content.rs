@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{fchown, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Dir, Mode, OFlags, Timespec, Timestamps};
+use rustix::fs::{Gid, Mode, OFlags, Timespec, Timestamps, Uid};
+use rustix::io::Errno;
 
+use crate::durable::names_in;
 use crate::merged::{self, Found, MergedDir};
 use crate::prepare::Prepared;
 
@@ -60,30 +62,24 @@ fn names(directory: &MergedDir) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut names = BTreeSet::new();
     for layer in directory.iter() {
         // The descriptors of roots are only for lookups.
-        let opened = rustix::fs::openat(
-            layer,
-            ".",
-            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
-            Mode::empty(),
-        )?;
-        for entry in Dir::new(opened)? {
-            let name = entry?.file_name().to_bytes().to_vec();
-            if name != b"." && name != b".." {
-                names.insert(name);
-            }
-        }
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        names.extend(names_in(&rustix::fs::openat(layer, ".", flags, Mode::empty())?)?);
     }
     Ok(names)
 }
 
-fn copy_attributes(from: &OwnedFd, to: &File) -> io::Result<()> {
+fn copy_attributes(from: &OwnedFd, to: &File) -> Result<(), Errno> {
+    rustix::fs::futimens(to, &copy_owner_and_mode(from, to)?)
+}
+
+/// Returns the times of `from`, which callers set when the content of `to` is complete.
+pub(crate) fn copy_owner_and_mode(from: &OwnedFd, to: impl AsFd) -> Result<Timestamps, Errno> {
     let stat = rustix::fs::fstat(from)?;
-    fchown(to, Some(stat.st_uid), Some(stat.st_gid))?;
+    rustix::fs::fchown(&to, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
     // The mode is set last, because changing the owner clears some of its bits.
-    rustix::fs::fchmod(to, Mode::from_raw_mode(stat.st_mode))?;
+    rustix::fs::fchmod(&to, Mode::from_raw_mode(stat.st_mode))?;
     let time = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as _ };
-    rustix::fs::futimens(to, &Timestamps { last_access: time, last_modification: time })?;
-    Ok(())
+    Ok(Timestamps { last_access: time, last_modification: time })
 }
 
 #[cfg(test)]

@@ -191,7 +191,8 @@ fn unlink(dir: &impl std::os::fd::AsFd, name: &[u8]) -> Result<bool, Errno> {
     }
 }
 
-fn names_in(dir: &impl std::os::fd::AsFd) -> Result<Vec<Vec<u8>>, Errno> {
+/// Returns the names of the entries of an open directory, without `.` and `..`.
+pub(crate) fn names_in(dir: &impl std::os::fd::AsFd) -> Result<Vec<Vec<u8>>, Errno> {
     let mut names = Vec::new();
     for entry in Dir::read_from(dir)? {
         let entry = entry?;

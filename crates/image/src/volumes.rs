@@ -20,6 +20,7 @@ use rustix::fs::{Mode, OFlags, RenameFlags, XattrFlags};
 use rustix::io::Errno;
 use rustix::path::Arg;
 
+use crate::content::copy_owner_and_mode;
 use crate::durable::{At, IoError};
 use crate::error::Error;
 use crate::merged;
@@ -190,13 +191,9 @@ pub(crate) fn directory(parent: &OwnedFd, name: impl Arg) -> Result<Option<Owned
 
 /// Creates a directory with the owner and mode of another one.
 fn make_alike(like: &OwnedFd, parent: &OwnedFd, name: &OsStr) -> Result<OwnedFd, Errno> {
-    let stat = rustix::fs::fstat(like)?;
     rustix::fs::mkdirat(parent, name.as_bytes(), Mode::from_raw_mode(0o700))?;
     let made = directory(parent, name.as_bytes())?.ok_or(Errno::NOENT)?;
-    let (uid, gid) = (rustix::fs::Uid::from_raw(stat.st_uid), rustix::fs::Gid::from_raw(stat.st_gid));
-    rustix::fs::fchown(&made, Some(uid), Some(gid))?;
-    // The mode is set last, because changing the owner clears some of its bits.
-    rustix::fs::fchmod(&made, Mode::from_raw_mode(stat.st_mode))?;
+    copy_owner_and_mode(like, &made)?;
     if rustix::fs::fgetxattr(like, IMPURE_XATTR, &mut [0_u8; 8]).is_ok() {
         rustix::fs::fsetxattr(&made, IMPURE_XATTR, b"y", XattrFlags::empty())?;
     }

@@ -58,12 +58,12 @@ pub(crate) fn spawn(host: Host, events: EventSender) -> watch::Sender<LoadBalanc
                 let repairs = repaired_at.is_none_or(|at| at.elapsed() >= REPAIR_INTERVAL);
                 let publish = move || {
                     // A failed repair must not keep stopped replicas in the load balancer.
-                    let repaired = if repairs { host.repair_network() } else { Ok(()) };
+                    let repaired = if repairs { host.network.repair() } else { Ok(()) };
                     // Without other hosts, the replicas of this one still need their ports.
                     let connected = new_directory.map_or(Ok(()), |directory| host.connect(&directory));
                     // Before the ports, which lead to new replicas.
                     if let Some(policies) = policies {
-                        host.restrict(&policies)?;
+                        host.network.restrict(&policies)?;
                     }
                     host.publish(&ports, &services)?;
                     repaired.and(connected)

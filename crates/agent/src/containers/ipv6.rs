@@ -31,7 +31,7 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
 
 /// Reports the address of a replica that has just started, without taking the time to list its ports.
 pub(crate) fn report_address(host: &Host, id: &ContainerId, address: Ipv4Addr, events: &EventSender) {
-    if host.has_ipv6() {
+    if host.network.has_ipv6() {
         let ipv6 = ObservedIpv6 { address: ipv6_address(address), ports: BTreeSet::new() };
         let _ = events.send(LoopEvent::Core(Event::Ipv6Observed { id: id.clone(), ipv6 }));
     }

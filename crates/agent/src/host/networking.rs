@@ -1,13 +1,9 @@
-//! Applies the directory, the load balancer and the policies to the network of this host.
+//! Applies the directory and the load balancer to the network of this host.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
 use error_chain::chain;
-use model::{Directory, DirectoryEntry, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity, Subnet};
+use model::{Directory, DirectoryEntry, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity};
 use network::VirtualService;
 
 use super::Host;
@@ -17,16 +13,6 @@ use crate::{
 };
 
 impl Host {
-    /// Whether the kernel can encrypt packets to other nodes.
-    pub(crate) fn can_encrypt(&self) -> bool {
-        self.network.can_encrypt()
-    }
-
-    /// Restores the parts of the network that other programs have removed.
-    pub(crate) fn repair_network(&self) -> Result<(), network::Error> {
-        self.network.repair()
-    }
-
     /// Stores the directory and connects the overlay network with its nodes. Without an overlay, published ports still
     /// lead to the replicas of this host.
     pub(crate) fn connect(&self, directory: &Directory) -> Result<(), network::Error> {
@@ -52,10 +38,6 @@ impl Host {
         }
     }
 
-    pub(crate) fn has_ipv6(&self) -> bool {
-        self.network.has_ipv6()
-    }
-
     /// Returns how others reach a replica over IPv6.
     pub(crate) fn ipv6(&self, replica: ReplicaId) -> Result<Option<ObservedIpv6>, network::Error> {
         let port = |(protocol, port)| match protocol {
@@ -67,29 +49,6 @@ impl Host {
             address: found.address,
             ports: found.ports.into_iter().map(port).collect(),
         }))
-    }
-
-    /// See [`network::Network::abandon`].
-    pub(crate) fn abandon(
-        &self,
-        hosts: &BTreeMap<Subnet, network::Abandon>,
-    ) -> Result<usize, network::Error> {
-        self.network.abandon(hosts)
-    }
-
-    /// See [`network::Network::reset_returned`].
-    pub(crate) fn reset_returned(&self, hosts: &BTreeSet<Subnet>) -> Result<usize, network::Error> {
-        self.network.reset_returned(hosts)
-    }
-
-    /// See [`network::Network::forget_dropped`].
-    pub(crate) fn forget_dropped(&self, hosts: &BTreeSet<Subnet>) {
-        self.network.forget_dropped(hosts);
-    }
-
-    /// Replaces all network policies.
-    pub(crate) fn restrict(&self, policies: &network::Policies) -> Result<(), network::Error> {
-        self.network.restrict(policies)
     }
 
     /// Replaces all published ports, virtual addresses and names.

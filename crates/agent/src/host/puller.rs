@@ -9,7 +9,11 @@ use reference::Reference;
 use registry::{Client, Credentials};
 use tokio::{sync::Semaphore, time::timeout};
 
-use crate::{config::Registries, core::ActionError, fault::classify};
+use crate::{
+    config::Registries,
+    core::ActionError,
+    fault::{causes, classify},
+};
 
 /// Limit of concurrent pulls. Each pull fetches several layers.
 const MAX_CONCURRENT_PULLS: usize = 3;
@@ -45,11 +49,7 @@ pub(crate) enum PullFailure {
 
 impl PullFailure {
     pub(crate) fn action_error(&self) -> ActionError {
-        let mut causes = std::iter::successors(
-            Some(self as &(dyn std::error::Error + 'static)),
-            |error: &&(dyn std::error::Error + 'static)| (*error).source(),
-        );
-        let is_temporary = causes.any(|cause| {
+        let is_temporary = causes(self).any(|cause| {
             let inside = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
             let carried = inside.and_then(|inside| inside.downcast_ref::<registry::Error>());
             carried.or_else(|| cause.downcast_ref()).is_some_and(registry::Error::is_temporary)

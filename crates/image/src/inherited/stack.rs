@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::fs::{Mode, OFlags, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
 use super::Paths;
+use crate::content::copy_owner_and_mode;
 use crate::durable::{At, IoError};
 use crate::unpack::{OPAQUE_XATTR, is_kept_xattr, open_in_root};
 
@@ -156,24 +157,17 @@ impl<'a> Stack<'a> {
         }
         let source = open_in_root(&self.layers[directory.attribute_layer].root, path, DIRECTORY)?;
         let copy = open_in_root(target, path, DIRECTORY)?;
-        let stat = rustix::fs::fstat(&source)?;
-        rustix::fs::fchown(&copy, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
-        rustix::fs::fchmod(&copy, Mode::from_raw_mode(stat.st_mode))?;
+        let times = copy_owner_and_mode(&source, &copy)?;
         for (name, value) in xattrs(&source)? {
             rustix::fs::fsetxattr(&copy, name.as_slice(), &value, XattrFlags::empty())?;
         }
-        Ok(Some(times(&stat)))
+        Ok(Some(times))
     }
 }
 
 pub(super) fn is_opaque(dir: &OwnedFd) -> bool {
     let mut value = [0_u8; 8];
     matches!(rustix::fs::fgetxattr(dir, OPAQUE_XATTR, &mut value), Ok(1) if value[0] == b'y')
-}
-
-fn times(stat: &Stat) -> Timestamps {
-    let time = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as _ };
-    Timestamps { last_access: time, last_modification: time }
 }
 
 /// Returns the extended attributes that belong to the layer, without those of overlayfs.

@@ -6,10 +6,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use tarball::{Kind, Members, TarError, shown};
+
 use super::{LoadError, Source};
 use crate::blob::{StageError, Staged, Staging};
 use crate::compression::decompress;
-use tarball::{Kind, Members, TarError, shown};
 
 /// The largest number of entries. An image has a handful of files per layer.
 const MAX_MEMBERS: usize = 100_000;

@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt;
 
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
+use tarball::{Member, Members};
 
 use super::entry_path::EntryPath;
 use super::tree::{Doing, Location};
 use super::{Refusal, UnpackError, Unpacker};
-use tarball::{Member, Members};
 
 type Step<T> = Result<T, (&'static str, Errno)>;
 

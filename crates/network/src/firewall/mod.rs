@@ -153,11 +153,10 @@ impl Firewall {
     /// Replaces a table that an older version wrote with different set types, including its services.
     fn replace_outdated(&mut self) -> Result<(), Error> {
         tracing::warn!(table = self.names.table, "the firewall table has another layout and is replaced");
-        let names = self.names.clone();
-        let mut table = Table::new(&names.table, Family::Ipv4);
+        let mut table = Table::new(&self.names.table, Family::Ipv4);
         table.delete();
         let mut batch = table.batch;
-        batch.append(self.static_rules(&names).batch);
+        batch.append(self.static_rules(&self.names).batch);
         self.commit(batch)
     }
 
@@ -165,8 +164,7 @@ impl Firewall {
         if !self.has_antispoofing {
             return Ok(());
         }
-        let names = self.names.clone();
-        let table = antispoofing::table(&names, &self.allowed_ports);
+        let table = antispoofing::table(&self.names, &self.allowed_ports);
         match self.commit(table.batch) {
             Err(error) if is_unsupported(&error) => {
                 tracing::warn!(
@@ -190,8 +188,7 @@ impl Firewall {
         if tunnel_config.peers.as_ref() == Some(&peers) {
             return Ok(());
         }
-        let names = self.names.clone();
-        let mut table = Table::new(&names.table, Family::Ipv4);
+        let mut table = Table::new(&self.names.table, Family::Ipv4);
         tunnel::set_peers(&mut table, &peers);
         tunnel_config.peers = Some(peers);
         // Another program flushed the table: the next publication writes it with these peers.
@@ -200,25 +197,23 @@ impl Firewall {
 
     /// Answers the next packet of each of these ends with a reset.
     pub(crate) fn reset(&mut self, ends: &[ConnectionEnd]) -> Result<(), Error> {
-        let names = self.names.clone();
-        self.commit(self.of_versions(|version| lost_connections::add(&names, version, ends)))
+        self.commit(self.of_versions(|version| lost_connections::add(&self.names, version, ends)))
     }
 
     /// Allows a port of the bridge to send from this address, also to itself through a service.
     pub(crate) fn allow_port(&mut self, port: &str, address: Ipv4Addr) -> Result<(), Error> {
         self.allowed_ports.insert(port.to_string(), address);
-        let names = self.names.clone();
         let mut batch = self.of_versions(|version| {
-            let mut table = Table::new(&names.table, version.into());
+            let mut table = Table::new(&self.names.table, version.into());
             hairpins::add(&mut table, [address].into_iter());
             table
         });
         if self.base_config.new_sandboxes == NewSandboxes::Closed {
             self.policies.undecided.insert(address);
-            batch.append(self.of_versions(|version| policies::add_undecided(&names, version, address)));
+            batch.append(self.of_versions(|version| policies::add_undecided(&self.names, version, address)));
         }
         if self.has_antispoofing {
-            batch.append(antispoofing::allow_port(&names, port, address).batch);
+            batch.append(antispoofing::allow_port(&self.names, port, address).batch);
         }
         match self.commit(batch) {
             // Another program flushed the tables. Writing these two again includes the port, and the next publication
@@ -238,8 +233,7 @@ impl Firewall {
         if !self.has_antispoofing {
             return Ok(());
         }
-        let names = self.names.clone();
-        ignore_not_found(self.commit(antispoofing::revoke_port(&names, port, address).batch))
+        ignore_not_found(self.commit(antispoofing::revoke_port(&self.names, port, address).batch))
     }
 
     /// Deletes all tables; succeeds if they do not exist.

@@ -14,8 +14,7 @@ use crate::{
 
 impl Firewall {
     pub(super) fn write_policy_rules(&mut self, version: IpVersion) -> Result<(), Error> {
-        let names = self.names.clone();
-        match self.commit(policies::static_rules(&names, version).batch) {
+        match self.commit(policies::static_rules(&self.names, version).batch) {
             // Another version wrote the table. It stays in force until the first policies replace it.
             Err(error) if error.refusal() == Some(Errno::EXIST) => Ok(()),
             other => other,
@@ -24,16 +23,15 @@ impl Firewall {
 
     /// Creates the table of policies for IPv6. Sandboxes of a version without it are closed until the first policies.
     pub(super) fn open_ipv6_policies(&mut self) -> Result<(), Error> {
-        let names = self.names.clone();
         let chains = chains::list(&mut self.socket, Family::Ipv6)?;
-        let exists = chains.iter().any(|chain| chain.table == names.policy_table);
+        let exists = chains.iter().any(|chain| chain.table == self.names.policy_table);
         self.write_policy_rules(IpVersion::V6)?;
         if exists || self.base_config.new_sandboxes == NewSandboxes::Open {
             return Ok(());
         }
         let mut batch = Batch::new();
         for sandbox in self.allowed_ports.values() {
-            batch.append(policies::add_undecided(&names, IpVersion::V6, *sandbox).batch);
+            batch.append(policies::add_undecided(&self.names, IpVersion::V6, *sandbox).batch);
         }
         self.commit(batch)
     }
@@ -51,10 +49,9 @@ impl Firewall {
         let known = self.policies.policies.take().filter(|_| !self.policies.is_damaged);
         let before = std::mem::replace(&mut self.policies.undecided, undecided);
         if let Some(old) = known {
-            let names = self.names.clone();
             let after = (new, &self.policies.undecided);
             let changes =
-                self.of_versions(|version| policies::changes(&names, version, (&old, &before), after));
+                self.of_versions(|version| policies::changes(&self.names, version, (&old, &before), after));
             match self.commit(changes) {
                 Ok(()) => {
                     let rules = |policies: &Policies| -> Vec<_> {
@@ -83,11 +80,11 @@ impl Firewall {
         if !std::mem::take(&mut self.policies.is_damaged) {
             return Ok(());
         }
-        let names = self.names.clone();
         let none = Policies::default();
         let policies = self.policies.policies.as_ref().unwrap_or(&none);
         let undecided = &self.policies.undecided;
-        let tables = self.of_versions(|version| policies::replacement(&names, version, policies, undecided));
+        let tables =
+            self.of_versions(|version| policies::replacement(&self.names, version, policies, undecided));
         let written = self.commit(tables);
         self.policies.is_damaged |= written.is_err();
         written

@@ -69,7 +69,7 @@ impl Due {
 
     fn execute(self, host: &Host) {
         if !self.returned.is_empty() {
-            match host.reset_returned(&self.returned) {
+            match host.network.reset_returned(&self.returned) {
                 Ok(count) => tracing::debug!(count, "reset connections with hosts that answer again"),
                 Err(error) => {
                     tracing::warn!(
@@ -80,7 +80,7 @@ impl Due {
             }
         }
         if !self.abandoned.is_empty() {
-            match host.abandon(&self.abandoned) {
+            match host.network.abandon(&self.abandoned) {
                 Ok(0) => {}
                 Ok(count) => tracing::info!(count, "dropped connections with unreachable hosts"),
                 Err(error) => {
@@ -88,7 +88,7 @@ impl Due {
                 }
             }
         }
-        host.forget_dropped(&self.forgotten);
+        host.network.forget_dropped(&self.forgotten);
     }
 }
 
