@@ -88,8 +88,8 @@ pub(crate) struct Source<'a> {
     pub files: &'a EtcFiles,
     pub values: &'a ContainerValues,
     pub network_namespace: &'a Path,
-    /// The host id of the container's root. The other ids of its user namespace follow. 0: all ids are those of the host.
-    /// `None`: the container has the host's user namespace.
+    /// The host id of the container's root. The other ids of its user namespace follow. 0: all ids are those of the
+    /// host. `None`: the container has the host's user namespace.
     pub first_host_id: Option<u32>,
     pub seccomp: LinuxSeccomp,
 }

@@ -114,7 +114,8 @@ impl Store {
         Ok(Some(file.metadata().at("look at", &pushed)?.len()))
     }
 
-    /// Removes the parts and interrupted uploads that are old at `now`, a time of the wall clock that the caller trusts.
+    /// Removes the parts and interrupted uploads that are old at `now`, a time of the wall clock that the caller
+    /// trusts.
     pub fn remove_old_parts(&self, now: SystemTime) -> Result<(), IoError> {
         self.inner.remove_old_parts(now)
     }

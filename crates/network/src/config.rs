@@ -8,7 +8,8 @@ use crate::{PublicKey, Subnet};
 #[derive(Debug, Clone)]
 pub struct Config {
     /// The prefix of everything that the network creates: the bridge `<name>0`, the tunnels `<name>-vxlan` and
-    /// `<name>-wg`, the firewall tables `<name>` and link groups. At most eight lower-case letters, digits and dashes, starting with a letter.
+    /// `<name>-wg`, the firewall tables `<name>` and link groups. At most eight lower-case letters, digits and dashes,
+    /// starting with a letter.
     pub name: String,
     /// The subnet of the sandboxes; the bridge has its first address.
     pub subnet: Subnet,
@@ -40,8 +41,8 @@ impl Overlay {
     /// The UDP port to which hosts send the packets of both kinds of tunnels. It is not the standard port of VXLAN or
     /// WireGuard, which other programs use.
     pub const PORT: u16 = 7_480;
-    /// The UDP port on which the kernel expects VXLAN packets while WireGuard has the other one. Nobody sends to it: the
-    /// firewall changes the port of packets that have arrived (`firewall/tunnel.rs`).
+    /// The UDP port on which the kernel expects VXLAN packets while WireGuard has the other one. Nobody sends to it:
+    /// the firewall changes the port of packets that have arrived (`firewall/tunnel.rs`).
     pub(crate) const VXLAN_PORT_BESIDE_WIREGUARD: u16 = 7_481;
 }
 

@@ -4,8 +4,8 @@
 //! arrive, so a client that never pauses would send to a removed backend for ever. A TCP connection keeps its backend
 //! until it ends, which is intended. However, a connection that ended by a reset is remembered for ten more seconds,
 //! and a new connection from the same client port would inherit its translation. A client that was refused while a port
-//! had no backend would thus be refused again. A connection to a virtual address that this host did not know yet is also
-//! remembered, without a translation. Deleting such entries makes the next packet choose a backend anew.
+//! had no backend would thus be refused again. A connection to a virtual address that this host did not know yet is
+//! also remembered, without a translation. Deleting such entries makes the next packet choose a backend anew.
 //!
 //! The firewall checks only the first packet of a connection. After a change of policies, the entries of connections
 //! that are refused now are deleted too, so that their next packet is checked.
@@ -77,8 +77,8 @@ enum Destination {
     Any,
     Port(u16),
     Address(Ipv4Addr),
-    /// Any IPv6 address. A filter for a single one would return all other flows on many kernels: `ctnetlink_filter_match_tuple`
-    /// inverts the comparison.
+    /// Any IPv6 address. A filter for a single one would return all other flows on many kernels:
+    /// `ctnetlink_filter_match_tuple` inverts the comparison.
     Ipv6,
 }
 
@@ -211,7 +211,8 @@ fn delete(socket: &mut Socket, flow: &Flow) -> Result<(), Error> {
     }
 }
 
-/// Whether the services would now translate the flow differently. A TCP connection that has not ended keeps its backend.
+/// Whether the services would now translate the flow differently. A TCP connection that has not ended keeps its
+/// backend.
 fn is_outdated(
     flow: &Flow,
     protocol: Protocol,

@@ -40,8 +40,8 @@ impl IpVersion {
 
     /// Returns the address of the gateway at the other end of a tunnel.
     ///
-    /// The kernel refuses an IPv6 gateway that it reaches through another link, as while a peer moves from one tunnel to
-    /// another. These gateways therefore have a range that is not routed: `fd77:6861:7266:1::/96`.
+    /// The kernel refuses an IPv6 gateway that it reaches through another link, as while a peer moves from one tunnel
+    /// to another. These gateways therefore have a range that is not routed: `fd77:6861:7266:1::/96`.
     pub(crate) fn tunnel_gateway(self, gateway: Ipv4Addr) -> Vec<u8> {
         let mut octets = self.octets(gateway);
         if self == IpVersion::V6 {
@@ -77,7 +77,8 @@ impl IpVersion {
         Subnet::containing(self.address(octets)?, prefix)
     }
 
-    /// Returns the IPv4 address of the sandbox or gateway with this address. `None` for IPv6 addresses of other networks.
+    /// Returns the IPv4 address of the sandbox or gateway with this address. `None` for IPv6 addresses of other
+    /// networks.
     pub(crate) fn address(self, octets: &[u8]) -> Option<Ipv4Addr> {
         let octets = match self {
             IpVersion::V4 => octets,

@@ -17,8 +17,8 @@
 //! - Published ports and virtual addresses change in one transaction; one that does not change is never unreachable.
 //! - With [`NewSandboxes::Closed`], nobody connects to a sandbox until [`Network::restrict`] has stated who may.
 //!
-//! Sandboxes also have IPv6 addresses, which contain the IPv4 address (`ip.rs`). `firewall/foreign.rs` handles firewalls
-//! of other programs that drop packets of this network.
+//! Sandboxes also have IPv6 addresses, which contain the IPv4 address (`ip.rs`). `firewall/foreign.rs` handles
+//! firewalls of other programs that drop packets of this network.
 
 mod network;
 

@@ -161,7 +161,8 @@ pub(crate) fn configure(
     }
 }
 
-/// Adds static neighbours to a link, if there is IPv6. The firewall drops the messages by which the kernel would find them.
+/// Adds static neighbours to a link, if there is IPv6. The firewall drops the messages by which the kernel would find
+/// them.
 pub(crate) fn add_ipv6_neighbours(
     batch: &mut Batch,
     versions: &[IpVersion],

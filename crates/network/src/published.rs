@@ -59,7 +59,8 @@ pub struct Published {
 }
 
 /// A service's virtual address. Connections of sandboxes to it, on any TCP or UDP port, are distributed over the
-/// backends, with the port unchanged; a backend also answers pings. Without backends, connections are refused immediately.
+/// backends, with the port unchanged; a backend also answers pings. Without backends, connections are refused
+/// immediately.
 ///
 /// No link has the address, and the host itself cannot connect to it. It must lie outside the subnets of all hosts, and
 /// should not belong to a network that sandboxes use.

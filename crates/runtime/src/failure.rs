@@ -82,8 +82,8 @@ impl Failure {
         Failure { errno: Some(libc::EOPNOTSUPP), ..Failure::new(step, subject, reason) }
     }
 
-    /// Whether the failure of a [`crate::Trial`] proves that the host lacks the feature. After any other failure, such as
-    /// a full disk, the answer is still unknown.
+    /// Whether the failure of a [`crate::Trial`] proves that the host lacks the feature. After any other failure, such
+    /// as a full disk, the answer is still unknown.
     pub fn proves_lack_of_support(&self) -> bool {
         self.errno.is_some_and(proves_lack_of_support)
     }

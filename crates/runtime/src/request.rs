@@ -45,7 +45,8 @@ pub enum Rootfs {
 /// A feature to try before containers rely on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trial {
-    /// Id-mapped layers in this directory, for containers with user namespaces, in which a temporary directory is created.
+    /// Id-mapped layers in this directory, for containers with user namespaces, in which a temporary directory is
+    /// created.
     Layers { dir: PathBuf },
     /// A bind mount with the option `idmap`, or `ridmap` if it is recursive.
     Bind { source: PathBuf, recursive: bool },

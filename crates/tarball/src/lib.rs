@@ -29,8 +29,8 @@ use stream::Stream;
 pub enum Rules {
     /// Images and their layers, which digests protect. They are read as by Go's reader, which other image tools use.
     Image,
-    /// Backups of volumes, which replace data and have no digest. Signs of damage are errors: a missing end marker, data
-    /// after it, blank or irregular numbers, and signed checksums. PAX sparse files must have version 1.0.
+    /// Backups of volumes, which replace data and have no digest. Signs of damage are errors: a missing end marker,
+    /// data after it, blank or irregular numbers, and signed checksums. PAX sparse files must have version 1.0.
     Backup,
 }
 

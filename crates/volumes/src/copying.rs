@@ -12,12 +12,12 @@
 //! kernel until it cleans the page.
 //!
 //! So before it lists the files, the source notes the time T and calls syncfs(2). That cleans all pages which were
-//! written before T, and the next write to one of them faults and sets a new ctime. There are two cases for a write after
-//! a file was read:
+//! written before T, and the next write to one of them faults and sets a new ctime. There are two cases for a write
+//! after a file was read:
 //!
 //! - It sets the ctime. The next pass sees another version.
-//! - It goes to a page that became writable after T. Then the ctime was set at that moment, after T. Such a ctime is not
-//!   settled, and the next pass reads the file again, whatever its version is.
+//! - It goes to a page that became writable after T. Then the ctime was set at that moment, after T. Such a ctime is
+//!   not settled, and the next pass reads the file again, whatever its version is.
 //!
 //! `local` subtracts a margin from T for the granularity of the clocks, and for calls of write(2) in progress. All
 //! times are of the file system of the source.
@@ -28,8 +28,8 @@
 //! # What is equal afterwards
 //!
 //! Names, types, contents, holes, hard links, owners, modes, modification times, ACLs, file capabilities, and the
-//! attributes `user.*` and `trusted.*`. Sockets, inode flags (chattr(1)) and space that is reserved but unwritten are not
-//! copied.
+//! attributes `user.*` and `trusted.*`. Sockets, inode flags (chattr(1)) and space that is reserved but unwritten are
+//! not copied.
 //!
 //! # Space
 //!
@@ -141,8 +141,8 @@ impl Copying {
 
     /// Copies what changed since the last pass, and makes it durable. All passes need the same source.
     ///
-    /// After a pass with [`Writers::Stopped`], the target is equal to the source. After an error, the next pass continues
-    /// from what was copied.
+    /// After a pass with [`Writers::Stopped`], the target is equal to the source. After an error, the next pass
+    /// continues from what was copied.
     pub fn pass(&mut self, source: &dyn Source, writers: Writers) -> Result<PassReport, Error> {
         let started = Instant::now();
         self.progress.reset();

@@ -57,7 +57,8 @@ pub struct Attributes {
 /// A file, directory or other object in a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Relative to the volume, without `.` and `..`. Empty for the volume's own directory, which is always listed first.
+    /// Relative to the volume, without `.` and `..`. Empty for the volume's own directory, which is always listed
+    /// first.
     pub path: Vec<u8>,
     pub kind: Kind,
     pub attributes: Attributes,

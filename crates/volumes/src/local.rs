@@ -16,8 +16,8 @@ use crate::tree::{self, Handle, Tree};
 
 /// The difference by which a ctime must be older than a flush to count as settled.
 ///
-/// It covers file systems that store whole seconds, the kernel's coarse clock, and writes in progress: write(2) sets the
-/// ctime before it copies the data.
+/// It covers file systems that store whole seconds, the kernel's coarse clock, and writes in progress: write(2) sets
+/// the ctime before it copies the data.
 const MARGIN_SECONDS: i64 = 2;
 /// The size after which a message is sent. A message exceeds it by at most one entry or block.
 const MESSAGE_BYTES: usize = 512 << 10;
@@ -179,8 +179,8 @@ fn size_of_message(entry: &Entry) -> usize {
 /// A timestamp that is earlier than any ctime.
 const NEVER: Time = Time { seconds: i64::MIN, nanoseconds: 0 };
 
-/// Whether a file system sets a new ctime when a clean page of a mapped file is written. tmpfs does not, and network file
-/// systems do it late. On such file systems, every pass compares all files, which is slower but equally correct.
+/// Whether a file system sets a new ctime when a clean page of a mapped file is written. tmpfs does not, and network
+/// file systems do it late. On such file systems, every pass compares all files, which is slower but equally correct.
 fn tracks_mapped_writes(magic: impl TryInto<u64>) -> bool {
     // ext2 to ext4, XFS, btrfs, f2fs (statfs(2)).
     const KNOWN: [u64; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];

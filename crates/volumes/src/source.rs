@@ -1,13 +1,14 @@
 //! The two operations by which a volume is copied: list all entries, and read the blocks that differ.
 //!
 //! [`crate::Directory`] implements them for a local directory. For another node, the caller implements them with two
-//! requests that are answered by streams, and serves them there from a [`crate::Directory`]. Each message is below 2 MiB.
+//! requests that are answered by streams, and serves them there from a [`crate::Directory`]. Each message is below 2
+//! MiB.
 
 use crate::entry::{Entry, Version};
 use crate::error::Error;
 
-/// The size of a block, except for the last one of a file. Databases write pages of 4 to 16 KiB in place: smaller blocks
-/// save bytes after scattered writes, but cost more hashes.
+/// The size of a block, except for the last one of a file. Databases write pages of 4 to 16 KiB in place: smaller
+/// blocks save bytes after scattered writes, but cost more hashes.
 pub const BLOCK_BYTES: u64 = 128 << 10;
 
 /// The BLAKE3 hash of a block.

@@ -7,10 +7,10 @@
 //! MARKS/shop.db-data.1.ID   the mark of a directory that was created
 //! ```
 //!
-//! Administrators may mount a disk at ROOT. If it is missing after a reboot, an empty directory must not silently replace
-//! the data. So each directory has a durable mark on another disk, and a marked directory that does not exist is an
-//! error. While all marked directories are missing, no other directory is created either, because it would be hidden once
-//! the disk is mounted.
+//! Administrators may mount a disk at ROOT. If it is missing after a reboot, an empty directory must not silently
+//! replace the data. So each directory has a durable mark on another disk, and a marked directory that does not exist
+//! is an error. While all marked directories are missing, no other directory is created either, because it would be
+//! hidden once the disk is mounted.
 
 mod deletion;
 mod limit;
@@ -71,8 +71,8 @@ pub struct VolumeStore {
 }
 
 impl VolumeStore {
-    /// Opens the directories below `root`, with their marks in `marks`, and continues interrupted removals. `marks` must
-    /// be on a disk that is always mounted.
+    /// Opens the directories below `root`, with their marks in `marks`, and continues interrupted removals. `marks`
+    /// must be on a disk that is always mounted.
     pub fn open(root: &Path, marks: &Path) -> Result<VolumeStore, Error> {
         make_private(root)?;
         make_private(marks)?;

@@ -71,7 +71,8 @@ impl Target {
         Ok(true)
     }
 
-    /// Removes the entries of a directory for which `is_kept` is false. It gets the path, and whether it is a directory.
+    /// Removes the entries of a directory for which `is_kept` is false. It gets the path, and whether it is a
+    /// directory.
     pub(crate) fn remove_others(
         &self,
         directory: &[u8],

@@ -61,8 +61,8 @@ impl Tree {
         }
     }
 
-    /// Visits the root and everything below it, each directory immediately before its content. Returns the path of an entry
-    /// that was removed or renamed during the walk, if there was one.
+    /// Visits the root and everything below it, each directory immediately before its content. Returns the path of an
+    /// entry that was removed or renamed during the walk, if there was one.
     ///
     /// Only one directory is open at a time, so the depth of the tree is not limited by open files.
     pub(crate) fn walk(

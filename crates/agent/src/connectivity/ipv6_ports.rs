@@ -1,9 +1,9 @@
 //! Accepts IPv6 connections to published ports whose replicas listen on IPv4 addresses only.
 //!
-//! The firewall sends IPv6 connections to replicas that accept them. The kernel cannot translate between the two versions
-//! for others, nor send the host's own connections to `::1` anywhere else. This task therefore listens on the IPv6
-//! addresses of the host, and forwards each connection to the published port at 127.0.0.1. Replicas see the host as the
-//! client, and the connections end with the agent.
+//! The firewall sends IPv6 connections to replicas that accept them. The kernel cannot translate between the two
+//! versions for others, nor send the host's own connections to `::1` anywhere else. This task therefore listens on the
+//! IPv6 addresses of the host, and forwards each connection to the published port at 127.0.0.1. Replicas see the host
+//! as the client, and the connections end with the agent.
 //!
 //! Connections of a host to itself pass every network policy. A port whose service restricts its callers is therefore
 //! not opened.

@@ -1,5 +1,5 @@
-//! Applies network policies, published ports, virtual addresses, names and the overlay network to this host, and reports to the core when
-//! they are in effect.
+//! Applies network policies, published ports, virtual addresses, names and the overlay network to this host, and
+//! reports to the core when they are in effect.
 //!
 //! Only the latest configuration matters; older ones that were not applied yet are skipped. The same configuration is
 //! applied again periodically, because other programs flush firewall rules and remove links. This costs little if

@@ -1,5 +1,5 @@
-//! Monitors a running container: reports its exit, and until then its limits, the size of its writable layer and the ports
-//! that it opens for IPv6.
+//! Monitors a running container: reports its exit, and until then its limits, the size of its writable layer and the
+//! ports that it opens for IPv6.
 
 use std::time::Duration;
 

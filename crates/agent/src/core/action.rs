@@ -26,8 +26,8 @@ pub enum Action {
     /// Write the changes to the ledger, durably.
     Save(Vec<Change>),
     /// Store the directory, connect the overlay network with its nodes, enforce the network policies, and replace all
-    /// published ports with `ports`, and the names and virtual addresses with those of `services`. Answered by `Balanced`
-    /// when all of this is in effect.
+    /// published ports with `ports`, and the names and virtual addresses with those of `services`. Answered by
+    /// `Balanced` when all of this is in effect.
     Balance {
         serial: u64,
         ports: Vec<Published>,

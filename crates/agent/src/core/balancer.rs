@@ -184,8 +184,8 @@ fn published<'a>(
     ports.into_iter().map(published).collect()
 }
 
-/// Returns the published ports of services that keep clients at their replicas. The replicas tell the service of a port:
-/// during a rollout, the replicas of an earlier revision can have ports that the service no longer declares.
+/// Returns the published ports of services that keep clients at their replicas. The replicas tell the service of a
+/// port: during a rollout, the replicas of an earlier revision can have ports that the service no longer declares.
 fn ports_with_affinity<'a>(
     replicas: impl Iterator<Item = &'a Replica>,
     directory: &Directory,
@@ -212,7 +212,8 @@ fn ports_with_affinity<'a>(
 
 type Services = BTreeMap<ServiceKey, ServiceEndpoints>;
 
-/// Returns all services with their replicas. Ready replicas of unreachable nodes are only used if a service has no others.
+/// Returns all services with their replicas. Ready replicas of unreachable nodes are only used if a service has no
+/// others.
 fn services<'a>(
     replicas: impl Iterator<Item = &'a Replica>,
     directory: &Directory,

@@ -77,8 +77,9 @@ fn hosts(address: Ipv4Addr, name: &str, extra: &BTreeMap<String, IpAddr>) -> Str
     format!("127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n{address}\t{name}\n{extra}")
 }
 
-/// Returns the file for a replica. Its only resolver is that of the node, which forwards other names to the resolvers of
-/// the host. The domain with the names of its namespace comes first. `search` replaces the search domains of the host.
+/// Returns the file for a replica. Its only resolver is that of the node, which forwards other names to the resolvers
+/// of the host. The domain with the names of its namespace comes first. `search` replaces the search domains of the
+/// host.
 fn resolv_conf(host: &str, resolver: Ipv4Addr, own_names: &str, search: &[String]) -> String {
     let fields = |name: &'static [&str]| {
         let lines = host.lines().map(str::split_whitespace);

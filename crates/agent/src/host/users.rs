@@ -124,8 +124,8 @@ impl MappingPolicy {
         Ok(self.support.get_or_init(|| support).clone())
     }
 
-    /// Returns the mapping of a replica. `users` are the users of its containers. After an error, the replica has to wait
-    /// and ask again.
+    /// Returns the mapping of a replica. `users` are the users of its containers. After an error, the replica has to
+    /// wait and ask again.
     pub(super) fn users(
         &self,
         attempt: impl Fn(&Trial) -> Result<(), StartError>,

@@ -21,8 +21,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 impl Host {
     /// Adds the directories of a container's volumes to its mounts. Returns notes for users.
     ///
-    /// New volumes start with the files that the image has there, as in Docker. They belong to the user of the container,
-    /// or if that is root, to the owner of the image's directory: the program may change to that user.
+    /// New volumes start with the files that the image has there, as in Docker. They belong to the user of the
+    /// container, or if that is root, to the owner of the image's directory: the program may change to that user.
     pub(super) fn container_volumes(
         &self,
         assignment: &Assignment,
@@ -163,7 +163,8 @@ impl Host {
         self.runtime.running_with(is_copy)
     }
 
-    /// Returns the directory of a copy as the source of a pass. The last pass is refused while a container runs with it.
+    /// Returns the directory of a copy as the source of a pass. The last pass is refused while a container runs with
+    /// it.
     pub(crate) fn open_source(
         &self,
         key: &VolumeKey,

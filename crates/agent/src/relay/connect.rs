@@ -1,5 +1,5 @@
-//! Connects a user to a TCP port of a replica. The port need not be published, and the program can listen on the loopback
-//! address only.
+//! Connects a user to a TCP port of a replica. The port need not be published, and the program can listen on the
+//! loopback address only.
 
 use std::{
     net::{Ipv4Addr, SocketAddr, TcpStream},

@@ -32,7 +32,8 @@ fn key(wire: Option<v1::VolumeKey>) -> Result<VolumeKey, StreamError> {
     wire.try_into().map_err(|error: proto::DecodeError| failed(error.to_string()))
 }
 
-/// Runs work that waits for a client on a thread of its own, because the async runtime has few threads for blocking work.
+/// Runs work that waits for a client on a thread of its own, because the async runtime has few threads for blocking
+/// work.
 fn spawn(
     name: &str,
     work: impl FnOnce() -> Result<(), String> + Send + 'static,

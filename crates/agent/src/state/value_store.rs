@@ -1,8 +1,9 @@
-//! The values of configs and secrets that replicas on this node use. They are stored, so that replicas can start without
-//! a server, also after a reboot.
+//! The values of configs and secrets that replicas on this node use. They are stored, so that replicas can start
+//! without a server, also after a reboot.
 //!
-//! `values/` has one file per content, encrypted with the key in `values.key`. So no value is in plain text on the disk,
-//! and wiping the key makes all of them unreadable. The key is on the same disk, because the node has to start alone.
+//! `values/` has one file per content, encrypted with the key in `values.key`. So no value is in plain text on the
+//! disk, and wiping the key makes all of them unreadable. The key is on the same disk, because the node has to start
+//! alone.
 
 use std::{
     collections::BTreeSet,

@@ -1,7 +1,7 @@
 //! The node's inventory of volumes: its directories, and its history on disk (`model::volume_inventory`).
 //!
-//! The file has a line `node ID`, and then a line `DIRECTORY GENERATION` for each volume. The history of another node id
-//! is ignored, because it can be that of another cluster.
+//! The file has a line `node ID`, and then a line `DIRECTORY GENERATION` for each volume. The history of another node
+//! id is ignored, because it can be that of another cluster.
 
 use std::{
     collections::BTreeMap,

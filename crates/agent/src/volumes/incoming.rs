@@ -6,8 +6,8 @@
 //! A copy that cannot succeed (see `pace`) reports its failure and frees its space without waiting for the leader.
 //!
 //! The order can be out of date, for example after the restore of a cluster. So a copy that a replica has used is never
-//! changed. A new leader can also repeat the last pass of a complete copy, and make it the current one at the same time.
-//! So such a copy stays complete unless the source sends other content.
+//! changed. A new leader can also repeat the last pass of a complete copy, and make it the current one at the same
+//! time. So such a copy stays complete unless the source sends other content.
 
 mod pace;
 

@@ -121,8 +121,8 @@ impl Dialogue {
                 self.leased_until = Some(until);
                 self.send(Event::LeaseRenewed { until })
             }
-            // nodes NODE=PORT[+ipv6][/SERVICE]...: each of these other nodes has a ready replica behind the published port. The
-            // named services have session affinity.
+            // nodes NODE=PORT[+ipv6][/SERVICE]...: each of these other nodes has a ready replica behind the published
+            // port. The named services have session affinity.
             "nodes" => {
                 let nodes: BTreeMap<_, _> = rest.iter().map(|text| node(text)).collect();
                 let replicas = nodes.values().flat_map(|node| &node.replicas);

@@ -28,8 +28,8 @@ pub enum Subject<'z> {
 /// Finds the subject of a name. `labels` are in lower case; `namespace` is that of the caller.
 ///
 /// Names of services are recognized in the domain of the cluster and as short names, because musl, Go and Java do not
-/// always apply search domains. A short name belongs to the cluster only if the service exists. Other names of one label
-/// do not exist: they are never forwarded.
+/// always apply search domains. A short name belongs to the cluster only if the service exists. Other names of one
+/// label do not exist: they are never forwarded.
 pub fn find<'z>(zone: &'z Zone, namespace: &str, labels: &[&str]) -> Subject<'z> {
     if let Some(address) = reverse_address(labels) {
         return zone.owner(address).map_or(Subject::Foreign, Subject::Address);

@@ -19,10 +19,10 @@
 //! Packets between sandboxes of one host pass these chains too, because sandboxes have a route to each other through
 //! the bridge's address. Replies are therefore translated back, and backends see the client's own address.
 //!
-//! With an overlay, [`super::tunnel`] adds rules for the tunnels, the chain `ports`, and sets of the hosts at their other
-//! ends. The map `services` leads from protocol and port to the chain of a service; the set `refused` contains the
-//! services without backends. Both belong to [`super::services`]. [`super::virtual_addresses`], [`super::resolver`],
-//! [`super::hairpins`] and [`super::lost_connections`] explain their rules and sets.
+//! With an overlay, [`super::tunnel`] adds rules for the tunnels, the chain `ports`, and sets of the hosts at their
+//! other ends. The map `services` leads from protocol and port to the chain of a service; the set `refused` contains
+//! the services without backends. Both belong to [`super::services`]. [`super::virtual_addresses`],
+//! [`super::resolver`], [`super::hairpins`] and [`super::lost_connections`] explain their rules and sets.
 
 use std::net::Ipv4Addr;
 
@@ -73,8 +73,8 @@ impl BaseConfig {
     }
 }
 
-/// Returns the table of a network with new static chains. Services are not changed. `sandboxes` are the addresses of all
-/// sandboxes of this host.
+/// Returns the table of a network with new static chains. Services are not changed. `sandboxes` are the addresses of
+/// all sandboxes of this host.
 pub(super) fn static_rules<'a>(
     names: &'a Names,
     base_config: &BaseConfig,

@@ -1,9 +1,9 @@
 //! The buckets of services with session affinity: which backend serves the clients of which address.
 //!
-//! The kernel hashes the address of a client to one of [`BUCKETS`] buckets, and each bucket leads to a backend. Rendezvous
-//! hashing fills the buckets: every backend has a score for every bucket, and the highest one wins. Each host computes the
-//! same buckets from the same backends, without any state. A backend that is added only takes buckets, and one that is
-//! removed only leaves its own, so all other clients keep their backend.
+//! The kernel hashes the address of a client to one of [`BUCKETS`] buckets, and each bucket leads to a backend.
+//! Rendezvous hashing fills the buckets: every backend has a score for every bucket, and the highest one wins. Each
+//! host computes the same buckets from the same backends, without any state. A backend that is added only takes
+//! buckets, and one that is removed only leaves its own, so all other clients keep their backend.
 //!
 //! Hosts of different versions must agree, so [`BUCKETS`], [`SEED`] and [`score`] never change.
 
@@ -26,8 +26,8 @@ pub(super) fn buckets(backends: &[Backend]) -> Vec<Backend> {
     (0..BUCKETS).map(best).collect()
 }
 
-/// Returns the score of a backend for a bucket: the finalizer of SplitMix64. It ignores the port, so that a client finds
-/// the same replica at all ports of a service and at its virtual address.
+/// Returns the score of a backend for a bucket: the finalizer of SplitMix64. It ignores the port, so that a client
+/// finds the same replica at all ports of a service and at its virtual address.
 fn score(address: Ipv4Addr, bucket: u32) -> u64 {
     let mut x = (u64::from(u32::from(address)) << 32 | u64::from(bucket)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,8 +1,8 @@
 //! The static rules for IPv6, in a table `ip6 <name>`.
 //!
-//! Its chains have the names and purposes of those for IPv4 ([`super::base`]). It has no rules for DNS, because sandboxes
-//! send their queries over IPv4. The host's own connections to a published port at `::1` are not translated, because
-//! packets from `::1` cannot leave the host.
+//! Its chains have the names and purposes of those for IPv4 ([`super::base`]). It has no rules for DNS, because
+//! sandboxes send their queries over IPv4. The host's own connections to a published port at `::1` are not translated,
+//! because packets from `::1` cannot leave the host.
 
 use std::net::Ipv4Addr;
 
@@ -24,8 +24,8 @@ const LOST_CONNECTIONS_ID: u32 = 3;
 const VIRTUAL_SERVICES_ID: u32 = 4;
 const VIRTUAL_ADDRESSES_ID: u32 = 5;
 
-/// Returns the table with new static chains. Services are not changed. `sandboxes` are the addresses of all sandboxes of
-/// this host.
+/// Returns the table with new static chains. Services are not changed. `sandboxes` are the addresses of all sandboxes
+/// of this host.
 pub(super) fn static_rules<'a>(
     names: &'a Names,
     base_config: &BaseConfig,

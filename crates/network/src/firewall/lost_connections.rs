@@ -1,8 +1,8 @@
 //! Resets connections between this host and one that was unreachable.
 //!
-//! The set `lost_connections` contains their ends. conntrack has forgotten these connections, so the next packet of such
-//! an end counts as a new connection, and is refused with a reset before it is translated. This does not depend on the
-//! load balancer, which continues to use the replicas on an unreachable host if a service has no others. The module
+//! The set `lost_connections` contains their ends. conntrack has forgotten these connections, so the next packet of
+//! such an end counts as a new connection, and is refused with a reset before it is translated. This does not depend on
+//! the load balancer, which continues to use the replicas on an unreachable host if a service has no others. The module
 //! `network/lost_hosts.rs` describes the whole sequence.
 //!
 //! An end may open another connection from the same port at once: its `SYN` passes, and later packets belong to a

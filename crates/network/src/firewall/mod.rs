@@ -1,5 +1,5 @@
-//! The firewall of a network: nf_tables tables for routed packets and for network policies, each for both versions of IP,
-//! and one for the bridge.
+//! The firewall of a network: nf_tables tables for routed packets and for network policies, each for both versions of
+//! IP, and one for the bridge.
 //!
 //! All changes are nfnetlink batches. A batch takes microseconds, whereas running nft(8) takes milliseconds and
 //! requires that program on the host. Start at [`Firewall::publish`]; [`base`] has the static rules.
@@ -76,7 +76,8 @@ pub(crate) struct Firewall {
 impl Firewall {
     /// Writes the static rules. Services that an earlier process published keep working.
     ///
-    /// `versions` are those that sandboxes should have. [`Firewall::versions`] returns those that the kernel can filter.
+    /// `versions` are those that sandboxes should have. [`Firewall::versions`] returns those that the kernel can
+    /// filter.
     pub(crate) fn open(
         names: &Names,
         versions: &'static [IpVersion],

@@ -1,5 +1,5 @@
-//! Firewall rules of network policies, in tables of their own: `ip <name>-policy`, and `ip6 <name>-policy` with the same
-//! sets.
+//! Firewall rules of network policies, in tables of their own: `ip <name>-policy`, and `ip6 <name>-policy` with the
+//! same sets.
 //!
 //! | chain         | purpose |
 //! |---------------|---------|
@@ -13,12 +13,12 @@
 //! ends changes only elements of these sets. Packets of the host itself do not pass the hook forward, so its probes
 //! always reach sandboxes.
 //!
-//! `leaving` comes before the translation of virtual addresses, so that a refusal has the address that the caller knows.
-//! With br_netfilter, the kernel would not translate the address of a reset that `arriving` sends.
+//! `leaving` comes before the translation of virtual addresses, so that a refusal has the address that the caller
+//! knows. With br_netfilter, the kernel would not translate the address of a reset that `arriving` sends.
 //!
-//! New sandboxes are in the set `undecided` until policies mention them: packets to them are dropped. The set is checked
-//! first. A packet that passes while a transaction moves an address from there to `guarded` therefore finds one of the
-//! two.
+//! New sandboxes are in the set `undecided` until policies mention them: packets to them are dropped. The set is
+//! checked first. A packet that passes while a transaction moves an address from there to `guarded` therefore finds one
+//! of the two.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

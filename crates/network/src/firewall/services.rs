@@ -1,8 +1,9 @@
 //! Services in the firewall: each has a chain with one rule that distributes its connections over backends.
 //!
 //! A service is a published port of the host or a virtual address. The map `services` leads from `protocol . port` to
-//! `goto <chain>`, and the map `virtual_services` does so from a virtual address. The chain contains `dnat to numgen inc
-//! mod N map {...}`, or with session affinity `dnat to jhash ip saddr mod N map {...}` ([`super::buckets`]).
+//! `goto <chain>`, and the map `virtual_services` does so from a virtual address. The chain contains
+//! `dnat to numgen inc mod N map {...}`, or with session affinity `dnat to jhash ip saddr mod N map {...}`
+//! ([`super::buckets`]).
 //!
 //! A chain never changes. A change of backends first creates new chains, which no packet reaches yet. Then one
 //! transaction switches the maps to them. The old chains are deleted some time later ([`Retired`]).

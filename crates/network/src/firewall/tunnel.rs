@@ -1,8 +1,8 @@
 //! Firewall rules of the tunnels to other hosts.
 //!
 //! VXLAN has no authentication, so both the outer and the inner packets are filtered. Outer packets must come from the
-//! address of a peer that does not encrypt. Inner packets must have a source address that is routed into the tunnel, and
-//! a destination in our subnet. Sandboxes of this host cannot send VXLAN packets themselves: peers would trust them
+//! address of a peer that does not encrypt. Inner packets must have a source address that is routed into the tunnel,
+//! and a destination in our subnet. Sandboxes of this host cannot send VXLAN packets themselves: peers would trust them
 //! because of the host's address. WireGuard authenticates its packets; their contents pass the same rules.
 
 use std::net::Ipv4Addr;
@@ -90,8 +90,8 @@ pub(super) fn refuse(table: &mut Table<'_>, names: &Names, version: IpVersion) {
     table.rule("refuse", unwrapped().drop());
 }
 
-/// Adds the chain `ports`, which moves VXLAN packets to the port on which the kernel expects them while WireGuard has the
-/// one to which they were sent.
+/// Adds the chain `ports`, which moves VXLAN packets to the port on which the kernel expects them while WireGuard has
+/// the one to which they were sent.
 pub(super) fn move_ports(table: &mut Table<'_>, tunnel_config: &TunnelConfig) {
     table.base_chain("ports", Hook { chain_type: "filter", number: INPUT, priority: AFTER_FILTERS });
     let moved = wrapped(&tunnel_config.overlay).source_in(MOVED_PEERS);

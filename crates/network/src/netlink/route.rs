@@ -85,8 +85,8 @@ fn route_header(version: IpVersion, prefix: u8, flags: u32) -> [u8; 12] {
     bytes
 }
 
-/// Adds a route to `subnet` through a tunnel, or replaces the existing one. `source`, an address of this namespace, is the
-/// default source address.
+/// Adds a route to `subnet` through a tunnel, or replaces the existing one. `source`, an address of this namespace, is
+/// the default source address.
 pub(crate) fn put_tunnel_route(
     batch: &mut Batch,
     version: IpVersion,

@@ -200,8 +200,8 @@ fn header(command: u8) -> [u8; 4] {
 }
 
 fn write(message: &mut Attributes<'_>, change: &Change) {
-    /// An idle connection is refreshed this often, so that firewalls between the hosts do not forget it. The kernel sends
-    /// the first packet when this is set.
+    /// An idle connection is refreshed this often, so that firewalls between the hosts do not forget it. The kernel
+    /// sends the first packet when this is set.
     const KEEPALIVE_SECONDS: u16 = 25;
     match change {
         Change::Put(peer) => {

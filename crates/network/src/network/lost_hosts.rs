@@ -6,8 +6,8 @@
 //!    reset.
 //! 4. A [`crate::challenge`] makes ends that only wait send such a packet.
 //!
-//! Packets can be lost, so callers repeat this. When the host answers again, steps 2 and 4 are repeated for both ends. A
-//! host that was only paused still has its own. If this host was the one without a network, clients that reached the
+//! Packets can be lost, so callers repeat this. When the host answers again, steps 2 and 4 are repeated for both ends.
+//! A host that was only paused still has its own. If this host was the one without a network, clients that reached the
 //! other one through a published port of this host have not received the first reset.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -79,9 +79,9 @@ impl Network {
     }
 }
 
-/// Returns the flows that a publication may have made outdated: UDP flows of services that lost a backend, and all flows
-/// of services that had none. Each listing takes milliseconds, and a busy port has a hundred thousand TCP flows, so
-/// listing more at each change would delay a rollout.
+/// Returns the flows that a publication may have made outdated: UDP flows of services that lost a backend, and all
+/// flows of services that had none. Each listing takes milliseconds, and a busy port has a hundred thousand TCP flows,
+/// so listing more at each change would delay a rollout.
 fn affected_flows(publication: Publication) -> Vec<Scope> {
     let of = |protocol, services: &[Service]| -> Vec<Scope> {
         services.iter().filter_map(|service| Scope::of(*service, protocol)).collect()

@@ -1,8 +1,8 @@
 //! The overlay, which connects the sandboxes of all hosts over the network that the hosts share.
 //!
 //! A packet for a sandbox on another host leaves its own sandbox through the bridge and is routed into a tunnel. It
-//! arrives at the host with the matching subnet, which routes it over its bridge. The hosts are thus connected by routes
-//! and do not share one Ethernet segment: there are no broadcasts between them and no address discovery.
+//! arrives at the host with the matching subnet, which routes it over its bridge. The hosts are thus connected by
+//! routes and do not share one Ethernet segment: there are no broadcasts between them and no address discovery.
 //!
 //! There are two tunnels. [`encrypted`] is WireGuard, for peers with a key. [`vxlan`] is for all others: hosts whose
 //! kernel has no WireGuard, and those with an earlier version of this crate. It is neither encrypted nor authenticated,
@@ -112,9 +112,9 @@ pub(crate) struct LocalEnd<'a> {
 
 /// Creates the tunnels with exactly these peers, and deletes those without peers.
 ///
-/// A peer that moves to another tunnel always has a route: without one, its packets would leave through the default route
-/// of the host. Only when this host stops to encrypt, there are none for some milliseconds, because VXLAN needs the port
-/// first.
+/// A peer that moves to another tunnel always has a route: without one, its packets would leave through the default
+/// route of the host. Only when this host stops to encrypt, there are none for some milliseconds, because VXLAN needs
+/// the port first.
 pub(crate) fn connect(
     socket: &mut Socket,
     encryption: Option<(&EncryptedTunnel, &Encryption)>,

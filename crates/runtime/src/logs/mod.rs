@@ -84,8 +84,8 @@ fn open_chain(path: &Path) -> Result<Vec<LogFile>, LogError> {
     open_steady_chain(|number| LogFile::open(&numbered(path, number)))
 }
 
-/// Lists the files until none was created meanwhile: a file that is newer than those already listed would be in the wrong
-/// place. `open` returns the file that has this number at the moment.
+/// Lists the files until none was created meanwhile: a file that is newer than those already listed would be in the
+/// wrong place. `open` returns the file that has this number at the moment.
 fn open_steady_chain(
     mut open: impl FnMut(u32) -> Result<Option<LogFile>, LogError>,
 ) -> Result<Vec<LogFile>, LogError> {

@@ -1,8 +1,8 @@
 //! Ends killed processes that wait for an NFS server that is gone.
 //!
-//! SIGKILL ends a process that reads from such a server, but not one with unwritten data: its end waits until the server
-//! has the data. If the server does not answer, the data is lost, as after a power failure of the node. If it answers,
-//! the process gets the time that it needs.
+//! SIGKILL ends a process that reads from such a server, but not one with unwritten data: its end waits until the
+//! server has the data. If the server does not answer, the data is lost, as after a power failure of the node. If it
+//! answers, the process gets the time that it needs.
 
 use std::collections::BTreeSet;
 use std::fs;

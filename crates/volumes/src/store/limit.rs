@@ -5,7 +5,8 @@
 //! e2fsprogs and quota-tools are run instead.
 //!
 //! The file system counts only entries that were created after the directory got its id. So every directory gets one
-//! while it is empty: before it receives the files of an image, a move or a backup, and whether or not it has a limit yet.
+//! while it is empty: before it receives the files of an image, a move or a backup, and whether or not it has a limit
+//! yet.
 
 use std::fs;
 use std::io;
@@ -115,8 +116,8 @@ impl VolumeStore {
         Ok(project)
     }
 
-    /// Returns an unused project id. It depends on the name, so that the id of a removed volume is not used again while its
-    /// content is being deleted.
+    /// Returns an unused project id. It depends on the name, so that the id of a removed volume is not used again while
+    /// its content is being deleted.
     fn new_project(&self, name: &CopyName) -> Result<u32, Error> {
         let used: Vec<u32> = self.marks.all()?.values().filter_map(|mark| mark.project).collect();
         let mut start = [0; 4];

@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use crate::error::Error;
 
-/// The name of the directory of one copy of a volume, such as `shop.db-data.1.0000000000abc`. It has to be unique on the
-/// node for all time: callers end it with the id of the copy.
+/// The name of the directory of one copy of a volume, such as `shop.db-data.1.0000000000abc`. It has to be unique on
+/// the node for all time: callers end it with the id of the copy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CopyName(String);
 

@@ -1,7 +1,7 @@
 //! Writes through shared mappings, which the kernel does not always record in the ctime.
 //!
-//! These tests run one at a time and in their own program. Any call of syncfs makes the kernel record the next write, so
-//! other tests would hide an error.
+//! These tests run one at a time and in their own program. Any call of syncfs makes the kernel record the next write,
+//! so other tests would hide an error.
 
 #![allow(clippy::unwrap_used)] // Clippy exempts tests, but not the modules of an integration test.
 
@@ -88,8 +88,8 @@ impl Program {
     }
 }
 
-/// Without syncfs before the listing, the write after the page was sent would not set the ctime, and the final pass would
-/// miss it.
+/// Without syncfs before the listing, the write after the page was sent would not set the ctime, and the final pass
+/// would miss it.
 #[test]
 fn writes_to_pages_that_were_writable_before_a_pass_are_found_after_it() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -118,8 +118,8 @@ fn writes_to_pages_that_were_writable_before_a_pass_are_found_after_it() {
     program.stop();
 }
 
-/// A page that becomes writable between syncfs and the listing of its file can change again without a new ctime. So this
-/// ctime must not count as settled.
+/// A page that becomes writable between syncfs and the listing of its file can change again without a new ctime. So
+/// this ctime must not count as settled.
 #[test]
 fn writes_to_pages_that_became_writable_during_a_pass_are_found_after_it() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,7 @@
 //! Drops and resets the connections with lost hosts, in the order in which this was decided.
 //!
-//! Listing the connections of a busy host takes time. Steps that arrive meanwhile are combined, so that the loss of many
-//! hosts needs no more listings than that of one, and a host that returns keeps its new connections.
+//! Listing the connections of a busy host takes time. Steps that arrive meanwhile are combined, so that the loss of
+//! many hosts needs no more listings than that of one, and a host that returns keeps its new connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
