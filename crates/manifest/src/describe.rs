@@ -165,6 +165,11 @@ pub(crate) struct Written {
 }
 
 pub(crate) fn service() -> Via<Record<Written>, ServiceSpec> {
+    static ABOUT_UPDATE: LazyLock<String> = LazyLock::new(|| {
+        let (last, others) = OUTSIDE_TEMPLATE.split_last().expect("there are such fields");
+        let others = others.join("`, `");
+        format!("How replicas are replaced when anything of the spec but `{others}` and `{last}` changes.")
+    });
     let fields = Fields::<Written>::new()
         .stated(
             "replicas",
@@ -178,60 +183,8 @@ pub(crate) fn service() -> Via<Record<Written>, ServiceSpec> {
         .include(container::health(), lens!(spec.template.main))
         .include(container::rights(), lens!(spec.template.main))
         .include(template::lifecycle(), lens!(spec.template))
-        .field(
-            "update",
-            "How replicas are replaced when anything of the spec but `replicas`, `update`, `placement`, `nodeLoss`, `onDrain`, `dependsOn`, `imagePolicy`, `allowFrom`, `sessionAffinity` and `dualStack` changes.",
-            update::shape(),
-            lens!(update),
-        )
-        .field("placement", "The nodes on which replicas may run.", placement::rules(), lens!(spec.placement))
-        .field(
-            "nodeLoss",
-            "When the replicas of a lost node are replaced.",
-            placement::node_loss(),
-            lens!(spec.node_loss),
-        )
-        .field(
-            "onDrain",
-            "What happens to replicas with volumes when their node is drained. `wait`: they stay until `wharf volume move` \
-             moves them, or until the deadline of the drain. `move`: the cluster copies their volumes to another node first.",
-            placement::ON_DRAIN,
-            lens!(spec.on_drain),
-        )
-        .field(
-            "dependsOn",
-            "Services of the same namespace. New replicas start once the rollouts of these services have ended.",
-            List { item: NAME, min: 0, max: 64 },
-            lens!(spec.depends_on),
-        )
-        .field(
-            "imagePolicy",
-            "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: only if the \
-             manifest names another image than before.",
-            OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
-            lens!(spec.image_policy),
-        )
-        .optional(
-            "allowFrom",
-            "Who may connect to the replicas, also through published ports. `[]` allows nobody. Without it, the rules of the \
-             namespace apply, or everybody may connect.",
-            allow_from::rules(),
-            lens!(spec.allow_from),
-        )
-        .field(
-            "sessionAffinity",
-            "How the connections of a client are distributed over the ready replicas. `none`: in turn. `client-address`: all \
-             connections from one address go to the same replica. A change replaces no replica.",
-            OneOf(&[("none", SessionAffinity::None), ("client-address", SessionAffinity::ClientAddress)]),
-            lens!(spec.session_affinity),
-        )
-        .field(
-            "dualStack",
-            "Whether the names of the service also lead to IPv6 addresses. Its programs should listen on `[::]`. A change \
-             replaces no replica.",
-            BOOLEAN,
-            lens!(spec.dual_stack),
-        )
+        .field("update", &ABOUT_UPDATE, update::shape(), lens!(update))
+        .include(settings(), lens!(spec))
         .include(template::other_containers(), lens!(spec.template));
     let base = Written { spec: template::base_service(), update: WrittenPolicy::unset() };
     let about = "The desired state of a service. The fields of its main container are here, too.";
@@ -243,4 +196,61 @@ pub(crate) fn service() -> Via<Record<Written>, ServiceSpec> {
         },
         from: |spec, form| Written { spec: spec.clone(), update: WrittenPolicy::of(spec, form) },
     }
+}
+
+/// The names of the fields of a spec that are not part of the replica template. Changing them replaces no replica.
+pub(crate) static OUTSIDE_TEMPLATE: LazyLock<Vec<&str>> =
+    LazyLock::new(|| ["replicas", "update"].into_iter().chain(settings().names()).collect());
+
+/// Returns the fields outside of the replica template, apart from `replicas` and `update`.
+fn settings() -> Fields<ServiceSpec> {
+    Fields::<ServiceSpec>::new()
+        .field("placement", "The nodes on which replicas may run.", placement::rules(), lens!(placement))
+        .field(
+            "nodeLoss",
+            "When the replicas of a lost node are replaced.",
+            placement::node_loss(),
+            lens!(node_loss),
+        )
+        .field(
+            "onDrain",
+            "What happens to replicas with volumes when their node is drained. `wait`: they stay until `wharf volume move` \
+             moves them, or until the deadline of the drain. `move`: the cluster copies their volumes to another node first.",
+            placement::ON_DRAIN,
+            lens!(on_drain),
+        )
+        .field(
+            "dependsOn",
+            "Services of the same namespace. New replicas start once the rollouts of these services have ended.",
+            List { item: NAME, min: 0, max: 64 },
+            lens!(depends_on),
+        )
+        .field(
+            "imagePolicy",
+            "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: only if the \
+             manifest names another image than before.",
+            OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
+            lens!(image_policy),
+        )
+        .optional(
+            "allowFrom",
+            "Who may connect to the replicas, also through published ports. `[]` allows nobody. Without it, the rules of the \
+             namespace apply, or everybody may connect.",
+            allow_from::rules(),
+            lens!(allow_from),
+        )
+        .field(
+            "sessionAffinity",
+            "How the connections of a client are distributed over the ready replicas. `none`: in turn. `client-address`: all \
+             connections from one address go to the same replica. A change replaces no replica.",
+            OneOf(&[("none", SessionAffinity::None), ("client-address", SessionAffinity::ClientAddress)]),
+            lens!(session_affinity),
+        )
+        .field(
+            "dualStack",
+            "Whether the names of the service also lead to IPv6 addresses. Its programs should listen on `[::]`. A change \
+             replaces no replica.",
+            BOOLEAN,
+            lens!(dual_stack),
+        )
 }

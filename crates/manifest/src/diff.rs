@@ -1,14 +1,14 @@
 //! The differences between two services, by field, as `wharf apply` shows them before it changes anything.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::LazyLock};
 
-use model::{ContainerSpec, Mount, ValueRef};
+use model::{ContainerSpec, Mount, ServiceSpec, ValueRef};
 use serde_json::Value as Json;
 
 use crate::declared::{Declared, DeclaredNamespace, namespace_to_json, to_json};
-use crate::describe::value::SOURCES;
+use crate::describe::{self, OUTSIDE_TEMPLATE, Written, value::SOURCES};
 use crate::errors::Style;
-use crate::shape::Form;
+use crate::shape::{Form, Shape, Via, record::Record};
 use crate::yaml::scalar;
 
 /// A field that was added, changed or removed.
@@ -45,6 +45,15 @@ pub fn diff_namespace(old: Option<DeclaredNamespace<'_>>, new: DeclaredNamespace
     changes.into_iter().map(|change| Change { restarts: false, ..change }).collect()
 }
 
+/// Returns the name of the first field that a manifest would state differently for the two specs. Digests of images and
+/// contents of configs and secrets are not compared.
+pub fn differing_field(a: &ServiceSpec, b: &ServiceSpec) -> Option<String> {
+    static SHAPE: LazyLock<Via<Record<Written>, ServiceSpec>> = LazyLock::new(describe::service);
+    let (a, b) = (SHAPE.write(a, Form::Full), SHAPE.write(b, Form::Full));
+    let mut names = a.as_object()?.keys().chain(b.as_object()?.keys());
+    names.find(|name| a.get(name) != b.get(name)).cloned()
+}
+
 fn differences(before: &Leaves, after: &Leaves) -> Vec<Change> {
     let mut changes = Vec::new();
     for (path, value) in &after.full {
@@ -65,20 +74,9 @@ fn differences(before: &Leaves, after: &Leaves) -> Vec<Change> {
 }
 
 fn change(path: String, old: Option<String>, new: Option<String>) -> Change {
-    let outside = [
-        "spec.replicas",
-        "spec.update",
-        "spec.placement",
-        "spec.nodeLoss",
-        "spec.onDrain",
-        "spec.dependsOn",
-        "spec.imagePolicy",
-        "spec.allowFrom",
-        "spec.sessionAffinity",
-        "spec.dualStack",
-    ];
-    let is_outside = outside.iter().any(|field| path == *field || path.starts_with(&format!("{field}.")));
-    let restarts = path.starts_with("spec.") && !is_outside;
+    let is_outside =
+        |path: &str| OUTSIDE_TEMPLATE.iter().any(|field| path.strip_prefix(field).is_some_and(is_inside));
+    let restarts = path.strip_prefix("spec.").is_some_and(|path| !is_outside(path));
     Change { path, old, new, restarts }
 }
 

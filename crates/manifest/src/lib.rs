@@ -47,7 +47,7 @@ pub use declared::{
     Declared, DeclaredNamespace, DeclaredValues, check, check_namespace, check_values, namespace_to_json,
     to_json, to_yaml, values_to_json,
 };
-pub use diff::{Change, diff, diff_namespace, render_diff};
+pub use diff::{Change, diff, diff_namespace, differing_field, render_diff};
 pub use document::{
     Inputs, MAX_BYTES, Manifest, Manifests, NamespaceManifest, ReadFile, Source, TargetNamespace,
     ValueSetManifest, parse, parse_all, parse_all_in,

@@ -60,6 +60,37 @@ impl ServiceSpec {
         ServiceSpec { template, update, ..self.clone() }
     }
 
+    /// Iterates over the names of the settings that differ in `new`, apart from the number of replicas and the template.
+    /// Events store these names, so all versions of wharf must return the same ones in the same order.
+    pub fn changed_settings(&self, new: &ServiceSpec) -> impl Iterator<Item = &'static str> + use<> {
+        // The pattern names every field, so that a new one does not compile without a name.
+        let ServiceSpec {
+            replicas: _,
+            update,
+            placement,
+            node_loss,
+            depends_on,
+            image_policy,
+            allow_from,
+            on_drain,
+            session_affinity,
+            dual_stack,
+            template: _,
+        } = self;
+        let settings = [
+            (*update != new.update, "update policy"),
+            (*placement != new.placement, "placement"),
+            (*node_loss != new.node_loss, "node loss policy"),
+            (*depends_on != new.depends_on, "dependencies"),
+            (*on_drain != new.on_drain, "`onDrain`"),
+            (*session_affinity != new.session_affinity, "session affinity"),
+            (*dual_stack != new.dual_stack, "`dualStack`"),
+            (*image_policy != new.image_policy, "image policy"),
+            (*allow_from != new.allow_from, "network policy"),
+        ];
+        settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
+    }
+
     /// Returns the feature level that all servers need before the spec can be stored. Nodes need that of the template.
     pub fn needs(&self) -> FeatureLevel {
         // The pattern names every field, so that a new one does not compile without a decision about its level.

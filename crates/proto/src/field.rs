@@ -99,9 +99,16 @@ where
     M::try_from(wire.within(field)?).within(field)
 }
 
-/// Implements both conversions for enums whose variants have the same names in `model` and on the wire.
+/// Implements both conversions for enums whose variants have the same names in `model` and on the wire. The wire value 0
+/// is `Unspecified`, which is an error, unless the list begins with `zero is the default:`.
 macro_rules! same_variants {
-    ($($name:ident { $($variant:ident),* })*) => {$(
+    (zero is the default: $($name:ident $variants:tt)*) => {
+        $(crate::field::same_variants!(@ $name $variants);)*
+    };
+    ($($name:ident $variants:tt)*) => {
+        $(crate::field::same_variants!(@ $name $variants Unspecified);)*
+    };
+    (@ $name:ident { $($variant:ident),* } $($missing:ident)?) => {
         impl From<model::$name> for crate::v1::$name {
             fn from(value: model::$name) -> Self {
                 match value {
@@ -113,11 +120,11 @@ macro_rules! same_variants {
             type Error = crate::error::DecodeError;
             fn try_from(wire: crate::v1::$name) -> Result<Self, Self::Error> {
                 match wire {
-                    crate::v1::$name::Unspecified => Err(crate::error::Problem::Missing.into()),
+                    $(crate::v1::$name::$missing => Err(crate::error::Problem::Missing.into()),)?
                     $(crate::v1::$name::$variant => Ok(model::$name::$variant),)*
                 }
             }
         }
-    )*};
+    };
 }
 pub(crate) use same_variants;

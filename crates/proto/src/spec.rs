@@ -1,8 +1,6 @@
 //! Conversions of service specs and replica templates. Containers are converted in [`crate::container`].
 
-use model::{
-    ImagePolicy, Name, NodeLoss, OnPartition, PlacementRules, ServiceKey, ServiceSpec, SessionAffinity,
-};
+use model::{Name, NodeLoss, PlacementRules, ServiceKey, ServiceSpec};
 
 use crate::{
     error::{DecodeError, Problem, Within},
@@ -16,6 +14,14 @@ field::same_variants! {
     OnFailure { Rollback, Pause, Continue }
     Protocol { Tcp, Udp }
     RestartWhen { Always, OnFailure, Never }
+}
+
+field::same_variants! {
+    zero is the default:
+    ImagePolicy { Always, Keep }
+    SessionAffinity { None, ClientAddress }
+    OnDrain { Wait, Move }
+    OnPartition { Continue, Stop }
 }
 
 impl From<&ServiceKey> for v1::ServiceKey {
@@ -83,63 +89,6 @@ impl From<&PlacementRules> for v1::PlacementRules {
 impl From<v1::PlacementRules> for PlacementRules {
     fn from(wire: v1::PlacementRules) -> Self {
         PlacementRules { nodes: wire.nodes, spread: wire.spread }
-    }
-}
-
-impl From<ImagePolicy> for v1::ImagePolicy {
-    fn from(policy: ImagePolicy) -> Self {
-        match policy {
-            ImagePolicy::Always => v1::ImagePolicy::Always,
-            ImagePolicy::Keep => v1::ImagePolicy::Keep,
-        }
-    }
-}
-
-impl TryFrom<v1::ImagePolicy> for ImagePolicy {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ImagePolicy) -> Result<Self, DecodeError> {
-        Ok(match wire {
-            v1::ImagePolicy::Always => ImagePolicy::Always,
-            v1::ImagePolicy::Keep => ImagePolicy::Keep,
-        })
-    }
-}
-
-impl From<SessionAffinity> for v1::SessionAffinity {
-    fn from(affinity: SessionAffinity) -> Self {
-        match affinity {
-            SessionAffinity::None => v1::SessionAffinity::None,
-            SessionAffinity::ClientAddress => v1::SessionAffinity::ClientAddress,
-        }
-    }
-}
-
-impl TryFrom<v1::SessionAffinity> for SessionAffinity {
-    type Error = DecodeError;
-    fn try_from(wire: v1::SessionAffinity) -> Result<Self, DecodeError> {
-        Ok(match wire {
-            v1::SessionAffinity::None => SessionAffinity::None,
-            v1::SessionAffinity::ClientAddress => SessionAffinity::ClientAddress,
-        })
-    }
-}
-
-impl From<OnPartition> for v1::OnPartition {
-    fn from(on_partition: OnPartition) -> Self {
-        match on_partition {
-            OnPartition::Continue => v1::OnPartition::Continue,
-            OnPartition::Stop => v1::OnPartition::Stop,
-        }
-    }
-}
-
-impl TryFrom<v1::OnPartition> for OnPartition {
-    type Error = DecodeError;
-    fn try_from(wire: v1::OnPartition) -> Result<Self, DecodeError> {
-        Ok(match wire {
-            v1::OnPartition::Continue => OnPartition::Continue,
-            v1::OnPartition::Stop => OnPartition::Stop,
-        })
     }
 }
 

@@ -5,7 +5,7 @@ mod messages;
 use std::collections::BTreeMap;
 
 use model::{
-    CopyId, KeptCopy, Name, NodeId, OnDrain, ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase,
+    CopyId, KeptCopy, Name, NodeId, ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase,
     TransferPurpose, Volume, VolumeCopy, VolumeGeneration, VolumeKey,
 };
 use store::VolumeChange;
@@ -17,25 +17,6 @@ use crate::{
     field,
     v1::{self, volume_change as change, volume_transfer as transfer},
 };
-
-impl From<OnDrain> for v1::OnDrain {
-    fn from(on_drain: OnDrain) -> Self {
-        match on_drain {
-            OnDrain::Wait => v1::OnDrain::Wait,
-            OnDrain::Move => v1::OnDrain::Move,
-        }
-    }
-}
-
-impl TryFrom<v1::OnDrain> for OnDrain {
-    type Error = DecodeError;
-    fn try_from(wire: v1::OnDrain) -> Result<Self, DecodeError> {
-        Ok(match wire {
-            v1::OnDrain::Wait => OnDrain::Wait,
-            v1::OnDrain::Move => OnDrain::Move,
-        })
-    }
-}
 
 /// The copies of a replica's volumes, by the names of the volumes.
 pub(crate) fn copies_to_wire(copies: &BTreeMap<Name, CopyId>) -> BTreeMap<String, u64> {

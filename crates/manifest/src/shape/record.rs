@@ -64,6 +64,10 @@ impl<T: 'static> Fields<T> {
         Fields(Vec::new())
     }
 
+    pub(crate) fn names(&self) -> Vec<&'static str> {
+        self.0.iter().map(|field| field.name).collect()
+    }
+
     /// Adds a field whose default is in the record's base.
     pub(crate) fn field<S: Shape + Send + Sync + 'static>(
         self,
@@ -225,7 +229,7 @@ impl<T: Clone + 'static> Record<T> {
     }
 
     fn check_missing(&self, entries: &[(String, Node)], node: &Node, reader: &mut Reader) {
-        let names: Vec<&str> = self.fields.0.iter().map(|field| field.name).collect();
+        let names = self.fields.names();
         // A misspelt name is reported as unknown, with the right one.
         let is_misspelt =
             |key: &str, name: &str| !self.has_field(key) && suggest::nearest(key, &names) == Some(name);
@@ -271,7 +275,7 @@ impl<T: Clone + 'static> Record<T> {
     }
 
     fn unknown(&self, key: &str, node: &Node, reader: &mut Reader) {
-        let names: Vec<&str> = self.fields.0.iter().map(|field| field.name).collect();
+        let names = self.fields.names();
         let inside = reader.path().to_string();
         let place = if inside.is_empty() { "a manifest".to_owned() } else { format!("`{inside}`") };
         let help = characters::name_fix(key, |name| names.contains(&name))

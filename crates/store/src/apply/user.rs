@@ -27,21 +27,7 @@ impl State {
         }
         let runs = self.revision(&service.key, service.revision).map(|revision| revision.hash);
         let same_template = runs == Some(apply.hash);
-        // Servers below this level ignore a change of `imagePolicy` alone, and all servers must reach the same state.
-        let same_image_policy = service.spec.image_policy == apply.spec.image_policy
-            || self.level < FeatureLevel::IMAGE_POLICY_CHANGES;
-        let same_spec = same_template
-            && same_image_policy
-            && service.spec.replicas == apply.spec.replicas
-            && service.spec.update == apply.spec.update
-            && service.spec.placement == apply.spec.placement
-            && service.spec.node_loss == apply.spec.node_loss
-            && service.spec.depends_on == apply.spec.depends_on
-            && service.spec.allow_from == apply.spec.allow_from
-            && service.spec.on_drain == apply.spec.on_drain
-            && service.spec.session_affinity == apply.spec.session_affinity
-            && service.spec.dual_stack == apply.spec.dual_stack
-            && service.spec.template == apply.spec.template;
+        let same_spec = same_template && self.is_same_spec(&service.spec, &apply.spec);
         let is_same = same_spec && service.labels == apply.labels && service.annotations == apply.annotations;
         // Applying the same manifest retries a failed rollout, because the cause may be outside of the manifest. Older
         // servers do not retry, and all servers must reach the same state, so this depends on the feature level.
@@ -69,6 +55,14 @@ impl State {
         self.start_rollout(next, revision, apply.at);
         let rollout = revision != service.revision;
         Ok((Outcome::Changed { revision, rollout }, Changes::of_service(&key)))
+    }
+
+    fn is_same_spec(&self, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+        // Servers below this level ignore a change of `imagePolicy` alone, and all servers must reach the same state.
+        if self.level < FeatureLevel::IMAGE_POLICY_CHANGES {
+            return *new == ServiceSpec { image_policy: new.image_policy, ..old.clone() };
+        }
+        old == new
     }
 
     fn check_expected(&self, apply: &Apply, existing: Option<&Service>) -> Result<(), Rejected> {
@@ -302,34 +296,9 @@ fn describe_change(old: &ServiceSpec, new: &ServiceSpec, same_template: bool) ->
     if !same_template {
         words.push("new revision".to_owned());
     }
-    if old.update != new.update {
-        words.push("update policy changed".to_owned());
-    }
-    if old.placement != new.placement {
-        words.push("placement changed".to_owned());
-    }
-    if old.node_loss != new.node_loss {
-        words.push("node loss policy changed".to_owned());
-    }
-    if old.depends_on != new.depends_on {
-        words.push("dependencies changed".to_owned());
-    }
-    if old.on_drain != new.on_drain {
-        words.push("`onDrain` changed".to_owned());
-    }
-    if old.session_affinity != new.session_affinity {
-        words.push("session affinity changed".to_owned());
-    }
-    if old.dual_stack != new.dual_stack {
-        words.push("`dualStack` changed".to_owned());
-    }
-    if old.image_policy != new.image_policy {
-        words.push("image policy changed".to_owned());
-    }
-    if old.allow_from != new.allow_from {
-        words.push("network policy changed".to_owned());
-    }
-    words.extend(changed_value_sets(&old.template, &new.template).map(|set| format!("{set} changed")));
+    let changed = old.changed_settings(new).map(str::to_owned);
+    let changed = changed.chain(changed_value_sets(&old.template, &new.template));
+    words.extend(changed.map(|name| format!("{name} changed")));
     if words.is_empty() { "metadata changed".to_owned() } else { words.join(", ") }
 }
 
