@@ -10,9 +10,9 @@
 //! new format version is necessary if older servers would overlook a change and come to a different state than their
 //! peers. It must be written only when every member knows it. Old versions stay readable forever.
 
-use model::{Assignment, FeatureLevel, NodeId, ReplicaTemplate, Settings, Timestamp, Version};
+use model::{Assignment, NodeId, ReplicaTemplate, Timestamp, Version};
 use prost::Message;
-use store::{Command, Objects, State};
+use store::{Command, Objects, State, Stored};
 
 use crate::{
     error::{DecodeError, Problem, Within},
@@ -54,8 +54,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
     let mut objects = 0;
     let decided_at_unix_ms = state.decided_at().map(|at| at.0);
     push(&mut bytes, Record::Begin(record::Begin { version: state.version().0, decided_at_unix_ms }));
-    for object in objects_of(state) {
-        push(&mut bytes, object);
+    for object in state.stored() {
+        push(&mut bytes, record_of(object));
         objects += 1;
     }
     push(&mut bytes, Record::End(record::End { objects }));
@@ -84,51 +84,35 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     Ok(State::restore(Version(begin.version), objects))
 }
 
-fn objects_of(state: &State) -> impl Iterator<Item = Record> {
-    let services = state.services().map(|service| Record::Service((&**service).into()));
-    let revisions = state.all_revisions().map(|(key, revision)| {
-        let (service, revision) = (Some(key.into()), Some((&**revision).into()));
-        Record::Revision(record::KeptRevision { service, revision })
-    });
-    let replicas = state.replicas().map(|replica| Record::Replica((&**replica).into()));
-    let nodes = state.nodes().map(|node| Record::Node((&**node).into()));
-    let events = state.events().map(|event| Record::Event((&**event).into()));
-    let removed = state
-        .removed_nodes()
-        .map(|(node, at)| Record::RemovedNode(record::RemovedNode { node: node.0, at_unix_ms: at.0 }));
-    // Default settings are omitted, as in snapshots from before there were settings.
-    let settings = Some(state.settings()).filter(|settings| **settings != Settings::default());
-    let settings = settings.map(|settings| Record::Settings(settings.into()));
-    let members = state.members().map(|member| Record::Member((&**member).into()));
-    let trust = state.trust().map(|trust| Record::Trust((&**trust).into()));
-    let tokens = state.join_tokens().map(|token| Record::JoinToken((&**token).into()));
-    let level = Some(state.level()).filter(|level| *level != FeatureLevel::FIRST);
-    let level = level.map(|level| Record::Level(record::LevelInUse { level: level.0 }));
-    let access = state.access_tokens().map(|token| Record::AccessToken((&**token).into()));
-    let first = services.chain(revisions).chain(replicas).chain(nodes).chain(events);
-    let images = state.image_names().iter().map(|image| Record::ImageName(image.into()));
-    let logins = state.registry_logins().map(|login| Record::RegistryLogin((&**login).into()));
-    let pushed = state.pushed_images().iter().map(|image| Record::PushedImage((&**image).into()));
-    let sets = state.value_sets().iter().map(|set| Record::ValueSet((&**set).into()));
-    let contents = state.value_sets().contents().map(|content| Record::Content((&**content).into()));
-    let namespaces = state.namespaces().map(|namespace| Record::Namespace((&**namespace).into()));
-    let volumes = state.volumes().iter().map(|volume| Record::Volume((&**volume).into()));
-    let transfers = state.volumes().transfers().map(|transfer| Record::VolumeTransfer((&**transfer).into()));
-    let unwanted = state.volumes().unwanted().map(|copy| Record::UnwantedCopy((&copy).into()));
-    let hosts = members.chain(trust).chain(tokens).chain(access).chain(logins);
-    first
-        .chain(removed)
-        .chain(settings)
-        .chain(hosts)
-        .chain(level)
-        .chain(images)
-        .chain(pushed)
-        .chain(sets)
-        .chain(contents)
-        .chain(namespaces)
-        .chain(volumes)
-        .chain(transfers)
-        .chain(unwanted)
+fn record_of(object: Stored<'_>) -> Record {
+    match object {
+        Stored::Service(service) => Record::Service(service.into()),
+        Stored::Revision(key, revision) => Record::Revision(record::KeptRevision {
+            service: Some(key.into()),
+            revision: Some(revision.into()),
+        }),
+        Stored::Replica(replica) => Record::Replica(replica.into()),
+        Stored::Node(node) => Record::Node(node.into()),
+        Stored::Event(event) => Record::Event(event.into()),
+        Stored::RemovedNode(node, at) => {
+            Record::RemovedNode(record::RemovedNode { node: node.0, at_unix_ms: at.0 })
+        }
+        Stored::Settings(settings) => Record::Settings(settings.into()),
+        Stored::Member(member) => Record::Member(member.into()),
+        Stored::Trust(trust) => Record::Trust(trust.into()),
+        Stored::JoinToken(token) => Record::JoinToken(token.into()),
+        Stored::AccessToken(token) => Record::AccessToken(token.into()),
+        Stored::RegistryLogin(login) => Record::RegistryLogin(login.into()),
+        Stored::Level(level) => Record::Level(record::LevelInUse { level: level.0 }),
+        Stored::ImageName(name, digests) => Record::ImageName((name, digests).into()),
+        Stored::PushedImage(image) => Record::PushedImage(image.into()),
+        Stored::ValueSet(set) => Record::ValueSet(set.into()),
+        Stored::Content(content) => Record::Content(content.into()),
+        Stored::Namespace(namespace) => Record::Namespace(namespace.into()),
+        Stored::Volume(volume) => Record::Volume(volume.into()),
+        Stored::Transfer(transfer) => Record::VolumeTransfer(transfer.into()),
+        Stored::UnwantedCopy(copy) => Record::UnwantedCopy((&copy).into()),
+    }
 }
 
 fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {

@@ -4,10 +4,9 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
 
 use imbl::{OrdMap, OrdSet, Vector};
 use model::{
-    AccessToken, ClusterTrust, Content, Digest, Event, FeatureLevel, JoinToken, Member, MemberId, Name,
-    Namespace, Node, NodeId, Protocol, PushedImage, RegistryLogin, Replica, ReplicaId, ReplicaTemplate,
-    Revision, RevisionNumber, RolloutPhase, Service, ServiceKey, Settings, Slot, Timestamp, TokenId,
-    Transfer, ValueSet, Version, Volume, VolumeCopy,
+    AccessToken, ClusterTrust, Event, FeatureLevel, JoinToken, Member, MemberId, Name, Namespace, Node,
+    NodeId, Protocol, RegistryLogin, Replica, ReplicaId, ReplicaTemplate, Revision, RevisionNumber,
+    RolloutPhase, Service, ServiceKey, Settings, Slot, Timestamp, TokenId, Version,
 };
 
 use crate::{ImageNames, PushedImages, ValueSets, Volumes};
@@ -43,34 +42,6 @@ pub struct State {
     pub(crate) by_node: OrdSet<(NodeId, ReplicaId)>,
     pub(crate) published: OrdMap<(Protocol, u16), ServiceKey>,
     pub(crate) virtual_addresses: OrdSet<Ipv4Addr>,
-}
-
-/// The content of a state without its indexes, as in a snapshot.
-#[derive(Clone, Debug, Default)]
-pub struct Objects {
-    pub services: Vec<Service>,
-    pub revisions: Vec<(ServiceKey, Revision)>,
-    pub replicas: Vec<Replica>,
-    pub nodes: Vec<Node>,
-    pub removed_nodes: Vec<(NodeId, Timestamp)>,
-    pub settings: Settings,
-    /// Oldest first.
-    pub events: Vec<Event>,
-    pub members: Vec<Member>,
-    pub trust: Option<ClusterTrust>,
-    pub join_tokens: Vec<JoinToken>,
-    pub access_tokens: Vec<AccessToken>,
-    pub registry_logins: Vec<RegistryLogin>,
-    pub level: FeatureLevel,
-    pub image_names: Vec<(String, BTreeSet<Digest>)>,
-    pub pushed_images: Vec<PushedImage>,
-    pub value_sets: Vec<ValueSet>,
-    pub contents: Vec<Content>,
-    pub namespaces: Vec<Namespace>,
-    pub volumes: Vec<Volume>,
-    pub transfers: Vec<Transfer>,
-    pub unwanted_copies: Vec<VolumeCopy>,
-    pub decided_at: Option<Timestamp>,
 }
 
 /// The bounds of replica ids, for range queries in the indexes.
@@ -237,48 +208,6 @@ impl State {
     /// Returns the service that publishes a port.
     pub fn published_by(&self, protocol: Protocol, port: u16) -> Option<&ServiceKey> {
         self.published.get(&(protocol, port))
-    }
-
-    /// Restores a state from the objects of a snapshot and builds the indexes.
-    pub fn restore(version: Version, objects: Objects) -> State {
-        let Objects { services, revisions, replicas, nodes, removed_nodes, settings, events, .. } = objects;
-        let Objects { members, trust, join_tokens, access_tokens, registry_logins, .. } = objects;
-        let Objects { volumes, transfers, unwanted_copies, .. } = objects;
-        let Objects { level, image_names, pushed_images, value_sets, contents, decided_at, .. } = objects;
-        let namespaces = objects.namespaces.into_iter();
-        let mut state = State { version, settings, level, decided_at, ..State::default() };
-        for (key, revision) in revisions {
-            state.add_revision(&key, revision);
-        }
-        state.virtual_addresses = services.iter().filter_map(|service| service.virtual_address).collect();
-        // After the revisions, because the index of published ports needs them.
-        for service in services {
-            state.put_service(service);
-        }
-        for replica in replicas {
-            state.put_replica(replica);
-        }
-        state.nodes = nodes.into_iter().map(|node| (node.info.id, Arc::new(node))).collect();
-        state.removed_nodes = removed_nodes.into_iter().collect();
-        state.events = events.into_iter().map(Arc::new).collect();
-        state.image_names = image_names.into_iter().collect();
-        state.pushed_images = pushed_images.into_iter().collect();
-        contents.into_iter().for_each(|content| state.value_sets.insert_content(content));
-        value_sets.into_iter().for_each(|set| state.value_sets.put(set, None));
-        state.namespaces =
-            namespaces.map(|namespace| (namespace.name.clone(), Arc::new(namespace))).collect();
-        let transfer = |transfer: Transfer| (transfer.key.clone(), Arc::new(transfer));
-        state.volumes = Volumes {
-            all: volumes.into_iter().map(|volume| (volume.key.clone(), Arc::new(volume))).collect(),
-            transfers: transfers.into_iter().map(transfer).collect(),
-            unwanted: unwanted_copies.into_iter().map(|copy| (copy.id, copy.node)).collect(),
-        };
-        state.members = members.into_iter().map(|member| (member.id, Arc::new(member))).collect();
-        state.trust = trust.map(Arc::new);
-        registry_logins.into_iter().for_each(|login| state.put_registry_login(login));
-        state.join_tokens = join_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();
-        state.access_tokens = access_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();
-        state
     }
 
     pub(crate) fn put_registry_login(&mut self, login: RegistryLogin) {

@@ -1,0 +1,186 @@
+//! The state as the separate objects of a snapshot, and back.
+//!
+//! Both directions use patterns that name every field, so a new part of the state does not compile until snapshots
+//! contain it.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use model::{
+    AccessToken, ClusterTrust, Content, Digest, Event, FeatureLevel, JoinToken, Member, Namespace, Node,
+    NodeId, PushedImage, RegistryLogin, Replica, Revision, Service, ServiceKey, Settings, Timestamp,
+    Transfer, ValueSet, Version, Volume, VolumeCopy,
+};
+
+use crate::{State, Volumes};
+
+/// One object of a state, to be written into a snapshot.
+#[derive(Clone, Debug)]
+pub enum Stored<'a> {
+    Service(&'a Service),
+    Revision(&'a ServiceKey, &'a Revision),
+    Replica(&'a Replica),
+    Node(&'a Node),
+    Event(&'a Event),
+    RemovedNode(NodeId, Timestamp),
+    Settings(&'a Settings),
+    Member(&'a Member),
+    Trust(&'a ClusterTrust),
+    JoinToken(&'a JoinToken),
+    AccessToken(&'a AccessToken),
+    RegistryLogin(&'a RegistryLogin),
+    Level(FeatureLevel),
+    ImageName(&'a String, &'a BTreeSet<Digest>),
+    PushedImage(&'a PushedImage),
+    ValueSet(&'a ValueSet),
+    Content(&'a Content),
+    Namespace(&'a Namespace),
+    Volume(&'a Volume),
+    Transfer(&'a Transfer),
+    UnwantedCopy(VolumeCopy),
+}
+
+/// The content of a state without its indexes, as in a snapshot.
+#[derive(Clone, Debug, Default)]
+pub struct Objects {
+    pub services: Vec<Service>,
+    pub revisions: Vec<(ServiceKey, Revision)>,
+    pub replicas: Vec<Replica>,
+    pub nodes: Vec<Node>,
+    pub removed_nodes: Vec<(NodeId, Timestamp)>,
+    pub settings: Settings,
+    /// Oldest first.
+    pub events: Vec<Event>,
+    pub members: Vec<Member>,
+    pub trust: Option<ClusterTrust>,
+    pub join_tokens: Vec<JoinToken>,
+    pub access_tokens: Vec<AccessToken>,
+    pub registry_logins: Vec<RegistryLogin>,
+    pub level: FeatureLevel,
+    pub image_names: Vec<(String, BTreeSet<Digest>)>,
+    pub pushed_images: Vec<PushedImage>,
+    pub value_sets: Vec<ValueSet>,
+    pub contents: Vec<Content>,
+    pub namespaces: Vec<Namespace>,
+    pub volumes: Vec<Volume>,
+    pub transfers: Vec<Transfer>,
+    pub unwanted_copies: Vec<VolumeCopy>,
+    pub decided_at: Option<Timestamp>,
+}
+
+impl State {
+    /// Iterates over all objects, in their order in a snapshot.
+    pub fn stored(&self) -> impl Iterator<Item = Stored<'_>> {
+        let State {
+            services,
+            revisions,
+            replicas,
+            nodes,
+            removed_nodes,
+            settings,
+            events,
+            members,
+            trust,
+            join_tokens,
+            access_tokens,
+            registry_logins,
+            level,
+            image_names,
+            pushed_images,
+            value_sets,
+            namespaces,
+            volumes,
+            // The header of a snapshot contains these.
+            version: _,
+            decided_at: _,
+            // Indexes.
+            by_service: _,
+            by_node: _,
+            published: _,
+            virtual_addresses: _,
+        } = self;
+        let services = services.values().map(|service| Stored::Service(service));
+        services
+            .chain(revisions.iter().map(|((key, _), revision)| Stored::Revision(key, revision)))
+            .chain(replicas.values().map(|replica| Stored::Replica(replica)))
+            .chain(nodes.values().map(|node| Stored::Node(node)))
+            .chain(events.iter().map(|event| Stored::Event(event)))
+            .chain(removed_nodes.iter().map(|(node, at)| Stored::RemovedNode(*node, *at)))
+            // Defaults are omitted, as in snapshots from before there were settings and levels.
+            .chain((*settings != Settings::default()).then_some(Stored::Settings(settings)))
+            .chain(members.values().map(|member| Stored::Member(member)))
+            .chain(trust.as_deref().map(Stored::Trust))
+            .chain(join_tokens.values().map(|token| Stored::JoinToken(token)))
+            .chain(access_tokens.values().map(|token| Stored::AccessToken(token)))
+            .chain(registry_logins.values().map(|login| Stored::RegistryLogin(login)))
+            .chain((*level != FeatureLevel::FIRST).then_some(Stored::Level(*level)))
+            .chain(image_names.iter().map(|(name, digests)| Stored::ImageName(name, digests)))
+            .chain(pushed_images.iter().map(|image| Stored::PushedImage(image)))
+            .chain(value_sets.iter().map(|set| Stored::ValueSet(set)))
+            .chain(value_sets.contents().map(|content| Stored::Content(content)))
+            .chain(namespaces.values().map(|namespace| Stored::Namespace(namespace)))
+            .chain(volumes.iter().map(|volume| Stored::Volume(volume)))
+            .chain(volumes.transfers().map(|transfer| Stored::Transfer(transfer)))
+            .chain(volumes.unwanted().map(Stored::UnwantedCopy))
+    }
+
+    /// Restores a state from the objects of a snapshot and builds the indexes.
+    pub fn restore(version: Version, objects: Objects) -> State {
+        let Objects {
+            services,
+            revisions,
+            replicas,
+            nodes,
+            removed_nodes,
+            settings,
+            events,
+            members,
+            trust,
+            join_tokens,
+            access_tokens,
+            registry_logins,
+            level,
+            image_names,
+            pushed_images,
+            value_sets,
+            contents,
+            namespaces,
+            volumes,
+            transfers,
+            unwanted_copies,
+            decided_at,
+        } = objects;
+        let mut state = State { version, settings, level, decided_at, ..State::default() };
+        for (key, revision) in revisions {
+            state.add_revision(&key, revision);
+        }
+        state.virtual_addresses = services.iter().filter_map(|service| service.virtual_address).collect();
+        // After the revisions, because the index of published ports needs them.
+        for service in services {
+            state.put_service(service);
+        }
+        for replica in replicas {
+            state.put_replica(replica);
+        }
+        state.nodes = nodes.into_iter().map(|node| (node.info.id, Arc::new(node))).collect();
+        state.removed_nodes = removed_nodes.into_iter().collect();
+        state.events = events.into_iter().map(Arc::new).collect();
+        state.image_names = image_names.into_iter().collect();
+        state.pushed_images = pushed_images.into_iter().collect();
+        contents.into_iter().for_each(|content| state.value_sets.insert_content(content));
+        value_sets.into_iter().for_each(|set| state.value_sets.put(set, None));
+        state.namespaces =
+            namespaces.into_iter().map(|namespace| (namespace.name.clone(), Arc::new(namespace))).collect();
+        let transfer = |transfer: Transfer| (transfer.key.clone(), Arc::new(transfer));
+        state.volumes = Volumes {
+            all: volumes.into_iter().map(|volume| (volume.key.clone(), Arc::new(volume))).collect(),
+            transfers: transfers.into_iter().map(transfer).collect(),
+            unwanted: unwanted_copies.into_iter().map(|copy| (copy.id, copy.node)).collect(),
+        };
+        state.members = members.into_iter().map(|member| (member.id, Arc::new(member))).collect();
+        state.trust = trust.map(Arc::new);
+        registry_logins.into_iter().for_each(|login| state.put_registry_login(login));
+        state.join_tokens = join_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();
+        state.access_tokens = access_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();
+        state
+    }
+}
