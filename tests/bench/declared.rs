@@ -19,7 +19,7 @@ spec:
     );
     let parsed = manifest::parse_all(&[Source { name: "bench", text: &text }]);
     let parsed = parsed.unwrap_or_else(|errors| panic!("{}", errors.render(&Style::PLAIN)));
-    let manifest = parsed.services.into_iter().next().expect("one service");
+    let manifest = parsed.services().next().expect("one service");
     v1::ServiceDeclaration {
         service: Some((&manifest.key).into()),
         spec: Some((&manifest.spec).into()),

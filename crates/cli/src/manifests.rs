@@ -12,7 +12,7 @@ use std::{
 
 use client::text::count;
 use manifest::{Inputs, Manifests, ReadFile, Source, Style, TargetNamespace};
-use model::value_set::MAX_SET_BYTES;
+use model::{Declaration, value_set::MAX_SET_BYTES};
 
 use crate::{
     args::{Global, Images, ManifestFiles, OptionSource, Variables},
@@ -108,8 +108,9 @@ fn read_with(
 fn replace_images(global: &Global, manifests: &mut Manifests, images: Images) -> Result<(), Failure> {
     for (service, image) in images.images {
         let key = service.key(&global.namespace);
-        let names = manifests.services.iter().map(|manifest| manifest.key.to_string()).collect::<Vec<_>>();
-        let Some(manifest) = manifests.services.iter_mut().find(|manifest| manifest.key == key) else {
+        let names = manifests.services().map(|manifest| manifest.key.to_string()).collect::<Vec<_>>();
+        let mut services = manifests.objects.iter_mut().filter_map(Declaration::as_service_mut);
+        let Some(manifest) = services.find(|manifest| manifest.key == key) else {
             let failure = Failure::new(format!("the manifests contain no service {key}"));
             let help = (!names.is_empty()).then(|| format!("they contain: {}", names.join(", ")));
             return Err(help.into_iter().fold(failure, Failure::help));

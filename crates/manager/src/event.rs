@@ -19,8 +19,7 @@ use crate::{
 
 pub use error::{ImageError, RequestError, ValueError, VolumeError};
 pub use request::{
-    Amendment, Applied, AppliedNamespace, AppliedValueSet, Declaration, NamespaceDeclaration, NodeRequest,
-    Reply, Request, ValueSetDeclaration, VolumeRequest,
+    Applied, AppliedNamespace, AppliedService, AppliedValueSet, NodeRequest, Reply, Request, VolumeRequest,
 };
 
 /// The number of a request. The caller chooses the numbers of requests, reads and sessions, and no process uses one

@@ -62,9 +62,9 @@ pub use clock::ClockMapping;
 pub use codec::{Codec, CodecError};
 pub use dependencies::DependencyError;
 pub use event::{
-    Amendment, Applied, AppliedNamespace, AppliedValueSet, Declaration, Effect, Event, Hello, ImageError,
-    NamespaceDeclaration, NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId,
-    ValueError, ValueSetDeclaration, VolumeError, VolumeRequest,
+    Applied, AppliedNamespace, AppliedService, AppliedValueSet, Effect, Event, Hello, ImageError,
+    NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId, ValueError, VolumeError,
+    VolumeRequest,
 };
 use versioned::Versioned;
 

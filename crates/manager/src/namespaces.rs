@@ -1,29 +1,18 @@
 //! Declared namespaces, and the check that all nodes enforce network policies.
 
-use model::{FeatureLevel, Name, ServiceKey, Timestamp, UnreachableReason};
+use model::{FeatureLevel, Name, NamespaceDeclaration, ObjectKey, Timestamp, UnreachableReason};
 use store::{Command, PutNamespace, State};
 
-use crate::{AppliedNamespace, Codec, Manager, NamespaceDeclaration, RequestError};
+use crate::{Applied, AppliedNamespace, Codec, Manager, RequestError, requests::ObjectChange};
 
 impl<C: Codec> Manager<C> {
-    /// Returns the commands that store the declared namespaces. Unchanged namespaces need none.
-    pub(crate) fn namespace_commands(
-        &self,
-        now: Timestamp,
-        declarations: Vec<NamespaceDeclaration>,
-    ) -> Vec<Command> {
-        let state = self.proposed_state();
-        let changed = declarations.into_iter().filter(|declared| {
-            let NamespaceDeclaration { name, labels, annotations, allow_from } = declared;
-            state.namespace(name).is_none_or(|known| {
-                (labels, annotations, allow_from) != (&known.labels, &known.annotations, &known.allow_from)
-            })
+    pub(crate) fn namespace_change(&self, at: Timestamp, declared: NamespaceDeclaration) -> ObjectChange {
+        let NamespaceDeclaration { name, labels, annotations, allow_from } = declared;
+        let differs = self.proposed_state().namespace(&name).is_none_or(|known| {
+            (&labels, &annotations, &allow_from) != (&known.labels, &known.annotations, &known.allow_from)
         });
-        let put = |declared| {
-            let NamespaceDeclaration { name, labels, annotations, allow_from } = declared;
-            Command::PutNamespace(PutNamespace { name, labels, annotations, allow_from, at: now })
-        };
-        changed.map(put).collect()
+        let put = PutNamespace { name: name.clone(), labels, annotations, allow_from, at };
+        (ObjectKey::Namespace(name), differs.then_some(Command::PutNamespace(put)))
     }
 
     /// Returns an error if a request sets rules about callers that some node would not enforce. Every node matters: each
@@ -33,19 +22,15 @@ impl<C: Codec> Manager<C> {
     pub(crate) fn check_enforcement(
         &self,
         (before, after): (&State, &State),
-        services: &[ServiceKey],
-        namespaces: &[Name],
+        declared: &[ObjectKey],
     ) -> Result<(), RequestError> {
-        let of_service = |state: &State, key| state.service(key).and_then(|it| it.spec.allow_from.clone());
-        let of_namespace = |state: &State, name| state.namespace(name).and_then(|it| it.allow_from.clone());
-        let sets_rules = services.iter().any(|key| {
-            let rules = of_service(after, key);
-            rules.is_some() && rules != of_service(before, key)
-        }) || namespaces.iter().any(|name| {
-            let rules = of_namespace(after, name);
-            rules.is_some() && rules != of_namespace(before, name)
-        });
-        if !sets_rules {
+        let rules = |state: &State, key: &ObjectKey| match key {
+            ObjectKey::Service(key) => state.service(key)?.spec.allow_from.clone(),
+            ObjectKey::Namespace(name) => state.namespace(name)?.allow_from.clone(),
+            ObjectKey::ValueSet(_) => None,
+        };
+        let sets_rules = |key| rules(after, key).is_some_and(|new| Some(new) != rules(before, key));
+        if !declared.iter().any(sets_rules) {
             return Ok(());
         }
         let (mut older, mut away) = (Vec::new(), Vec::new());
@@ -65,11 +50,11 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-pub(crate) fn applied_namespace(name: Name, before: &State, after: &State) -> AppliedNamespace {
-    AppliedNamespace {
+pub(crate) fn applied_namespace(name: Name, before: &State, after: &State) -> Applied {
+    Applied::Namespace(AppliedNamespace {
         previous: before.namespace(&name).cloned(),
         current: after.namespace(&name).cloned(),
         services: after.services_under_rules_of(&name).map(|service| service.key.clone()).collect(),
         name,
-    }
+    })
 }

@@ -3,16 +3,18 @@
 //! A request that writes nothing (a refusal, a dry run) is answered from the state once a quorum has confirmed that
 //! this server still leads: see `reads`.
 
+use std::cmp::Reverse;
+
 use model::{
-    Name, PushedImage, ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus, RolloutPhase,
-    Service, ServiceKey, Timestamp, ValueSetKey,
+    Declaration, ObjectKey, PushedImage, ReplicaTemplate, Revision, RevisionHash, RevisionNumber,
+    RevisionStatus, RolloutPhase, Service, ServiceDeclaration, ServiceKey, Timestamp, ValueSetKey,
 };
 use sha2::{Digest as _, Sha256};
 use store::{Apply, Command, PushChange, Rejected, State, Step};
 
 use crate::{
-    Applied, AppliedValueSet, Codec, Declaration, Effect, Manager, NamespaceDeclaration, Reply, Request,
-    RequestError, RequestId, ValueSetDeclaration, dependencies,
+    Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, Reply, Request, RequestError,
+    RequestId, dependencies,
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
@@ -76,31 +78,33 @@ impl<C: Codec> Manager<C> {
         request: Request,
     ) -> Result<Option<Reply>, RequestError> {
         let is_dry_run = matches!(request, Request::Apply { dry_run: true, .. });
-        let declared: Vec<ServiceKey> = match &request {
-            Request::Apply { declarations, .. } => {
-                declarations.iter().map(|declared| declared.service.clone()).collect()
-            }
+        let declared: Vec<ObjectKey> = match &request {
+            Request::Apply { declarations, .. } => declarations.iter().map(Declaration::key).collect(),
             _ => Vec::new(),
         };
-        let Commands { commands, value_sets, namespaces } = self.commands(now, request)?;
-        let (services, commands): (Vec<_>, Vec<_>) = commands.into_iter().unzip();
+        let (mut objects, mut commands) = (Vec::new(), Vec::new());
+        for (key, command) in self.changes(now, request)? {
+            objects.push((key, command.is_some().then_some(commands.len())));
+            commands.extend(command);
+        }
         let before = self.proposed_state().clone();
         let prepared = self.prepare(commands)?;
         let after = prepared.last().map_or(&before, |last| &last.after);
         // Services that only get new values keep their dependencies, which may have been deleted since.
-        dependencies::check(after, declared.iter()).map_err(RequestError::Dependency)?;
-        self.check_enforcement((&before, after), &declared, &namespaces)?;
-        if !value_sets.is_empty()
+        let services = declared.iter().filter_map(ObjectKey::as_service);
+        dependencies::check(after, services).map_err(RequestError::Dependency)?;
+        self.check_enforcement((&before, after), &declared)?;
+        if declared.iter().any(|key| matches!(key, ObjectKey::ValueSet(_)))
             && let Some(error) = exceeded_limit(before.value_sets(), after.value_sets())
         {
             return Err(RequestError::Values(vec![error]));
         }
-        let of_services = services.into_iter().zip(&prepared);
-        let reply = Reply {
-            applied: of_services.filter_map(|(key, command)| Some(applied(key?, command))).collect(),
-            value_sets: value_sets.into_iter().map(|key| applied_value_set(key, &before, after)).collect(),
-            namespaces: namespaces.into_iter().map(|name| applied_namespace(name, &before, after)).collect(),
-        };
+        let applied = objects.into_iter().filter_map(|(key, command)| match key {
+            ObjectKey::Service(key) => Some(applied_service(key, prepared.get(command?)?)),
+            ObjectKey::ValueSet(key) => Some(applied_value_set(key, &before, after)),
+            ObjectKey::Namespace(name) => Some(applied_namespace(name, &before, after)),
+        });
+        let reply = Reply { applied: applied.collect() };
         self.check_size(&prepared)?;
         if is_dry_run || prepared.is_empty() {
             return Ok(Some(reply));
@@ -108,24 +112,19 @@ impl<C: Codec> Manager<C> {
         self.propose(prepared, Origin::User { id, reply }).map(|()| None)
     }
 
-    /// Converts a request that concerns services, configs and secrets to commands.
-    fn commands(&mut self, now: Timestamp, request: Request) -> Result<Commands, RequestError> {
+    /// Converts a request that concerns declared objects to commands.
+    fn changes(&mut self, now: Timestamp, request: Request) -> Result<Vec<ObjectChange>, RequestError> {
         let at = now;
         let (service, command) = match request {
-            Request::Apply { declarations, value_sets, namespaces, .. } => {
-                return self.apply_commands(now, declarations, value_sets, namespaces);
-            }
-            Request::Delete { services, value_sets, namespaces } => {
-                let delete = |service: ServiceKey| (Some(service.clone()), Command::Delete { service, at });
-                let delete_set = |set: &ValueSetKey| (None, Command::DeleteValueSet { set: set.clone(), at });
-                let of_services = services.into_iter().map(delete);
-                let delete_namespace =
-                    |name: &Name| (None, Command::DeleteNamespace { name: name.clone(), at });
-                let commands = of_services
-                    .chain(value_sets.iter().map(delete_set))
-                    .chain(namespaces.iter().map(delete_namespace))
-                    .collect();
-                return Ok(Commands { commands, value_sets, namespaces });
+            Request::Apply { declarations, .. } => return self.apply_changes(now, declarations),
+            Request::Delete { mut objects } => {
+                objects.sort_by_key(|key| Reverse(key.kind().stage()));
+                let delete = |key| match key {
+                    ObjectKey::Service(service) => Command::Delete { service, at },
+                    ObjectKey::ValueSet(set) => Command::DeleteValueSet { set, at },
+                    ObjectKey::Namespace(name) => Command::DeleteNamespace { name, at },
+                };
+                return Ok(objects.into_iter().map(|key| (key.clone(), Some(delete(key)))).collect());
             }
             Request::Scale { service, replicas } => {
                 (service.clone(), Command::Scale { service, replicas, at })
@@ -148,33 +147,36 @@ impl<C: Codec> Manager<C> {
                 unreachable!("requests that concern no service are handled in try_request")
             }
         };
-        let commands = vec![(Some(service), command)];
-        Ok(Commands { commands, value_sets: Vec::new(), namespaces: Vec::new() })
+        Ok(vec![(ObjectKey::Service(service), Some(command))])
     }
 
-    fn apply_commands(
+    /// Returns the changes of an apply, ordered by [`model::Kind::stage`].
+    fn apply_changes(
         &mut self,
         now: Timestamp,
         declarations: Vec<Declaration>,
-        value_sets: Vec<ValueSetDeclaration>,
-        namespaces: Vec<NamespaceDeclaration>,
-    ) -> Result<Commands, RequestError> {
-        let names = namespaces.iter().map(|namespace| namespace.name.clone()).collect();
-        let of_namespaces = self.namespace_commands(now, namespaces);
-        let keys = value_sets.iter().map(|set| set.key.clone()).collect();
-        let (of_value_sets, sets) = self.value_set_commands(now, value_sets)?;
-        let mut services = self.service_commands(now, declarations, &sets)?;
-        let declared = services.iter().map(|(key, _)| key.clone()).collect();
-        services.extend(self.rollouts_of_sets(now, &sets, &declared)?);
-        let of_services = services.into_iter().map(|(key, command)| (Some(key), command));
-        let others = of_namespaces.into_iter().chain(of_value_sets).map(|command| (None, command));
-        Ok(Commands { commands: others.chain(of_services).collect(), value_sets: keys, namespaces: names })
+    ) -> Result<Vec<ObjectChange>, RequestError> {
+        let (mut changes, mut value_sets, mut services) = (Vec::new(), Vec::new(), Vec::new());
+        for declaration in declarations {
+            match declaration {
+                Declaration::Namespace(namespace) => changes.push(self.namespace_change(now, namespace)),
+                Declaration::ValueSet(set) => value_sets.push(set),
+                Declaration::Service(service) => services.push(service),
+            }
+        }
+        let (of_value_sets, sets) = self.value_set_changes(now, value_sets)?;
+        changes.extend(of_value_sets);
+        let declared = services.iter().map(|service| service.key.clone()).collect();
+        let mut commands = self.service_commands(now, services, &sets)?;
+        commands.extend(self.rollouts_of_sets(now, &sets, &declared)?);
+        changes.extend(commands.into_iter().map(|(key, command)| (ObjectKey::Service(key), Some(command))));
+        Ok(changes)
     }
 
     fn service_commands(
         &self,
         now: Timestamp,
-        declarations: Vec<Declaration>,
+        declarations: Vec<ServiceDeclaration>,
         sets: &DeclaredSets,
     ) -> Result<Vec<(ServiceKey, Command)>, RequestError> {
         let mut commands = Vec::with_capacity(declarations.len());
@@ -182,8 +184,8 @@ impl<C: Codec> Manager<C> {
         let mut unresolved = Vec::new();
         let mut images = self.image_resolver(now);
         for declaration in declarations {
-            let Declaration {
-                service,
+            let ServiceDeclaration {
+                key: service,
                 labels,
                 annotations,
                 mut spec,
@@ -287,30 +289,23 @@ impl<C: Codec> Manager<C> {
     }
 }
 
-/// The commands of a request, each with its service if it concerns one. New namespaces, configs and secrets come before
-/// the services that use them, and deleted ones after.
-struct Commands {
-    commands: Vec<(Option<ServiceKey>, Command)>,
-    /// The configs and secrets that the request names.
-    value_sets: Vec<ValueSetKey>,
-    /// The namespaces that the request declares or deletes.
-    namespaces: Vec<Name>,
-}
+/// An object of a request with the command that changes it. Services always have one; other objects only if they change.
+pub(crate) type ObjectChange = (ObjectKey, Option<Command>);
 
 fn no_service(key: &ServiceKey) -> RequestError {
     RequestError::Rejected(vec![Rejected::NoService(key.clone())])
 }
 
-fn applied_value_set(key: ValueSetKey, before: &State, after: &State) -> AppliedValueSet {
+fn applied_value_set(key: ValueSetKey, before: &State, after: &State) -> Applied {
     let of = |state: &State| {
         let set = state.value_sets().get(&key)?.clone();
         let content = state.value_sets().content(set.content)?.clone();
         Some((set, content))
     };
-    AppliedValueSet { previous: of(before), current: of(after), key }
+    Applied::ValueSet(AppliedValueSet { previous: of(before), current: of(after), key })
 }
 
-fn applied(service: ServiceKey, command: &PreparedCommand) -> Applied {
+fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
     let previous = command.before.service(&service).cloned();
     let current = command.after.service(&service).cloned();
     let generation = current.as_ref().map(|service| service.generation).unwrap_or_default();
@@ -322,5 +317,14 @@ fn applied(service: ServiceKey, command: &PreparedCommand) -> Applied {
     let is_rolled_out = previous.as_ref().is_some_and(|known| running::replaces_replicas(known, &outcome));
     let target = current.as_ref().and_then(|current| before.revision(&service, current.revision));
     let earlier_failure = target.filter(|_| is_rolled_out).and_then(|known| running::failure(known)).cloned();
-    Applied { service, outcome, generation, previous, running, earlier_failure, current, namespace_rules }
+    Applied::Service(AppliedService {
+        service,
+        outcome,
+        generation,
+        previous,
+        running,
+        earlier_failure,
+        current,
+        namespace_rules,
+    })
 }

@@ -1,14 +1,12 @@
-//! What a service runs, as the start of a change. After a rollback this differs from its spec, which has failed.
+//! The running revisions of a service, on which a change is based. After a rollback they differ from its failed spec.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    Desired, ImagePolicy, ImageRef, ReplicaTemplate, Revision, RevisionStatus, RolloutPhase, Service,
-    ValueRef,
+    Amendment, Desired, ImagePolicy, ImageRef, ReplicaTemplate, Revision, RevisionStatus, RolloutPhase,
+    Service, ValueRef,
 };
 use store::{Outcome, State};
-
-use crate::Amendment;
 
 /// Returns the images that keep their digests when a service is applied.
 pub(crate) fn kept_images<'a>(

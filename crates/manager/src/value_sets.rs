@@ -10,27 +10,27 @@ use std::{
 };
 
 use model::{
-    Content, ContentId, EnvValue, Mount, MountedValues, ReplicaTemplate, ServiceKey, TextPart, TextTemplate,
-    Timestamp, ValueRef, ValueSet, ValueSetKey, ValueSetKind, Values,
+    Content, ContentId, EnvValue, Mount, MountedValues, ObjectKey, ReplicaTemplate, ServiceKey, TextPart,
+    TextTemplate, Timestamp, ValueRef, ValueSet, ValueSetDeclaration, ValueSetKey, ValueSetKind, Values,
     value_set::{MAX_SET_BYTES, UNNAMED, size_of},
 };
 use store::{Command, PutValueSet, State, ValueSets};
 
-use crate::{Codec, Manager, RequestError, ValueError, ValueSetDeclaration};
+use crate::{Codec, Manager, RequestError, ValueError, requests::ObjectChange};
 
 /// The sets of a request, with the contents that they will have.
 #[derive(Debug, Default)]
 pub(crate) struct DeclaredSets(BTreeMap<ValueSetKey, (ContentId, Values)>);
 
 impl<C: Codec> Manager<C> {
-    /// Returns the commands that store the declared sets. Unchanged sets need none.
-    pub(crate) fn value_set_commands(
+    /// Returns the changes of the declared sets, and the contents that they will have.
+    pub(crate) fn value_set_changes(
         &mut self,
         now: Timestamp,
         declarations: Vec<ValueSetDeclaration>,
-    ) -> Result<(Vec<Command>, DeclaredSets), RequestError> {
+    ) -> Result<(Vec<ObjectChange>, DeclaredSets), RequestError> {
         let state = self.proposed_state().clone();
-        let (mut commands, mut sets, mut errors) = (Vec::new(), DeclaredSets::default(), Vec::new());
+        let (mut changes, mut sets, mut errors) = (Vec::new(), DeclaredSets::default(), Vec::new());
         for declared in declarations {
             let key = declared.key.clone();
             let (known, current) = (state.value_sets().get(&key), state.value_sets().current(&key));
@@ -51,16 +51,12 @@ impl<C: Codec> Manager<C> {
             let is_same = |known: &Arc<ValueSet>| {
                 known.content == content && known.labels == labels && known.annotations == annotations
             };
-            if known.is_some_and(is_same) {
-                continue;
-            }
+            let differs = !known.is_some_and(is_same);
             let values = kept.is_none().then_some(values);
-            commands.push(PutValueSet { key, labels, annotations, content, values, at: now });
+            let put = PutValueSet { key: key.clone(), labels, annotations, content, values, at: now };
+            changes.push((ObjectKey::ValueSet(key), differs.then_some(Command::PutValueSet(put))));
         }
-        match errors.is_empty() {
-            true => Ok((commands.into_iter().map(Command::PutValueSet).collect(), sets)),
-            false => Err(RequestError::Values(errors)),
-        }
+        if errors.is_empty() { Ok((changes, sets)) } else { Err(RequestError::Values(errors)) }
     }
 
     /// Returns the commands that give a new revision to the services that use other values of the sets, and are not in

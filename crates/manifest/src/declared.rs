@@ -5,14 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use model::{AllowRule, Name, Service, ServiceKey, ServiceSpec, ValueSetKey, Values};
+use model::{
+    AllowRule, Declaration, Name, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
+    ValueSetDeclaration, ValueSetKey, Values,
+};
 use serde_json::Value as Json;
 
 use crate::check as rules;
 use crate::describe::namespace::{self, NamespaceDocument, NamespaceSpec};
 use crate::describe::value_set::ValueSetDocument;
 use crate::describe::{self, Document, Metadata};
-use crate::document::{Manifest, parse};
+use crate::document::parse;
 use crate::errors::{Errors, Problem};
 use crate::shape::{Form, Shape, SizeBudget};
 use crate::yaml::yaml;
@@ -26,9 +29,9 @@ pub struct Declared<'a> {
     pub spec: &'a ServiceSpec,
 }
 
-impl<'a> From<&'a Manifest> for Declared<'a> {
-    fn from(manifest: &'a Manifest) -> Declared<'a> {
-        let Manifest { key, labels, annotations, spec, .. } = manifest;
+impl<'a> From<&'a ServiceDeclaration> for Declared<'a> {
+    fn from(declared: &'a ServiceDeclaration) -> Declared<'a> {
+        let ServiceDeclaration { key, labels, annotations, spec, .. } = declared;
         Declared { key, labels, annotations, spec }
     }
 }
@@ -40,15 +43,21 @@ impl<'a> From<&'a Service> for Declared<'a> {
     }
 }
 
+/// Checks an object that was not created by [`parse`]. Returns the reason why no manifest can contain it.
+pub fn check_declaration(declaration: &Declaration) -> Result<(), String> {
+    match declaration {
+        Declaration::Service(service) => check(service).map_err(|errors| errors.to_string()),
+        Declaration::ValueSet(ValueSetDeclaration { key, labels, annotations, values, merge: _ }) => {
+            check_values(DeclaredValues { key, labels, annotations, values: values.as_ref() })
+        }
+        Declaration::Namespace(namespace) => check_namespace(namespace.into()),
+    }
+}
+
 impl Declared<'_> {
     fn document(&self) -> Document {
         let Declared { key, labels, annotations, spec } = *self;
-        let metadata = Metadata {
-            name: key.name.clone(),
-            namespace: key.namespace.clone(),
-            labels: labels.clone(),
-            annotations: annotations.clone(),
-        };
+        let metadata = metadata(&key.namespace, &key.name, labels, annotations);
         Document::new(metadata, spec.clone())
     }
 }
@@ -94,12 +103,7 @@ pub struct DeclaredValues<'a> {
 impl DeclaredValues<'_> {
     fn document(&self) -> ValueSetDocument {
         let DeclaredValues { key, labels, annotations, values } = *self;
-        let metadata = Metadata {
-            name: key.name.clone(),
-            namespace: key.namespace.clone(),
-            labels: labels.clone(),
-            annotations: annotations.clone(),
-        };
+        let metadata = metadata(&key.namespace, &key.name, labels, annotations);
         ValueSetDocument::new(key.kind, metadata, values)
     }
 }
@@ -132,15 +136,17 @@ pub struct DeclaredNamespace<'a> {
     pub allow_from: Option<&'a [AllowRule]>,
 }
 
+impl<'a> From<&'a NamespaceDeclaration> for DeclaredNamespace<'a> {
+    fn from(declared: &'a NamespaceDeclaration) -> DeclaredNamespace<'a> {
+        let NamespaceDeclaration { name, labels, annotations, allow_from } = declared;
+        DeclaredNamespace { name, labels, annotations, allow_from: allow_from.as_deref() }
+    }
+}
+
 impl DeclaredNamespace<'_> {
     fn document(&self) -> NamespaceDocument {
         let DeclaredNamespace { name, labels, annotations, allow_from } = *self;
-        let metadata = Metadata {
-            name: name.clone(),
-            namespace: describe::default_namespace(),
-            labels: labels.clone(),
-            annotations: annotations.clone(),
-        };
+        let metadata = metadata(&describe::default_namespace(), name, labels, annotations);
         NamespaceDocument::new(metadata, NamespaceSpec { allow_from: allow_from.map(<[_]>::to_vec) })
     }
 }
@@ -163,12 +169,18 @@ pub fn check_namespace(declared: DeclaredNamespace<'_>) -> Result<(), String> {
     }
 }
 
+type Texts = BTreeMap<String, String>;
+
+fn metadata(namespace: &Name, name: &Name, labels: &Texts, annotations: &Texts) -> Metadata {
+    let (labels, annotations) = (labels.clone(), annotations.clone());
+    Metadata { name: name.clone(), namespace: namespace.clone(), labels, annotations }
+}
+
 fn check_text(declared: Declared<'_>, expected: &Document) -> Result<(), Errors> {
     const NAME: &str = "<spec>";
     let manifests = parse(NAME, &to_yaml(declared, Form::Full))?;
-    let same = |read: &Manifest| Declared::from(read).document() == *expected;
-    match manifests.services.as_slice() {
-        [read] if same(read) => Ok(()),
+    match manifests.objects.as_slice() {
+        [Declaration::Service(read)] if Declared::from(read).document() == *expected => Ok(()),
         _ => Err(Errors::new(
             vec![Problem {
                 message: format!("the spec of `{}` has values that no manifest can contain", declared.key),

@@ -16,12 +16,14 @@ pub(crate) mod value_set;
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use model::{ImagePolicy, Name, ServiceSpec, SessionAffinity, node::is_label_name};
+use model::{ImagePolicy, Kind, Name, ServiceSpec, SessionAffinity, ValueSetKind, node::is_label_name};
+use serde_json::Value as Json;
 
 use crate::leaf::word::{LABEL_NAME_PATTERN, LABEL_VALUE, NAME};
 use crate::leaf::{BOOLEAN, Int, Leaf, OneOf, TEXT};
-use crate::shape::record::{Fields, Record, lens};
-use crate::shape::{List, Table, Via};
+use crate::manual::Manual;
+use crate::shape::record::{Fields, Lens, Record, lens};
+use crate::shape::{Defs, List, Shape, Table, Via};
 use crate::update::{self, WrittenPolicy};
 
 /// A document of the kind `Service`.
@@ -36,11 +38,6 @@ pub(crate) struct Document {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ApiVersion {
     V1,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Service,
 }
 
 pub(crate) const API_VERSION: &str = "wharf/v1";
@@ -81,6 +78,31 @@ impl Metadata {
     }
 }
 
+/// The description of a document, whatever the type of its values.
+pub(crate) trait Described {
+    fn add_schema(&self, defs: &mut Defs) -> Json;
+    fn add_sections(&self, manual: &mut Manual);
+}
+
+impl<S: Shape> Described for S {
+    fn add_schema(&self, defs: &mut Defs) -> Json {
+        self.schema(defs)
+    }
+
+    fn add_sections(&self, manual: &mut Manual) {
+        self.describe(manual);
+    }
+}
+
+pub(crate) fn of_kind(kind: Kind) -> &'static dyn Described {
+    match kind {
+        Kind::Service => document(),
+        Kind::Config => value_set::document(ValueSetKind::Config),
+        Kind::Secret => value_set::document(ValueSetKind::Secret),
+        Kind::Namespace => namespace::document(),
+    }
+}
+
 /// Returns the description of a service's document, which is built once.
 pub(crate) fn document() -> &'static Record<Document> {
     static DOCUMENT: LazyLock<Record<Document>> = LazyLock::new(make_document);
@@ -89,12 +111,6 @@ pub(crate) fn document() -> &'static Record<Document> {
 
 fn make_document() -> Record<Document> {
     let fields = Fields::<Document>::new()
-        .required(
-            "apiVersion",
-            "The version of this format: `wharf/v1`.",
-            OneOf(&[(API_VERSION, ApiVersion::V1)]),
-            lens!(api_version),
-        )
         .required("kind", "The kind of object: `Service`.", OneOf(&[("Service", Kind::Service)]), lens!(kind))
         .required(
             "metadata",
@@ -102,15 +118,28 @@ fn make_document() -> Record<Document> {
             metadata(),
             lens!(metadata),
         )
-        .required("spec", "The desired state of the service.", service(), lens!(spec))
+        .required("spec", "The desired state of the service.", service(), lens!(spec));
+    let base = Document::new(Metadata::base(), template::base_service());
+    Record::new(
+        "Manifest",
+        "A document that declares a service.",
+        base,
+        with_common(lens!(api_version), fields),
+    )
+}
+
+/// Surrounds the fields of one kind with those that documents of all kinds have.
+fn with_common<T: 'static>(api_version: Lens<T, ApiVersion>, fields: Fields<T>) -> Fields<T> {
+    let versions = OneOf(&[(API_VERSION, ApiVersion::V1)]);
+    Fields::new()
+        .required("apiVersion", "The version of this format: `wharf/v1`.", versions, api_version)
+        .include(fields, Lens { get: |all| all, get_mut: |all| all })
         .observed(
             "variables",
             "Names with default values: `${NAME}` in the document stands for the value of `--set`, of the environment, or the \
              default. `$${` is the text `${`.",
         )
-        .observed("status", "The status that `wharf get -o yaml` adds. It is ignored.");
-    let base = Document::new(Metadata::base(), template::base_service());
-    Record::new("Manifest", "A document that declares a service.", base, fields)
+        .observed("status", "The status that `wharf get -o yaml` adds. It is ignored.")
 }
 
 fn metadata() -> Record<Metadata> {

@@ -5,12 +5,12 @@ mod lists;
 mod namespaces;
 mod value_sets;
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
-use model::{AllowRule, Name, Protocol, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind, Values};
+use model::{Declaration, Kind, Name, Protocol, ServiceDeclaration, ServiceKey, ValueSetKind};
 
 use crate::check::{self, Violation};
-use crate::describe::{self, Document};
+use crate::describe::{self, Document, Metadata};
 use crate::encoding::find_nul;
 use crate::errors::{Errors, Place, Problem};
 use crate::foreign::other_format;
@@ -18,9 +18,9 @@ use crate::path::Path;
 use crate::reader::{Fault, Reader};
 use crate::shape::Shape;
 use crate::source_lines::Lines;
-use crate::tree::{self, MANY_LINES, Node};
+use crate::tree::{self, MANY_LINES, Node, Value};
 use crate::variables::{self, ReadVariable};
-use crate::warnings::{self, Values as ShownValues};
+use crate::warnings::{self, Values};
 
 /// The text of a manifest file with its name in error messages, such as `<stdin>`.
 #[derive(Clone, Copy, Debug)]
@@ -29,38 +29,23 @@ pub struct Source<'a> {
     pub text: &'a str,
 }
 
-/// The valid documents of one or several texts, by kind, each in the order of the texts.
+/// The valid documents of one or several texts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifests {
-    pub services: Vec<Manifest>,
-    pub value_sets: Vec<ValueSetManifest>,
-    pub namespaces: Vec<NamespaceManifest>,
+    /// In the order of the texts.
+    pub objects: Vec<Declaration>,
     /// Values that are valid, but most likely not what was meant. [`crate::render_warnings`] formats them.
     pub warnings: Vec<Problem>,
 }
 
-/// A namespace.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NamespaceManifest {
-    pub name: Name,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    /// The rules for services without rules of their own.
-    pub allow_from: Option<Vec<AllowRule>>,
-    /// The position of the name.
-    pub source: Place,
-}
+impl Manifests {
+    pub fn services(&self) -> impl Iterator<Item = &ServiceDeclaration> {
+        self.objects.iter().filter_map(Declaration::as_service)
+    }
 
-/// A config or secret.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ValueSetManifest {
-    pub key: ValueSetKey,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    /// `None` for a secret that keeps its values.
-    pub values: Option<Values>,
-    /// The position of the name.
-    pub source: Place,
+    pub fn into_services(self) -> Vec<ServiceDeclaration> {
+        self.services().cloned().collect()
+    }
 }
 
 /// Reads a file that a manifest names. The arguments are the name of the source and the path, which is relative to the
@@ -79,20 +64,6 @@ impl fmt::Debug for Inputs<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inputs").field("namespace", self.namespace).finish_non_exhaustive()
     }
-}
-
-/// A service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Manifest {
-    pub key: ServiceKey,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub spec: ServiceSpec,
-    /// Whether the manifest contains `replicas`. If not, an existing service keeps its number of replicas, and
-    /// `spec.replicas` is only used for a new one.
-    pub has_replicas: bool,
-    /// The position of the service's name.
-    pub source: Place,
 }
 
 /// The namespace that a command uses for manifests without one.
@@ -160,12 +131,11 @@ pub fn parse_all_in(sources: &[Source<'_>], inputs: Inputs<'_>) -> Result<Manife
         faults.truncate(Errors::SHOWN);
         problems.extend(faults.into_iter().map(|fault| lines.problem(fault)));
     }
-    problems.extend(conflicts::declared_twice(&all));
-    problems.extend(conflicts::published_twice(&all.services));
+    problems.extend(conflicts::declared_twice(&all.objects));
+    problems.extend(conflicts::published_twice(&all.objects));
     if problems.is_empty() {
-        let services = all.services.into_iter().map(|read| read.manifest).collect();
-        let ParsedDocuments { value_sets, namespaces, warnings, .. } = all;
-        Ok(Manifests { services, value_sets, namespaces, warnings })
+        let objects = all.objects.into_iter().map(|parsed| parsed.declaration).collect();
+        Ok(Manifests { objects, warnings: all.warnings })
     } else {
         Err(Errors::new(problems, left_out))
     }
@@ -173,15 +143,15 @@ pub fn parse_all_in(sources: &[Source<'_>], inputs: Inputs<'_>) -> Result<Manife
 
 #[derive(Default)]
 struct ParsedDocuments {
-    services: Vec<ParsedService>,
-    value_sets: Vec<ValueSetManifest>,
-    namespaces: Vec<NamespaceManifest>,
+    objects: Vec<Parsed>,
     warnings: Vec<Problem>,
 }
 
-/// A parsed service with its published ports, for comparison with other services.
-struct ParsedService {
-    manifest: Manifest,
+/// A parsed object with the positions that conflicts with other objects refer to.
+struct Parsed {
+    declaration: Declaration,
+    /// The position of the name.
+    source: Place,
     /// The published ports with their positions. Empty if the document has errors.
     published: Vec<((u16, Protocol), Place)>,
 }
@@ -215,30 +185,24 @@ fn read_source(
         problems.push(lines.whole("there is no document in it".to_owned(), help));
     }
     for tree in &mut trees {
-        let kind = value_sets::kind(tree);
-        let is_secret = kind == Some(ValueSetKind::Secret);
+        let kind = kind_of(tree);
+        let is_secret = kind == Kind::Secret;
         let mut undefined = variables::substitute(tree, inputs.variable, is_secret);
         if !undefined.is_empty() {
             faults.append(&mut undefined);
             continue;
         }
         let mut reader = Reader::default();
-        match (other_format(tree), kind) {
-            (Some(fault), _) => reader.faults.push(fault),
-            (None, None) if namespaces::is_namespace(tree) => {
-                documents.namespaces.extend(namespaces::read(tree, inputs, &mut reader, lines));
-            }
-            (None, None) => documents.services.extend(read_service(tree, inputs, &mut reader, lines)),
-            (None, Some(kind)) => {
-                documents.value_sets.extend(value_sets::read(kind, tree, inputs, &mut reader, lines));
-            }
+        match other_format(tree) {
+            Some(fault) => reader.faults.push(fault),
+            None => documents.objects.extend(read_object(kind, tree, inputs, &mut reader, lines)),
         }
         variables::suggest(tree, &mut reader.faults);
         if is_secret {
             value_sets::hide_values(tree, &mut reader.faults);
         }
         if reader.faults.is_empty() && documents.warnings.len() < Errors::SHOWN {
-            let values = if is_secret { ShownValues::Hidden } else { ShownValues::Shown };
+            let values = if is_secret { Values::Hidden } else { Values::Shown };
             let found = warnings::of(tree, values).into_iter().take(Errors::SHOWN);
             documents.warnings.extend(found.map(|fault| lines.problem(fault)));
         }
@@ -247,29 +211,45 @@ fn read_source(
     faults
 }
 
-/// Reads a service. If it has errors, it is still returned as long as its name is valid.
-fn read_service(
+/// Returns the kind of a document. One without a valid kind is read as a service, which reports that error.
+fn kind_of(tree: &Node) -> Kind {
+    let Some(Value::Scalar(written)) = tree.get("kind").map(|kind| &kind.value) else { return Kind::Service };
+    Kind::ALL.iter().copied().find(|kind| kind.as_str() == written.text).unwrap_or(Kind::Service)
+}
+
+/// Reads a document. If it has errors, its object is still returned as long as its name is valid.
+fn read_object(
+    kind: Kind,
     tree: &Node,
     inputs: &Inputs<'_>,
     reader: &mut Reader,
     lines: &Lines<'_>,
-) -> Option<ParsedService> {
-    let mut document = describe::document().read(tree, reader)?;
-    resolve_namespace(tree, inputs.namespace, &mut document.metadata.namespace, reader);
-    report(check::service(&document.spec), tree, reader);
+) -> Option<Parsed> {
+    let declaration = match kind {
+        Kind::Service => read_service(tree, inputs, reader),
+        Kind::Config => value_sets::read(ValueSetKind::Config, tree, inputs, reader, lines),
+        Kind::Secret => value_sets::read(ValueSetKind::Secret, tree, inputs, reader, lines),
+        Kind::Namespace => namespaces::read(tree, inputs, reader),
+    }?;
     let name = Path::of("metadata.name");
-    if reader.has_failed(&name) || reader.has_failed(&Path::of("metadata.namespace")) {
+    if reader.has_failed(&name)
+        || (kind != Kind::Namespace && reader.has_failed(&Path::of("metadata.namespace")))
+    {
         return None;
     }
-    let Document { metadata, spec, .. } = document;
-    let is_good = reader.faults.is_empty();
-    let published = if is_good { published_ports(tree, &spec, lines) } else { Vec::new() };
-    let key = ServiceKey { namespace: metadata.namespace, name: metadata.name };
-    let (labels, annotations) = (metadata.labels, metadata.annotations);
-    let has_replicas = tree.at(&["spec", "replicas"]).is_some();
-    let source = lines.place(tree.nearest(&name).place());
-    let manifest = Manifest { key, labels, annotations, spec, has_replicas, source };
-    Some(ParsedService { manifest, published })
+    let valid_service = declaration.as_service().filter(|_| reader.faults.is_empty());
+    let published = valid_service.map(|service| published_ports(tree, service, lines)).unwrap_or_default();
+    Some(Parsed { declaration, source: lines.place(tree.nearest(&name).place()), published })
+}
+
+fn read_service(tree: &Node, inputs: &Inputs<'_>, reader: &mut Reader) -> Option<Declaration> {
+    let Document { mut metadata, spec, .. } = describe::document().read(tree, reader)?;
+    resolve_namespace(tree, inputs.namespace, &mut metadata.namespace, reader);
+    report(check::service(&spec), tree, reader);
+    let Metadata { name, namespace, labels, annotations } = metadata;
+    let keep_replicas = tree.at(&["spec", "replicas"]).is_none();
+    let service = ServiceDeclaration::new(ServiceKey { namespace, name }, spec);
+    Some(Declaration::Service(ServiceDeclaration { labels, annotations, keep_replicas, ..service }))
 }
 
 /// Adds the violations of rules that involve several fields, except those that follow from other errors.
@@ -301,8 +281,12 @@ fn resolve_namespace(tree: &Node, scope: &TargetNamespace, namespace: &mut Name,
     }
 }
 
-fn published_ports(tree: &Node, spec: &ServiceSpec, lines: &Lines<'_>) -> Vec<((u16, Protocol), Place)> {
-    let ports = spec.template.ports.iter().enumerate();
+fn published_ports(
+    tree: &Node,
+    service: &ServiceDeclaration,
+    lines: &Lines<'_>,
+) -> Vec<((u16, Protocol), Place)> {
+    let ports = service.spec.template.ports.iter().enumerate();
     let published = ports.filter_map(|(i, port)| {
         let path = Path::of("spec.ports").at(i).at("publish");
         Some(((port.publish?, port.protocol), lines.place(tree.nearest(&path).place())))

@@ -1,13 +1,12 @@
 //! Recognizes documents of other systems, and explains how to write the same for wharf.
 
+use model::Kind;
+
 use crate::characters::corrected;
 use crate::describe::API_VERSION;
 use crate::reader::Fault;
 use crate::suggest;
 use crate::tree::{Node, Value};
-
-/// The kinds of objects in manifests.
-const KINDS: [&str; 4] = ["Service", "Config", "Secret", "Namespace"];
 
 /// Returns an error if the document is a manifest of another system. It replaces all other errors.
 pub(crate) fn other_format(tree: &Node) -> Option<Fault> {
@@ -18,6 +17,7 @@ pub(crate) fn other_format(tree: &Node) -> Option<Fault> {
     let fault = |at, message: String, help: &str| {
         Some(Fault { message, at, related: None, help: Some(help.to_owned()) })
     };
+    let kinds: Vec<&str> = Kind::ALL.iter().map(|kind| kind.as_str()).collect();
     match (scalar("apiVersion"), scalar("kind")) {
         (Some((version, at)), kind)
             if version != API_VERSION && suggest::nearest(version, &[API_VERSION]).is_none() =>
@@ -40,10 +40,10 @@ pub(crate) fn other_format(tree: &Node) -> Option<Fault> {
             fault(at, format!("`apiVersion: {version}`{what} is not a manifest of wharf"), help)
         }
         // The reader of services reports similar words.
-        (_, Some((kind, at))) if !KINDS.contains(&kind) && suggest::nearest(kind, &["Service"]).is_none() => {
-            let help = match suggest::nearest(kind, &KINDS) {
+        (_, Some((kind, at))) if !kinds.contains(&kind) && suggest::nearest(kind, &["Service"]).is_none() => {
+            let help = match suggest::nearest(kind, &kinds) {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => format!("the kinds are `{}`{}", KINDS.join("`, `"), other_kind(kind)),
+                None => format!("the kinds are `{}`{}", kinds.join("`, `"), other_kind(kind)),
             };
             fault(at, format!("wharf has no kind `{kind}`"), &help)
         }

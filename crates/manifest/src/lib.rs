@@ -44,13 +44,12 @@ mod errors;
 mod source_lines;
 
 pub use declared::{
-    Declared, DeclaredNamespace, DeclaredValues, check, check_namespace, check_values, namespace_to_json,
-    to_json, to_yaml, values_to_json,
+    Declared, DeclaredNamespace, DeclaredValues, check, check_declaration, check_namespace, check_values,
+    namespace_to_json, to_json, to_yaml, values_to_json,
 };
 pub use diff::{Change, diff, diff_namespace, differing_field, render_diff};
 pub use document::{
-    Inputs, MAX_BYTES, Manifest, Manifests, NamespaceManifest, ReadFile, Source, TargetNamespace,
-    ValueSetManifest, parse, parse_all, parse_all_in,
+    Inputs, MAX_BYTES, Manifests, ReadFile, Source, TargetNamespace, parse, parse_all, parse_all_in,
 };
 pub use encoding::{NotText, decode};
 pub use errors::{Errors, Place, Problem, Style, render_warnings};

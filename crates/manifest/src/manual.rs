@@ -3,11 +3,10 @@
 //! It comes from the same description as the parser and the JSON schema, so it cannot name a field that does not exist
 //! or omit one that does. Each record has a section; fields that hold a record link to it.
 
-use model::ValueSetKind;
+use model::Kind;
 use serde_json::Value as Json;
 
 use crate::describe;
-use crate::shape::Shape;
 
 /// The sections written so far, in the order in which a reader meets them.
 #[derive(Debug, Default)]
@@ -86,11 +85,7 @@ impl Row {
 /// The sections of all records of a manifest, each under a heading of the third level.
 pub fn manual() -> String {
     let mut manual = Manual::default();
-    describe::document().describe(&mut manual);
-    for kind in [ValueSetKind::Config, ValueSetKind::Secret] {
-        describe::value_set::document(kind).describe(&mut manual);
-    }
-    describe::namespace::document().describe(&mut manual);
+    Kind::ALL.iter().for_each(|kind| describe::of_kind(*kind).add_sections(&mut manual));
     let sections = manual.sections.iter().map(|Section { title, text }| format!("### {title}\n\n{text}"));
     sections.collect::<Vec<_>>().join("\n")
 }

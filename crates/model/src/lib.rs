@@ -17,6 +17,7 @@ pub mod member;
 pub mod namespace;
 pub mod network_policy;
 pub mod node;
+pub mod object;
 pub mod observed;
 pub mod placement;
 pub mod probe;
@@ -54,6 +55,9 @@ pub use member::{Member, MemberPart};
 pub use namespace::Namespace;
 pub use network_policy::{AllowRule, Caller, ListedRule, ListedSource, Source};
 pub use node::{Node, NodeImage, NodeInfo, NodeReadiness, Scheduling, UnreachableReason, Usage};
+pub use object::{
+    Amendment, Declaration, Kind, NamespaceDeclaration, ObjectKey, ServiceDeclaration, ValueSetDeclaration,
+};
 pub use observed::{
     ContainerObserved, ContainerState, Exit, ExitCause, Observed, ObservedIpv6, Phase, Stop, Timeline,
 };

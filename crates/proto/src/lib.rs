@@ -28,6 +28,7 @@ mod log;
 mod member;
 mod network_policy;
 mod node;
+mod objects;
 mod observed;
 pub mod position;
 pub mod reason;
@@ -45,6 +46,7 @@ mod waiting;
 
 pub use error::{DecodeError, Problem};
 pub use network_policy::{allow_from_from_wire, allow_from_to_wire};
+pub use objects::{NamedObject, ObjectResult};
 pub use session::{CLUSTER_HEADER, LEADER_HEADER, PROTOCOL_VERSION};
 pub use values::{values_from_wire, values_to_wire};
 

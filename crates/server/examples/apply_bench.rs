@@ -141,7 +141,8 @@ async fn apply(control: &mut Control, user: usize, number: u64) -> Result<(), Fa
         "apiVersion: wharf/v1\nkind: Service\nmetadata:\n  name: s{user}\n  annotations: {{ change: \"{number}\" }}\n\
          spec:\n  image: hello\n  replicas: 0\n"
     );
-    let manifest = manifest::parse("bench", &text).map_err(|errors| errors.to_string())?.services.remove(0);
+    let manifest =
+        manifest::parse("bench", &text).map_err(|errors| errors.to_string())?.into_services().remove(0);
     let declared = v1::ServiceDeclaration {
         service: Some((&manifest.key).into()),
         annotations: manifest.annotations.into_iter().collect(),

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use manager::{
-    Applied, Declaration, Event, NodeRequest, ReadId, Reply, Request, RequestError, RequestId, View,
-    VolumeRequest,
+    Applied, Event, NodeRequest, ReadId, Reply, Request, RequestError, RequestId, View, VolumeRequest,
 };
-use model::{Millis, ServiceKey, Timestamp, Version, VolumeKey};
+use model::{Declaration, Millis, ObjectKey, ServiceDeclaration, ServiceKey, Timestamp, Version, VolumeKey};
 use store::Rejected;
 
 use crate::{
@@ -130,10 +129,9 @@ impl World {
                 (vec![(service.clone(), action)], Request::Restart { service })
             }
             UserRequest::Configure(service) => {
-                let value_sets = vec![values::declaration(&service, planned)];
-                let (declarations, namespaces) = (Vec::new(), Vec::new());
+                let declarations = vec![values::declaration(&service, planned)];
                 let action = Action::Retemplate { told: None };
-                let request = Request::Apply { declarations, value_sets, namespaces, dry_run: false };
+                let request = Request::Apply { declarations, dry_run: false };
                 (vec![(service, action)], request)
             }
             UserRequest::MoveVolume(service, slot) => {
@@ -160,11 +158,7 @@ impl World {
                 self.users.asked_to_delete.insert(service.clone());
                 (
                     vec![(service.clone(), Action::Delete)],
-                    Request::Delete {
-                        services: vec![service],
-                        value_sets: Vec::new(),
-                        namespaces: Vec::new(),
-                    },
+                    Request::Delete { objects: vec![ObjectKey::Service(service)] },
                 )
             }
         }
@@ -181,25 +175,20 @@ impl World {
         let annotation = format!("{planned}:{}", "x".repeat(planned % 4 * 700));
         let expects = (creates && !self.cx.has(Bug::SkipCompareAndSet)).then_some(Version(0));
         let mut actions = Vec::new();
-        let (mut declarations, mut value_sets) = (Vec::new(), Vec::new());
+        let mut declarations = Vec::new();
         for (service, draft) in writes {
             if draft.spec.template.value_refs().next().is_some() {
-                value_sets.push(values::declaration(&service, planned));
+                declarations.push(values::declaration(&service, planned));
             }
             let (note, replicas) = (note_of(&annotation), draft.spec.replicas);
-            declarations.push(Declaration {
-                service: service.clone(),
-                labels: BTreeMap::new(),
+            declarations.push(Declaration::Service(ServiceDeclaration {
                 annotations: BTreeMap::from([(NOTE.to_owned(), annotation.clone())]),
-                spec: draft.spec,
-                keep_replicas: false,
-                amendment: None,
-                registry: Default::default(),
                 expects,
-            });
+                ..ServiceDeclaration::new(service.clone(), draft.spec)
+            }));
             actions.push((service, Action::Apply { note, replicas, creates, told: None }));
         }
-        (actions, Request::Apply { declarations, value_sets, namespaces: Vec::new(), dry_run: false })
+        (actions, Request::Apply { declarations, dry_run: false })
     }
 
     pub(crate) fn retry(&mut self, planned: usize, attempt: u32) {
@@ -222,12 +211,14 @@ impl World {
         }
         match result {
             Ok(reply) => {
-                self.write_succeeded(id, &pending, &reply.applied);
+                self.write_succeeded(id, &pending, &reply);
                 if let UserRequest::CancelTransfer(volume) = self.plan.requests[pending.planned].1.clone() {
                     self.transfer_is_interrupted(&volume);
                 }
-                for set in &reply.value_sets {
-                    self.value_acknowledged(&set.key, pending.planned);
+                for applied in &reply.applied {
+                    if let Applied::ValueSet(set) = applied {
+                        self.value_acknowledged(&set.key, pending.planned);
+                    }
                 }
             }
             Err(RequestError::LeadershipLost) => {
@@ -238,8 +229,8 @@ impl World {
         }
     }
 
-    fn write_succeeded(&mut self, id: RequestId, pending: &PendingWrite, answers: &[Applied]) {
-        for (applied, (_, asked)) in answers.iter().zip(&pending.histories) {
+    fn write_succeeded(&mut self, id: RequestId, pending: &PendingWrite, reply: &Reply) {
+        for (applied, (_, asked)) in reply.services().zip(&pending.histories) {
             let (service, outcome, generation) = (&applied.service, &applied.outcome, applied.generation);
             self.cx.log(format_args!("user: #{} {service} is {outcome:?}, generation {generation}", id.0));
             self.history.succeeds(asked, applied);
@@ -249,7 +240,7 @@ impl World {
             }
         }
         // A config that no service uses.
-        for (_, asked) in pending.histories.iter().skip(answers.len()) {
+        for (_, asked) in pending.histories.iter().skip(reply.services().count()) {
             self.history.is_refused(asked, false);
         }
     }

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::core::{ActionError, ContainerId};
-use manager::{ValueSetDeclaration, View};
+use manager::View;
 use model::{
-    Assignment, ContentId, Desired, EnvValue, Millis, ReplicaTemplate, Service, ServiceKey, TextPart,
-    TextTemplate, ValueRef, ValueSetKey, ValueSetKind, Values, value_set::UNNAMED,
+    Assignment, ContentId, Declaration, Desired, EnvValue, Millis, ReplicaTemplate, Service, ServiceKey,
+    TextPart, TextTemplate, ValueRef, ValueSetDeclaration, ValueSetKey, ValueSetKind, Values,
+    value_set::UNNAMED,
 };
 use store::State;
 
@@ -44,14 +45,14 @@ pub(crate) fn add_to(service: &ServiceKey, draft: &mut ServiceDraft) {
 }
 
 /// Returns the config of a service with the value of this request.
-pub(crate) fn declaration(service: &ServiceKey, planned: usize) -> ValueSetDeclaration {
-    ValueSetDeclaration {
+pub(crate) fn declaration(service: &ServiceKey, planned: usize) -> Declaration {
+    Declaration::ValueSet(ValueSetDeclaration {
         key: set_of(service),
         labels: BTreeMap::new(),
         annotations: BTreeMap::new(),
         values: Some(Values::from([(UNNAMED.to_owned(), planned.to_string().as_str().into())])),
         merge: false,
-    }
+    })
 }
 
 fn set_of(service: &ServiceKey) -> ValueSetKey {

@@ -3,12 +3,11 @@
 use std::{net::Ipv4Addr, sync::Arc};
 
 use client::status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting};
-use manifest::Manifest;
 use model::{
     Bytes, ContainerObserved, ContainerState, Desired, Exit, ExitCause, Generation, LimitHits, MilliCpu,
     Millis, Name, Node, NodeId, NodeInfo, NodeReadiness, Observed, Phase, Probe, ProbeAction, Replica,
-    ReplicaId, Revision, RevisionHash, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service, Slot,
-    StopReason, Timeline, Timestamp, Unplaceable, Usage, Version, WaitingOn,
+    ReplicaId, Revision, RevisionHash, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service,
+    ServiceDeclaration, Slot, StopReason, Timeline, Timestamp, Unplaceable, Usage, Version, WaitingOn,
 };
 
 use crate::output::clock::Clock;
@@ -29,15 +28,15 @@ fn name(text: &str) -> Name {
 }
 
 /// A service in the namespace `shop`. `changes` is YAML that is appended to `spec`.
-pub fn manifest(changes: &str) -> Manifest {
+pub fn manifest(changes: &str) -> ServiceDeclaration {
     let text = format!(
         "apiVersion: wharf/v1\nkind: Service\nmetadata: {{name: web, namespace: shop}}\nspec:\n  image: app:1\n  \
          ports:\n  - {{name: http, port: 80, publish: 8080}}\n  - {{name: dns, port: 53, protocol: udp, publish: 53}}\n{changes}"
     );
-    manifest::parse("web.yaml", &text).expect("a manifest").services.remove(0)
+    manifest::parse("web.yaml", &text).expect("a manifest").into_services().remove(0)
 }
 
-pub fn service(manifest: &Manifest) -> Service {
+pub fn service(manifest: &ServiceDeclaration) -> Service {
     Service {
         key: manifest.key.clone(),
         labels: manifest.labels.clone(),

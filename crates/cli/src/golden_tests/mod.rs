@@ -7,6 +7,7 @@ mod callers;
 pub(crate) mod fixtures;
 mod verdicts;
 
+use model::ServiceDeclaration;
 use std::path::Path;
 
 use clap::CommandFactory;
@@ -14,7 +15,6 @@ use client::{
     status::{ClusterStatus, ReplicaView},
     views::{self, to_json},
 };
-use manifest::Manifest;
 use proto::v1;
 
 use self::fixtures::{answer, clock};
@@ -152,17 +152,18 @@ fn plans_of_an_apply() {
     let before = fixtures::manifest("");
     let changed = fixtures::manifest("  replicas: 5\n  env: {MODE: fast}\n");
     let guarded = fixtures::manifest("  allowFrom: [{service: api}]\n");
-    let result =
-        |outcome: v1::apply_result::Outcome, new: &Manifest, old: Option<&Manifest>| v1::ApplyResult {
-            service: Some(v1::ServiceKey::from(&new.key)),
-            outcome: outcome.into(),
-            generation: 2,
-            revision: 2,
-            rollout: outcome == v1::apply_result::Outcome::Changed,
-            previous: old.map(|old| v1::Service::from(&fixtures::service(old))),
-            resolved: Some(v1::ServiceSpec::from(&new.spec)),
-            ..v1::ApplyResult::default()
-        };
+    let result = |outcome: v1::apply_result::Outcome,
+                  new: &ServiceDeclaration,
+                  old: Option<&ServiceDeclaration>| v1::ApplyResult {
+        service: Some(v1::ServiceKey::from(&new.key)),
+        outcome: outcome.into(),
+        generation: 2,
+        revision: 2,
+        rollout: outcome == v1::apply_result::Outcome::Changed,
+        previous: old.map(|old| v1::Service::from(&fixtures::service(old))),
+        resolved: Some(v1::ServiceSpec::from(&new.spec)),
+        ..v1::ApplyResult::default()
+    };
     use v1::apply_result::Outcome;
     let created = result(Outcome::Created, &before, None);
     let altered = result(Outcome::Changed, &changed, Some(&before));
@@ -179,7 +180,7 @@ fn plans_of_an_apply() {
         text.push_str(&format!("{}\n", plan::done(result).expect("a result")));
     }
     // The manifest `changed` has failed as revision 2.
-    let revision = |number, of: &Manifest| v1::Revision {
+    let revision = |number, of: &ServiceDeclaration| v1::Revision {
         template: Some((&of.spec.template).into()),
         ..v1::Revision::from(&fixtures::view(fixtures::service(of)).revisions[number])
     };

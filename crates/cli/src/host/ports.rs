@@ -9,8 +9,7 @@ use std::{collections::BTreeSet, fmt};
 
 use agent::listening::{self, Program};
 use client::{status::decoded, text::printable};
-use manifest::Manifest;
-use model::{Protocol, ServiceKey, ServiceSpec};
+use model::{Protocol, ServiceDeclaration, ServiceKey, ServiceSpec};
 use proto::v1;
 
 use crate::exit::Failure;
@@ -105,7 +104,7 @@ pub fn local_conflicts<'a>(
 }
 
 /// Returns the conflicts on this machine for the services in manifests.
-pub fn local_conflicts_of(manifests: &[Manifest]) -> Vec<PortConflict> {
+pub fn local_conflicts_of(manifests: &[ServiceDeclaration]) -> Vec<PortConflict> {
     local_conflicts(manifests.iter().map(|manifest| (&manifest.key, &manifest.spec)))
 }
 
@@ -130,7 +129,7 @@ mod tests {
              - {{name: c, port: 3, publish: {free}}}\n"
         );
         let manifests = manifest::parse("test", &text).expect("a manifest");
-        let found = local_conflicts_of(&manifests.services);
+        let found = local_conflicts_of(&manifests.into_services());
         let ports: Vec<(u16, Protocol)> = found.iter().map(|taken| (taken.port, taken.protocol)).collect();
         assert_eq!(ports, [(tcp_port, Protocol::Tcp), (udp_port, Protocol::Udp)]);
         assert!(

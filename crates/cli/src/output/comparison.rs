@@ -3,8 +3,8 @@
 //! That is not the last declared spec after a rollback, and it can be several revisions during a rollout.
 
 use client::status::decoded;
-use manifest::{Change, Declared, Manifest, Style};
-use model::{Revision, RevisionNumber, Service, ServiceSpec};
+use manifest::{Change, Declared, Style};
+use model::{Revision, RevisionNumber, Service, ServiceDeclaration, ServiceSpec};
 use owo_colors::OwoColorize;
 use proto::v1;
 
@@ -19,7 +19,7 @@ pub(super) struct Comparison {
 
 /// Returns a comparison for each running revision that differs. There is no manifest if only configs or secrets change.
 pub(super) fn compare(
-    manifest: Option<&Manifest>,
+    manifest: Option<&ServiceDeclaration>,
     result: &v1::ApplyResult,
 ) -> Result<Vec<Comparison>, Failure> {
     let previous = decoded(result.previous.clone().map(Service::try_from).transpose())?;

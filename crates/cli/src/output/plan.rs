@@ -5,8 +5,11 @@ use client::{
     status::decoded,
     text::{count, printable},
 };
-use manifest::{Change, DeclaredNamespace, Manifest, NamespaceManifest, Style};
-use model::{Namespace, Service, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind};
+use manifest::{Change, DeclaredNamespace, Style};
+use model::{
+    Namespace, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec, ValueSetKey,
+    ValueSetKind,
+};
 use owo_colors::OwoColorize;
 use proto::{
     allow_from_from_wire,
@@ -28,7 +31,11 @@ pub enum Detail {
 }
 
 /// Describes the planned change of one service, with the fields that differ.
-pub fn plan(manifest: &Manifest, result: &v1::ApplyResult, detail: Detail) -> Result<String, Failure> {
+pub fn plan(
+    manifest: &ServiceDeclaration,
+    result: &v1::ApplyResult,
+    detail: Detail,
+) -> Result<String, Failure> {
     let name = &manifest.key;
     let revision = result.revision;
     let mut text = match result.outcome() {
@@ -86,7 +93,7 @@ fn without_changed_fields(name: &ServiceKey, result: &v1::ApplyResult) -> String
 }
 
 /// Returns a note if the change closes published ports to callers outside of the cluster.
-fn closed_ports(manifest: &Manifest, result: &v1::ApplyResult) -> Result<String, Failure> {
+fn closed_ports(manifest: &ServiceDeclaration, result: &v1::ApplyResult) -> Result<String, Failure> {
     let of_namespace = decoded(allow_from_from_wire(result.namespace_allow_from.clone()))?;
     let previous = decoded(result.previous.clone().map(Service::try_from).transpose())?;
     let closed = |spec| policy::closed_ports(spec, of_namespace.as_deref());
@@ -97,7 +104,7 @@ fn closed_ports(manifest: &Manifest, result: &v1::ApplyResult) -> Result<String,
 }
 
 /// Describes the planned change of a namespace, and the services to which its rules apply.
-pub fn namespace(manifest: &NamespaceManifest, result: &v1::NamespaceResult) -> Result<String, Failure> {
+pub fn namespace(manifest: &NamespaceDeclaration, result: &v1::NamespaceResult) -> Result<String, Failure> {
     let name = &manifest.name;
     let mut text = match result.outcome() {
         Outcome::Created => format!("namespace {name} {}\n", "will be declared".green()),
@@ -118,7 +125,7 @@ pub fn namespace(manifest: &NamespaceManifest, result: &v1::NamespaceResult) -> 
 }
 
 fn namespace_changes(
-    manifest: &NamespaceManifest,
+    manifest: &NamespaceDeclaration,
     result: &v1::NamespaceResult,
 ) -> Result<Vec<Change>, Failure> {
     let previous = decoded(result.previous.clone().map(Namespace::try_from).transpose())?;
@@ -128,13 +135,14 @@ fn namespace_changes(
         annotations: &known.annotations,
         allow_from: known.allow_from.as_deref(),
     });
-    let NamespaceManifest { name, labels, annotations, allow_from, .. } = manifest;
-    let new = DeclaredNamespace { name, labels, annotations, allow_from: allow_from.as_deref() };
-    Ok(manifest::diff_namespace(previous, new))
+    Ok(manifest::diff_namespace(previous, manifest.into()))
 }
 
 /// The planned change of a namespace.
-pub fn namespace_json(manifest: &NamespaceManifest, result: &v1::NamespaceResult) -> Result<Json, Failure> {
+pub fn namespace_json(
+    manifest: &NamespaceDeclaration,
+    result: &v1::NamespaceResult,
+) -> Result<Json, Failure> {
     Ok(json!({
         "kind": "Namespace",
         "metadata": { "name": result.name },
@@ -223,7 +231,10 @@ fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
 }
 
 /// The planned change of a service. There is no manifest if only its configs or secrets change.
-pub fn service_json(manifest: Option<&Manifest>, result: &v1::ApplyResult) -> Result<Json, Failure> {
+pub fn service_json(
+    manifest: Option<&ServiceDeclaration>,
+    result: &v1::ApplyResult,
+) -> Result<Json, Failure> {
     let key = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
     let mut changes = Vec::new();
     for change in compare(manifest, result)?.into_iter().flat_map(|comparison| comparison.changes) {
@@ -282,10 +293,7 @@ fn summary(spec: &ServiceSpec) -> String {
 }
 
 /// Whether the manifest differs from what runs.
-pub fn has_changes(manifest: &Manifest, result: &v1::ApplyResult) -> Result<bool, Failure> {
-    Ok(differs(result) && (result.previous.is_none() || !compare(Some(manifest), result)?.is_empty()))
-}
-
-pub fn differs(result: &v1::ApplyResult) -> bool {
-    result.outcome() != Outcome::Unchanged
+pub fn has_changes(manifest: &ServiceDeclaration, result: &v1::ApplyResult) -> Result<bool, Failure> {
+    Ok(result.outcome() != Outcome::Unchanged
+        && (result.previous.is_none() || !compare(Some(manifest), result)?.is_empty()))
 }

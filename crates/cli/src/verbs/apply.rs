@@ -1,33 +1,30 @@
 //! `wharf apply`: prints the planned changes, and applies the manifests.
 
+mod plan;
+
 use std::fmt::Display;
 
 use client::{Client, query, status::decoded};
-use manifest::{Manifest, Manifests, NamespaceManifest, ValueSetManifest};
-use model::{Generation, RevisionNumber, Service, ServiceKey, ServiceSpec, Version};
+use manifest::Manifests;
+use model::{
+    Amendment, Declaration, Generation, RevisionNumber, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
+    Version,
+};
 use owo_colors::OwoColorize;
 use proto::{
-    allow_from_to_wire,
     reason::reason,
-    v1::{
-        self, Reason, apply_result::Outcome, service_declaration::Amendment, value_set_declaration::Values,
-    },
-    values_to_wire,
+    v1::{self, Reason},
 };
-use serde_json::Value as Json;
 
 use crate::{
     args::{self, Global},
     connect::connect,
     exit::{Code, Failure},
-    host::ports,
     manifests,
-    output::{
-        plan::{self as changes, Detail},
-        report, say,
-    },
+    output::{plan::Detail, report, say},
     wait::{self, WaitTarget},
 };
+use plan::{Plan, Planned};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     let manifests = manifests::read_named(global, args.manifests)?;
@@ -87,79 +84,7 @@ pub async fn apply(
         say(text.trim_end());
     }
     plan.warn_of_port_obstacles()?;
-    let applied = declare(client, &plan.manifests, Mode::Apply, expected).await?;
-    applied.namespaces.iter().for_each(|result| say(changes::namespace_done(result)));
-    applied.value_sets.iter().try_for_each(|result| changes::value_set_done(result).map(say))?;
-    let services = applied.results.into_iter().chain(applied.affected);
-    services
-        .map(|result| {
-            say(changes::done(&result)?);
-            target(result)
-        })
-        .collect()
-}
-
-/// Manifests with the changes that applying them would make.
-pub struct Plan {
-    manifests: Manifests,
-    changes: v1::ApplyResponse,
-}
-
-impl Plan {
-    /// Describes all changes: first namespaces, then configs and secrets, then the services of the manifests, then
-    /// services that only use a changed config or secret. A summary leaves out unchanged objects.
-    pub fn describe(&self, detail: Detail) -> Result<String, Failure> {
-        let is_summary = detail == Detail::Summary;
-        let mut text = String::new();
-        for (manifest, result) in self.manifests.namespaces.iter().zip(&self.changes.namespaces) {
-            if !is_summary || result.outcome() != Outcome::Unchanged {
-                text.push_str(&changes::namespace(manifest, result)?);
-            }
-        }
-        for result in &self.changes.value_sets {
-            if !is_summary || result.outcome() != Outcome::Unchanged {
-                text.push_str(&changes::value_set(result)?);
-            }
-        }
-        for (manifest, result) in self.manifests.services.iter().zip(&self.changes.results) {
-            if !is_summary || changes::differs(result) {
-                text.push_str(&changes::plan(manifest, result, detail)?);
-            }
-        }
-        for result in &self.changes.affected {
-            text.push_str(&changes::affected(result)?);
-        }
-        Ok(text)
-    }
-
-    /// The changes as a list with an item for each object, in the order of [`Plan::describe`].
-    pub fn json(&self) -> Result<Json, Failure> {
-        let v1::ApplyResponse { results, value_sets, affected, namespaces } = &self.changes;
-        let namespaces = self.manifests.namespaces.iter().zip(namespaces);
-        let namespaces = namespaces.map(|(manifest, result)| changes::namespace_json(manifest, result));
-        let value_sets = value_sets.iter().map(changes::value_set_json);
-        let services = self.manifests.services.iter().zip(results);
-        let services = services.map(|(manifest, result)| changes::service_json(Some(manifest), result));
-        let affected = affected.iter().map(|result| changes::service_json(None, result));
-        namespaces.chain(value_sets).chain(services).chain(affected).collect()
-    }
-
-    pub fn has_changes(&self) -> Result<bool, Failure> {
-        let v1::ApplyResponse { results, value_sets, affected, namespaces } = &self.changes;
-        let mut differs =
-            !affected.is_empty() || value_sets.iter().any(|result| result.outcome() != Outcome::Unchanged);
-        differs |= namespaces.iter().any(|result| result.outcome() != Outcome::Unchanged);
-        for (manifest, result) in self.manifests.services.iter().zip(results) {
-            differs |= changes::has_changes(manifest, result)?;
-        }
-        Ok(differs)
-    }
-
-    pub fn warn_of_port_obstacles(&self) -> Result<(), Failure> {
-        warn_of(&ports::node_conflicts(&self.changes.results)?);
-        warn_of(&ports::blocking_firewalls(&self.changes.results));
-        Ok(())
-    }
+    declare(client, plan.into_declarations(), Mode::Apply, expected).await?.report_done()
 }
 
 pub fn warn_of<T: Display>(obstacles: &[T]) {
@@ -176,41 +101,46 @@ pub fn target(result: v1::ApplyResult) -> Result<WaitTarget, Failure> {
 /// Requests the planned changes. Services without a number of replicas get their current number.
 pub async fn plan(
     client: &mut Client,
-    mut manifests: Manifests,
+    manifests: Manifests,
     expected: &mut Option<Expected>,
 ) -> Result<Plan, Failure> {
-    let changes = declare(client, &manifests, Mode::DryRun, expected).await?;
-    let uses = |spec: &ServiceSpec| spec.template.value_refs().count();
-    for (manifest, result) in manifests.services.iter().zip(&changes.results) {
-        let resolved = result.resolved.clone().map(|spec| decoded(spec.try_into())).transpose()?;
-        check_support(uses(&manifest.spec) == resolved.as_ref().map_or(0, uses), VALUE_SETS)?;
-        let rules = resolved.as_ref().and_then(|spec| spec.allow_from.as_ref());
-        check_support(manifest.spec.allow_from.as_ref() == rules, NETWORK_POLICIES)?;
-        let affinity = resolved.as_ref().map(|spec| spec.session_affinity).unwrap_or_default();
-        check_support(manifest.spec.session_affinity == affinity, "`sessionAffinity`")?;
-        let dual_stack = resolved.as_ref().is_some_and(|spec| spec.dual_stack);
-        check_support(manifest.spec.dual_stack == dual_stack, "`dualStack`")?;
+    let mut plan = declare(client, manifests.objects, Mode::DryRun, expected).await?;
+    let mut has_other_replicas = false;
+    for planned in &mut plan.0 {
+        if let Planned::Service(declared, result) = planned {
+            check_fields(&declared.spec, result)?;
+            has_other_replicas |= keep_replicas(declared, result);
+        }
     }
-    if !keep_replicas(&mut manifests.services, &changes.results) {
-        return Ok(Plan { manifests, changes });
+    if !has_other_replicas {
+        return Ok(plan);
     }
     // A server of an earlier version planned with the default number. Plan again with the current one.
-    let changes = declare(client, &manifests, Mode::DryRun, expected).await?;
-    Ok(Plan { manifests, changes })
+    declare(client, plan.into_declarations(), Mode::DryRun, expected).await
 }
 
-/// Sets the number of replicas in manifests without one to that of the existing service. Returns whether the plan was
-/// made with a different number.
-fn keep_replicas(manifests: &mut [Manifest], planned: &[v1::ApplyResult]) -> bool {
-    let mut differs = false;
-    for (manifest, result) in manifests.iter_mut().zip(planned).filter(|(m, _)| !m.has_replicas) {
-        let replicas = |spec: Option<&v1::ServiceSpec>| spec.map(|spec| spec.replicas);
-        let previous = result.previous.as_ref().and_then(|service| service.spec.as_ref());
-        let Some(kept) = replicas(previous) else { continue };
-        manifest.spec.replicas = kept;
-        differs |= replicas(result.resolved.as_ref()) != Some(kept);
+/// Returns an error if the spec that the server would store differs from the declared one. Servers of earlier versions
+/// drop the fields that they do not know.
+fn check_fields(declared: &ServiceSpec, result: &v1::ApplyResult) -> Result<(), Failure> {
+    let Some(resolved) = result.resolved.clone() else { return Ok(()) };
+    let resolved = ServiceSpec { replicas: declared.replicas, ..decoded(resolved.try_into())? };
+    if declared.template.value_refs().count() != resolved.template.value_refs().count() {
+        return Err(unsupported(VALUE_SETS));
     }
-    differs
+    match manifest::differing_field(declared, &resolved).as_deref() {
+        None => Ok(()),
+        Some("allowFrom") => Err(unsupported(NETWORK_POLICIES)),
+        Some(field) => Err(unsupported(&format!("`{field}`"))),
+    }
+}
+
+/// Sets the number of replicas of a manifest without one to that of the existing service. Returns whether the plan was
+/// made with a different number.
+fn keep_replicas(declared: &mut ServiceDeclaration, result: &v1::ApplyResult) -> bool {
+    let previous = result.previous.as_ref().and_then(|service| service.spec.as_ref());
+    let Some(kept) = previous.filter(|_| declared.keep_replicas) else { return false };
+    declared.spec.replicas = kept.replicas;
+    result.resolved.as_ref().is_none_or(|resolved| resolved.replicas != kept.replicas)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,41 +152,22 @@ enum Mode {
 
 async fn declare(
     client: &mut Client,
-    manifests: &Manifests,
+    mut declarations: Vec<Declaration>,
     mode: Mode,
     expected: &mut Option<Expected>,
-) -> Result<v1::ApplyResponse, Failure> {
-    let Manifests { services, value_sets, namespaces, .. } = manifests;
-    let amendment = expected.as_ref().map(|service| Amendment { new_images: service.new_images.clone() });
-    let service = |manifest: &Manifest| v1::ServiceDeclaration {
-        service: Some(v1::ServiceKey::from(&manifest.key)),
-        labels: manifest.labels.clone().into_iter().collect(),
-        annotations: manifest.annotations.clone().into_iter().collect(),
-        spec: Some(v1::ServiceSpec::from(&manifest.spec)),
-        expects_version: None,
-        keep_replicas: !manifest.has_replicas,
-        amendment: amendment.clone(),
-    };
-    let namespace = |manifest: &NamespaceManifest| v1::NamespaceDeclaration {
-        name: manifest.name.to_string(),
-        labels: manifest.labels.clone(),
-        annotations: manifest.annotations.clone(),
-        allow_from: allow_from_to_wire(manifest.allow_from.as_deref()),
-    };
+) -> Result<Plan, Failure> {
     // Only the dry run returns the details of the changes.
-    let is_dry = mode == Mode::DryRun;
-    let mut request = v1::ApplyRequest {
-        services: services.iter().map(service).collect(),
-        dry_run: is_dry,
-        brief: !is_dry,
-        value_sets: value_sets.iter().map(value_set_declaration).collect(),
-        namespaces: namespaces.iter().map(namespace).collect(),
-    };
-    let response = loop {
-        let version = expected.as_ref().map(|service| service.version.0);
-        request.services.iter_mut().for_each(|service| service.expects_version = version);
-        let status = match client.apply(request.clone()).await {
-            Ok(response) => break response.into_inner(),
+    let dry_run = mode == Mode::DryRun;
+    loop {
+        if let Some(Expected { version, new_images, .. }) = expected {
+            for service in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
+                service.expects = Some(*version);
+                service.amendment = Some(Amendment { new_images: new_images.iter().cloned().collect() });
+            }
+        }
+        let request = v1::ApplyRequest { dry_run, brief: !dry_run, ..declarations.iter().collect() };
+        let status = match client.apply(request).await {
+            Ok(response) => return Plan::new(declarations, response.into_inner()),
             Err(status) => status,
         };
         let has_progressed = match expected {
@@ -266,43 +177,27 @@ async fn declare(
         if !has_progressed {
             return Err(status.into());
         }
-    };
-    check_support(response.value_sets.len() == value_sets.len(), VALUE_SETS)?;
-    check_support(response.namespaces.len() == namespaces.len(), NETWORK_POLICIES)?;
-    Ok(response)
-}
-
-pub fn value_set_declaration(manifest: &ValueSetManifest) -> v1::ValueSetDeclaration {
-    v1::ValueSetDeclaration {
-        set: Some((&manifest.key).into()),
-        labels: manifest.labels.clone(),
-        annotations: manifest.annotations.clone(),
-        values: manifest.values.as_ref().map(|values| Values { values: values_to_wire(values) }),
-        merge: false,
     }
 }
 
 pub const VALUE_SETS: &str = "configs and secrets";
 const NETWORK_POLICIES: &str = "network policies";
 
-/// Returns an error if the server has ignored a feature of the manifests.
-pub fn check_support(is_supported: bool, feature: &str) -> Result<(), Failure> {
-    if is_supported {
-        return Ok(());
-    }
+/// Returns the error for a feature of the manifests that the server has ignored.
+pub fn unsupported(feature: &str) -> Failure {
     let failure = Failure::new(format!("the server is of an earlier version, without {feature}"));
-    Err(failure.help("upgrade the servers; see `wharf version`"))
+    failure.help("upgrade the servers; see `wharf version`")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(replicas: &str) -> Manifest {
+    fn read(replicas: &str) -> ServiceDeclaration {
         let text = format!(
             "apiVersion: wharf/v1\nkind: Service\nmetadata: {{name: web}}\nspec: {{image: app:1{replicas}}}\n"
         );
-        manifest::parse("web.yaml", &text).expect("a manifest").services.remove(0)
+        manifest::parse("web.yaml", &text).expect("a manifest").into_services().remove(0)
     }
 
     /// A plan for a service that has `previous` replicas and would get `resolved`.
@@ -314,11 +209,31 @@ mod tests {
     }
 
     #[test]
+    fn names_the_field_that_a_server_has_dropped() {
+        let check = |declared: &str, resolved: &str| {
+            let result =
+                v1::ApplyResult { resolved: Some((&read(resolved).spec).into()), ..Default::default() };
+            check_fields(&read(declared).spec, &result)
+                .err()
+                .map(|failure| failure.render())
+                .unwrap_or_default()
+        };
+        assert_eq!(check(", onPartition: stop", ", onPartition: stop, replicas: 4"), "");
+        for (field, named) in [
+            (", dualStack: true", "without `dualStack`"),
+            (", dnsSearch: [example.com]", "without `dnsSearch`"),
+            (", allowFrom: []", "without network policies"),
+        ] {
+            assert!(check(field, "").contains(named), "{field}");
+        }
+    }
+
+    #[test]
     fn keeps_the_number_of_replicas_if_the_manifest_has_none() {
         let check = |stated, result, replicas, differs| {
-            let mut manifests = [read(stated)];
-            assert_eq!(keep_replicas(&mut manifests, &[result]), differs, "{stated:?}");
-            assert_eq!(manifests[0].spec.replicas, replicas, "{stated:?}");
+            let mut declared = read(stated);
+            assert_eq!(keep_replicas(&mut declared, &result), differs, "{stated:?}");
+            assert_eq!(declared.spec.replicas, replicas, "{stated:?}");
         };
         check("", planned(None, 1), 1, false);
         check("", planned(Some(4), 4), 4, false);

@@ -10,7 +10,7 @@ use client::{
     value_sets,
 };
 use manifest::Manifests;
-use model::{Name, ServiceKey, ValueSetKey};
+use model::{Declaration, Kind, ObjectKey, ServiceKey};
 use proto::v1;
 
 use crate::{
@@ -40,33 +40,37 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     }
     let client = &mut connect(global).await?;
     refuse_ambiguous_kind(client, global, words).await?;
-    let mut objects = objects(client, global, names, manifests).await?;
+    let mut objects = Vec::new();
+    for name in names {
+        objects.push(named_object(client, global, name).await?);
+    }
+    let kept = add_declared(client, manifests, &mut objects).await?;
+    let mut seen = BTreeSet::new();
+    objects.retain(|key| seen.insert(key.clone()));
     if !args.selector.labels.is_empty() {
         let answer = query::status(client, StatusQuery::namespace(&global.namespace)).await?;
         let labelled = answer.services.into_iter().map(|found| found.service);
         let labelled = labelled.filter(|service| args.selector.matches(&service.labels));
-        objects.services.extend(labelled.map(|service| service.key));
+        objects.extend(labelled.map(|service| ObjectKey::Service(service.key)));
     }
     if args.ignore_not_found {
-        objects.retain_existing(client).await?;
+        objects = existing(client, objects).await?;
     }
-    let Objects { services, value_sets, namespaces, kept } = objects;
-    if services.is_empty() && value_sets.is_empty() && namespaces.is_empty() {
+    if objects.is_empty() {
         kept.iter().for_each(say);
         say("there is nothing to delete");
         return Ok(Code::Done);
     }
-    let request = v1::DeleteRequest {
-        services: services.iter().map(v1::ServiceKey::from).collect(),
-        value_sets: value_sets.iter().map(v1::ValueSetKey::from).collect(),
-        namespaces: namespaces.iter().map(Name::to_string).collect(),
-    };
-    if let Err(status) = client.delete(request).await {
+    let services = services_among(&objects);
+    if let Err(status) = client.delete(v1::DeleteRequest::from_iter(&objects)).await {
         return Err(query::explain_refusal(client, &services, status).await.into());
     }
-    value_sets.iter().for_each(|set| say(format_args!("{set} deleted")));
+    // Services are reported below, because their replicas have to stop first.
+    let gone = objects.iter().filter(|key| key.as_service().is_none());
+    let (namespaces, others): (Vec<_>, Vec<_>) = gone.partition(|key| key.kind() == Kind::Namespace);
+    others.iter().for_each(|key| say(format_args!("{key} deleted")));
     kept.iter().for_each(say);
-    namespaces.iter().for_each(|name| say(format_args!("namespace {name} deleted")));
+    namespaces.iter().for_each(|key| say(format_args!("{key} deleted")));
     if !args.waits() {
         for key in &services {
             say(format_args!("service {key} is being deleted"));
@@ -77,34 +81,28 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     wait::interruptible(client, targets, args.timeout).await
 }
 
-/// The objects to delete, without duplicates, in the order in which they were named.
-struct Objects {
-    services: Vec<ServiceKey>,
-    value_sets: Vec<ValueSetKey>,
-    namespaces: Vec<Name>,
-    /// The configs and secrets of the manifests that remain.
-    kept: Vec<only_copies::Kept>,
+fn services_among(objects: &[ObjectKey]) -> Vec<ServiceKey> {
+    objects.iter().filter_map(ObjectKey::as_service).cloned().collect()
 }
 
-impl Objects {
-    async fn retain_existing(&mut self, client: &mut Client) -> Result<(), Failure> {
-        if !self.services.is_empty() {
-            let answer = query::status(client, StatusQuery::named(&self.services)).await?;
-            self.services.retain(|key| answer.service(key).is_some());
-        }
-        for key in std::mem::take(&mut self.value_sets) {
-            if value_sets::find(client, &key).await?.is_some() {
-                self.value_sets.push(key);
+/// Returns the objects that exist in the cluster.
+async fn existing(client: &mut Client, objects: Vec<ObjectKey>) -> Result<Vec<ObjectKey>, Failure> {
+    let services = match services_among(&objects).as_slice() {
+        [] => None,
+        named => Some(query::status(client, StatusQuery::named(named)).await?),
+    };
+    let mut found = Vec::new();
+    for object in objects {
+        let exists = match &object {
+            ObjectKey::Service(key) => services.as_ref().is_some_and(|answer| answer.service(key).is_some()),
+            ObjectKey::ValueSet(key) => value_sets::find(client, key).await?.is_some(),
+            ObjectKey::Namespace(name) => {
+                namespaces::list(client, Some(name)).await?.found.iter().any(|known| known.declared.is_some())
             }
-        }
-        for name in std::mem::take(&mut self.namespaces) {
-            let known = namespaces::list(client, Some(&name)).await?.found;
-            if known.iter().any(|known| known.declared.is_some()) {
-                self.namespaces.push(name);
-            }
-        }
-        Ok(())
+        };
+        found.extend(exists.then_some(object));
     }
+    Ok(found)
 }
 
 /// Refuses `delete deploy web` if there is a service `deploy`: it is unclear whether that one is to be deleted as well.
@@ -130,50 +128,50 @@ async fn refuse_ambiguous_kind(
     }
 }
 
-async fn objects(
+async fn named_object(
     client: &mut Client,
     global: &Global,
-    names: Vec<ObjectTarget>,
+    name: ObjectTarget,
+) -> Result<ObjectKey, Failure> {
+    let target = match name {
+        ObjectTarget::Service(mut target) => {
+            lookup::settle(client, [&mut target]).await;
+            target
+        }
+        ObjectTarget::Namespace(target) => {
+            match lookup::is_service(client, &global.namespace, &target.service).await? {
+                true => target.service,
+                false => return Ok(ObjectKey::Namespace(target.name)),
+            }
+        }
+        ObjectTarget::ValueSet(target) => match lookup::resolve(client, &global.namespace, &target).await? {
+            Named::Service(target) => target,
+            Named::ValueSet(_) => return Ok(ObjectKey::ValueSet(target.key(&global.namespace))),
+        },
+    };
+    service(global, &target).map(ObjectKey::Service)
+}
+
+/// Adds the objects of the manifests. Returns the configs and secrets that remain instead.
+async fn add_declared(
+    client: &mut Client,
     manifests: Manifests,
-) -> Result<Objects, Failure> {
-    let (mut services, mut value_sets, mut namespaces) = (Vec::new(), Vec::new(), Vec::new());
-    for name in names {
-        match name {
-            ObjectTarget::Service(mut target) => {
-                lookup::settle(client, [&mut target]).await;
-                services.push(service(global, &target)?);
-            }
-            ObjectTarget::Namespace(target) => {
-                match lookup::is_service(client, &global.namespace, &target.service).await? {
-                    true => services.push(service(global, &target.service)?),
-                    false => namespaces.push(target.name),
-                }
-            }
-            ObjectTarget::ValueSet(target) => {
-                match lookup::resolve(client, &global.namespace, &target).await? {
-                    Named::ValueSet(_) => value_sets.push(target.key(&global.namespace)),
-                    Named::Service(target) => services.push(service(global, &target)?),
-                }
-            }
-        }
-    }
-    services.extend(manifests.services.into_iter().map(|manifest| manifest.key));
+    objects: &mut Vec<ObjectKey>,
+) -> Result<Vec<only_copies::Kept>, Failure> {
     let mut kept = Vec::new();
-    for manifest in manifests.value_sets {
+    for declaration in manifests.objects {
+        let key = declaration.key();
         // A set that the command line names is deleted in any case.
-        if !value_sets.contains(&manifest.key) {
-            match only_copies::kept(client, &manifest).await? {
-                Some(set) => kept.push(set),
-                None => value_sets.push(manifest.key),
-            }
+        if let Declaration::ValueSet(set) = &declaration
+            && !objects.contains(&key)
+            && let Some(set) = only_copies::kept(client, set).await?
+        {
+            kept.push(set);
+        } else {
+            objects.push(key);
         }
     }
-    namespaces.extend(manifests.namespaces.into_iter().map(|manifest| manifest.name));
-    let (mut seen, mut seen_sets, mut seen_names) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    services.retain(|key| seen.insert(key.clone()));
-    value_sets.retain(|key| seen_sets.insert(key.clone()));
-    namespaces.retain(|name| seen_names.insert(name.clone()));
-    Ok(Objects { services, value_sets, namespaces, kept })
+    Ok(kept)
 }
 
 fn service(global: &Global, target: &Target) -> Result<ServiceKey, Failure> {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io::Write as _, path::Path, process::Command};
 
 use client::{Client, namespaces, query, value_sets, views};
 use manifest::{DeclaredValues, Form, Manifests, Style};
-use model::ValueSetKind;
+use model::{Declaration, ObjectKey, ValueSetKind};
 use proto::values_from_wire;
 use tempfile::NamedTempFile;
 
@@ -35,13 +35,8 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Edit) -> Resu
     wait::if_requested(client, targets, &args.waiting).await
 }
 
-/// The names of all objects, with their kinds.
-fn names(manifests: &Manifests) -> BTreeSet<String> {
-    let Manifests { services, value_sets, namespaces, .. } = manifests;
-    let services = services.iter().map(|found| format!("service/{}/{}", found.key.namespace, found.key.name));
-    let value_sets = value_sets.iter().map(|found| found.key.to_string());
-    let namespaces = namespaces.iter().map(|found| format!("namespace/{}", found.name));
-    services.chain(value_sets).chain(namespaces).collect()
+fn names(manifests: &Manifests) -> BTreeSet<ObjectKey> {
+    manifests.objects.iter().map(Declaration::key).collect()
 }
 
 /// Returns the manifest, and what is expected of a service.

@@ -4,8 +4,10 @@
 //! failed revision again.
 
 use client::{Client, query, status::ServiceView, text::lines};
-use manifest::{Manifest, Manifests};
-use model::{ContainerSpec, EnvValue, ImageRef, RolloutPhase, Service, ServiceSpec};
+use manifest::Manifests;
+use model::{
+    ContainerSpec, Declaration, EnvValue, ImageRef, RolloutPhase, Service, ServiceDeclaration, ServiceSpec,
+};
 
 use super::apply::{self, Expected};
 use crate::{
@@ -81,12 +83,12 @@ pub fn starting_point(found: &ServiceView) -> String {
 }
 
 /// Returns the manifest of a service, as `wharf get services -o yaml` prints it.
-fn manifest_of(service: &Service) -> Result<Manifest, Failure> {
+fn manifest_of(service: &Service) -> Result<ServiceDeclaration, Failure> {
     let key = &service.key;
     let failure =
         || Failure::new(format!("service {key} cannot be written as a manifest; nothing was changed"));
     match manifest::parse("<service>", &manifest::to_yaml(service, manifest::Form::Short)) {
-        Ok(mut parsed) => parsed.services.pop().ok_or_else(failure),
+        Ok(parsed) => parsed.into_services().pop().ok_or_else(failure),
         // A rollback keeps the settings outside of the template. They can name a port that only the failed revision has.
         Err(errors) => Err(failure()
             .because(&errors.problems()[0].message)
@@ -104,13 +106,13 @@ async fn change(
     let mut manifest = manifest_of(service)?;
     change(&mut manifest.spec)?;
     check(&manifest)?;
-    let manifests = Manifests { services: vec![manifest], ..Manifests::default() };
+    let manifests = Manifests { objects: vec![Declaration::Service(manifest)], ..Manifests::default() };
     let targets = apply::apply(client, manifests, Some(expected)).await?;
     wait::if_requested(client, targets, waiting).await
 }
 
 /// Checks the changed fields as in a manifest. The error names no line, because the user has written none.
-fn check(changed: &Manifest) -> Result<(), Failure> {
+fn check(changed: &ServiceDeclaration) -> Result<(), Failure> {
     let text = manifest::to_yaml(changed, manifest::Form::Short);
     let Err(errors) = manifest::parse("<service>", &text) else { return Ok(()) };
     let problem = &errors.problems()[0];

@@ -29,7 +29,7 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
     be_quiet();
     let client = &mut connect(global).await.map_err(|failure| failure.code(Code::NotRun))?;
     let manifests = manifest(global, args.image())?;
-    let service = manifests.services[0].key.clone();
+    let service = manifests.clone().into_services().remove(0).key;
     let mut interrupt = Signals::ctrl_c()?;
     let ended = tokio::select! {
         ended = run_in(client, global, &service, manifests, args) => ended,

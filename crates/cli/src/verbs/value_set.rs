@@ -85,7 +85,9 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     let client = &mut connect(global).await?;
     let request = v1::ApplyRequest { value_sets: vec![declaration], brief: true, ..Default::default() };
     let response = client.apply(request).await?.into_inner();
-    apply::check_support(response.value_sets.len() == 1, apply::VALUE_SETS)?;
+    if response.value_sets.is_empty() {
+        return Err(apply::unsupported(apply::VALUE_SETS));
+    }
     response.value_sets.iter().try_for_each(|result| plan::value_set_done(result).map(say))?;
     let mut targets = Vec::new();
     for result in response.affected {

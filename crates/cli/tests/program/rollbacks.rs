@@ -24,7 +24,7 @@ fn manifest(image: &str) -> String {
 }
 
 fn template(image: &str) -> ReplicaTemplate {
-    manifest::parse("web.yaml", &manifest(image)).expect("a manifest").services.remove(0).spec.template
+    manifest::parse("web.yaml", &manifest(image)).expect("a manifest").into_services().remove(0).spec.template
 }
 
 /// A service that runs `app:1` after `app:2` has failed. `available` of its two replicas are available.

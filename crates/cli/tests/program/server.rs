@@ -352,7 +352,7 @@ pub const MANIFEST: &str =
 
 /// The service `web` in a namespace, with the rollout of generation 2 to revision 2 in this phase.
 pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
-    let manifest = manifest::parse("web.yaml", MANIFEST).expect("a manifest").services.remove(0);
+    let manifest = manifest::parse("web.yaml", MANIFEST).expect("a manifest").into_services().remove(0);
     let name = |text| Name::new(text).expect("a name");
     let is_over = matches!(phase, RolloutPhase::Completed { .. });
     let service = Service {

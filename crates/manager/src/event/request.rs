@@ -6,8 +6,8 @@ use std::{
 };
 
 use model::{
-    AllowRule, Content, CopyId, Digest, Generation, Millis, Name, Namespace, NodeId, ReplicaRange, Revision,
-    RevisionNumber, Service, ServiceKey, ServiceSpec, ValueSet, ValueSetKey, Values, Version, VolumeCopy,
+    AllowRule, Content, CopyId, Declaration, Generation, Millis, Name, Namespace, NodeId, ObjectKey,
+    ReplicaRange, Revision, RevisionNumber, Service, ServiceKey, ValueSet, ValueSetKey, VolumeCopy,
     VolumeKey,
 };
 use store::{Outcome, PushChange, TrustChange};
@@ -18,14 +18,11 @@ pub enum Request {
     /// Creates or changes all of the objects, or none. A dry run changes none and gets the same answer.
     Apply {
         declarations: Vec<Declaration>,
-        value_sets: Vec<ValueSetDeclaration>,
-        namespaces: Vec<NamespaceDeclaration>,
         dry_run: bool,
     },
+    /// Deletes all of the objects, or none.
     Delete {
-        services: Vec<ServiceKey>,
-        value_sets: Vec<ValueSetKey>,
-        namespaces: Vec<Name>,
+        objects: Vec<ObjectKey>,
     },
     Scale {
         service: ServiceKey,
@@ -106,61 +103,27 @@ pub enum VolumeRequest {
     Discard { copy: VolumeCopy },
 }
 
-/// A service as declared in a manifest. Its images may lack digests.
-#[derive(Clone, Debug)]
-pub struct Declaration {
-    pub service: ServiceKey,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub spec: ServiceSpec,
-    /// Keeps the number of replicas of an existing service; `spec.replicas` then applies to a new one only.
-    pub keep_replicas: bool,
-    /// Set if `spec` is a changed copy of the one that runs, and not a manifest.
-    pub amendment: Option<Amendment>,
-    /// Digests from registries, by image name, for images that the cluster does not have.
-    pub registry: BTreeMap<String, Digest>,
-    /// The version that the service must have, for compare-and-set.
-    pub expects: Option<Version>,
-}
-
-/// A change of single fields. The images, configs and secrets that the service already uses keep their digests and
-/// values, because newer ones may be the reason why the service was rolled back.
-#[derive(Clone, Debug, Default)]
-pub struct Amendment {
-    /// References that are resolved again in any case.
-    pub new_images: BTreeSet<String>,
-}
-
-/// A config or secret as declared in a manifest.
-#[derive(Clone, Debug)]
-pub struct ValueSetDeclaration {
-    pub key: ValueSetKey,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    /// `None` if the set keeps its values.
-    pub values: Option<Values>,
-    /// Keeps the labels, the annotations and the values with other keys.
-    pub merge: bool,
-}
-
-/// A namespace as declared in a manifest.
-#[derive(Clone, Debug)]
-pub struct NamespaceDeclaration {
-    pub name: Name,
-    pub labels: BTreeMap<String, String>,
-    pub annotations: BTreeMap<String, String>,
-    pub allow_from: Option<Vec<AllowRule>>,
-}
-
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
-    /// One result per service, in the order of the request. Services that use a changed config or secret without being
-    /// in the request follow.
+    /// One result per object, in the order of their changes: see [`model::Kind::stage`]. Services that use a changed
+    /// config or secret without being in the request are last.
     pub applied: Vec<Applied>,
-    /// One result per config or secret, in the order of the request.
-    pub value_sets: Vec<AppliedValueSet>,
-    /// One result per namespace, in the order of the request.
-    pub namespaces: Vec<AppliedNamespace>,
+}
+
+impl Reply {
+    pub fn services(&self) -> impl Iterator<Item = &AppliedService> {
+        self.applied
+            .iter()
+            .filter_map(|applied| if let Applied::Service(service) = applied { Some(service) } else { None })
+    }
+}
+
+/// The result of a request for one object.
+#[derive(Clone, Debug)]
+pub enum Applied {
+    Service(AppliedService),
+    ValueSet(AppliedValueSet),
+    Namespace(AppliedNamespace),
 }
 
 #[derive(Clone, Debug)]
@@ -184,7 +147,7 @@ pub struct AppliedValueSet {
 }
 
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct AppliedService {
     pub service: ServiceKey,
     pub outcome: Outcome,
     pub generation: Generation,

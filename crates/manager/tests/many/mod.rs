@@ -4,13 +4,12 @@
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use consensus::Recovered;
-use manager::{
-    Codec, CodecError, Config, Declaration, Effect, Event, Hello, Manager, Request, RequestId, SessionId,
-};
+use manager::{Codec, CodecError, Config, Effect, Event, Hello, Manager, Request, RequestId, SessionId};
 use model::{
-    Assignment, Bytes, ContainerObserved, ContainerSpec, ContainerState, Digest, Dispatch, ImageRef,
-    MilliCpu, Millis, Name, NodeId, NodeImage, NodeInfo, Observed, Phase, ReplicaId, ReplicaTemplate,
-    Resources, ServiceKey, ServiceSpec, Timeline, Timestamp, UpdatePolicy,
+    Assignment, Bytes, ContainerObserved, ContainerSpec, ContainerState, Declaration, Digest, Dispatch,
+    ImageRef, MilliCpu, Millis, Name, NodeId, NodeImage, NodeInfo, Observed, Phase, ReplicaId,
+    ReplicaTemplate, Resources, ServiceDeclaration, ServiceKey, ServiceSpec, Timeline, Timestamp,
+    UpdatePolicy,
 };
 use store::{Command, State};
 
@@ -89,12 +88,7 @@ impl LargeCluster {
         for number in 0..wanted.div_ceil(REPLICAS) {
             let replicas = REPLICAS.min(wanted - number * REPLICAS);
             let declarations = vec![declaration(number, replicas)];
-            let request = Request::Apply {
-                declarations,
-                value_sets: Vec::new(),
-                namespaces: Vec::new(),
-                dry_run: false,
-            };
+            let request = Request::Apply { declarations, dry_run: false };
             many.step(vec![Event::Request { id: RequestId(u64::from(number)), request }]);
         }
         many.reconnect_all();
@@ -263,18 +257,10 @@ fn declaration(number: u32, replicas: u32) -> Declaration {
         ..ContainerSpec::new(name("main"), ImageRef::named("hello"))
     };
     let template = ReplicaTemplate::new(main);
-    Declaration {
-        service: ServiceKey { namespace: name("default"), name: name(&format!("svc-{number}")) },
-        labels: BTreeMap::new(),
-        annotations: BTreeMap::new(),
-        spec: ServiceSpec {
-            replicas,
-            update: UpdatePolicy { min_ready: Millis::ZERO, ..UpdatePolicy::default() },
-            ..ServiceSpec::new(template)
-        },
-        keep_replicas: false,
-        amendment: None,
-        registry: Default::default(),
-        expects: None,
-    }
+    let key = ServiceKey { namespace: name("default"), name: name(&format!("svc-{number}")) };
+    let update = UpdatePolicy { min_ready: Millis::ZERO, ..UpdatePolicy::default() };
+    Declaration::Service(ServiceDeclaration::new(
+        key,
+        ServiceSpec { replicas, update, ..ServiceSpec::new(template) },
+    ))
 }

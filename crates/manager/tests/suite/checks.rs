@@ -135,7 +135,7 @@ impl Checks {
         match (asked.filter(|(asked_at, _)| *asked_at == at).map(|(_, asked)| asked), result) {
             (Some(Asked::ToTell), _) | (Some(Asked::ToWrite), Err(_)) => {}
             (Some(Asked::ToWrite), Ok(reply)) => {
-                for version in reply.applied.iter().filter_map(|a| Some(a.current.as_ref()?.version)) {
+                for version in reply.services().filter_map(|a| Some(a.current.as_ref()?.version)) {
                     assert!(self.committed.contains_key(&version.0), "{id:?} is answered before its commit");
                     self.acknowledged = self.acknowledged.max(version);
                 }

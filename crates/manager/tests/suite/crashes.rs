@@ -2,7 +2,7 @@
 //! the end, all faults are repaired, and every request must be answered and every service must converge.
 
 use manager::{Event, ReadId, Report, Request, RequestId};
-use model::{FeatureLevel, Millis, NodeId};
+use model::{Declaration, FeatureLevel, Millis, NodeId, ObjectKey};
 use proptest::prelude::*;
 
 use crate::{
@@ -256,28 +256,26 @@ fn to_request(request: UserRequest) -> Request {
                 if takes_port {
                     set(&mut declared, "port=80").unwrap();
                 }
-                declared
+                Declaration::Service(declared)
             };
             let declarations = services.into_iter().map(declare).collect();
-            Request::Apply { declarations, value_sets: Vec::new(), namespaces: Vec::new(), dry_run }
+            Request::Apply { declarations, dry_run }
         }
         UserRequest::Scale { service, replicas } => {
             Request::Scale { service: key(SERVICES[service]), replicas }
         }
         UserRequest::Delete { services } => {
-            let services = services.into_iter().map(|service| key(SERVICES[service])).collect();
-            Request::Delete { services, value_sets: Vec::new(), namespaces: Vec::new() }
+            let objects = services.into_iter().map(|service| ObjectKey::Service(key(SERVICES[service])));
+            Request::Delete { objects: objects.collect() }
         }
         UserRequest::Undo { service } => Request::Undo { service: key(SERVICES[service]), to: None },
         UserRequest::Restart { service } => Request::Restart { service: key(SERVICES[service]) },
         UserRequest::Configure { value } => {
-            let value_sets = vec![read_value_set(&[CONFIG, &format!("mode={value}")])];
-            let (declarations, namespaces) = (Vec::new(), Vec::new());
-            Request::Apply { declarations, value_sets, namespaces, dry_run: false }
+            let set = read_value_set(&[CONFIG, &format!("mode={value}")]);
+            Request::Apply { declarations: vec![Declaration::ValueSet(set)], dry_run: false }
         }
         UserRequest::DeleteConfig => {
-            let value_sets = vec![read_value_set(&[CONFIG]).key];
-            Request::Delete { services: Vec::new(), value_sets, namespaces: Vec::new() }
+            Request::Delete { objects: vec![ObjectKey::ValueSet(read_value_set(&[CONFIG]).key)] }
         }
     }
 }

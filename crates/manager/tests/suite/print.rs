@@ -7,10 +7,11 @@ use std::{
 
 use consensus::{Payload, Persist};
 use manager::{
-    Applied, AppliedNamespace, AppliedValueSet, Codec, Effect, Reply, RequestError, SessionId, View,
+    Applied, AppliedNamespace, AppliedService, AppliedValueSet, Codec, Effect, Reply, RequestError,
+    SessionId, View,
 };
 use model::{
-    Assignment, Desired, Digest, DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, HeartbeatReply,
+    Assignment, Desired, Digest, DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, HeartbeatReply, Kind,
     ListedRule, ListedService, ListedSource, NodeEncryption, NodeId, ReplicaId, ServiceKey, SessionAffinity,
     ValueSet,
 };
@@ -261,15 +262,16 @@ fn join(words: impl IntoIterator<Item = String>) -> String {
 
 fn answer(result: &Result<Reply, RequestError>) -> String {
     match result {
-        Ok(reply)
-            if reply.applied.is_empty() && reply.value_sets.is_empty() && reply.namespaces.is_empty() =>
-        {
-            "nothing to do".to_owned()
-        }
+        Ok(reply) if reply.applied.is_empty() => "nothing to do".to_owned(),
         Ok(reply) => {
-            let namespaces = reply.namespaces.iter().map(applied_namespace);
-            let others = reply.value_sets.iter().map(applied_set).chain(reply.applied.iter().map(applied));
-            join(namespaces.chain(others))
+            let line = |object: &Applied| match object {
+                Applied::Namespace(namespace) => (Kind::Namespace, applied_namespace(namespace)),
+                Applied::ValueSet(set) => (Kind::Config, applied_set(set)),
+                Applied::Service(service) => (Kind::Service, applied(service)),
+            };
+            let mut lines: Vec<_> = reply.applied.iter().map(line).collect();
+            lines.sort_by_key(|(kind, _)| kind.stage());
+            join(lines.into_iter().map(|(_, line)| line))
         }
         Err(error) => format!("refused: {}", error.to_string().replace('\n', "; ")),
     }
@@ -297,7 +299,7 @@ fn applied_set(applied: &AppliedValueSet) -> String {
     format!("{} {outcome}", applied.key)
 }
 
-fn applied(applied: &Applied) -> String {
+fn applied(applied: &AppliedService) -> String {
     let outcome = match &applied.outcome {
         Outcome::Created { revision } => format!("created at revision {revision}"),
         Outcome::Changed { revision, rollout: true } => format!("goes to revision {revision}"),

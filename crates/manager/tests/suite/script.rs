@@ -47,11 +47,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::{
-    Declaration, Event, MemberRequest, NamespaceDeclaration, NodeRequest, ReadId, Report, Request, RequestId,
-    SessionId, ValueSetDeclaration,
+use manager::{Event, MemberRequest, NodeRequest, ReadId, Report, Request, RequestId, SessionId};
+use model::{
+    Bytes, Declaration, FeatureLevel, MemberId, MemberPart, Millis, Name, NamespaceDeclaration, NodeId,
+    NodeImage, RevisionNumber, ServiceDeclaration, ValueSetDeclaration,
 };
-use model::{Bytes, FeatureLevel, MemberId, MemberPart, Millis, Name, NodeId, NodeImage, RevisionNumber};
 
 use crate::{
     agent::{Agent, ReplicaEvent, digest},
@@ -291,27 +291,11 @@ impl Script {
 fn request(verb: &str, words: &[&str]) -> Option<Request> {
     Some(match (verb, words) {
         ("apply" | "dry-run", declared) => {
-            let (namespaces, others): (Vec<&[&str]>, Vec<&[&str]>) =
-                declared.split(|word| *word == "+").partition(|words| words[0].starts_with(NAMESPACE));
-            let (sets, services): (Vec<&[&str]>, Vec<&[&str]>) =
-                others.into_iter().partition(|words| words[0].contains(':'));
-            Request::Apply {
-                declarations: services.into_iter().map(read_declaration).collect(),
-                value_sets: sets.into_iter().map(read_value_set).collect(),
-                namespaces: namespaces.into_iter().map(read_namespace).collect(),
-                dry_run: verb == "dry-run",
-            }
+            let declarations = declared.split(|word| *word == "+").map(read_object).collect();
+            Request::Apply { declarations, dry_run: verb == "dry-run" }
         }
         ("delete", names) => {
-            let (namespaces, others): (Vec<&str>, Vec<&str>) =
-                names.iter().partition(|name| name.starts_with(NAMESPACE));
-            let (sets, services): (Vec<&str>, Vec<&str>) =
-                others.into_iter().partition(|name| name.contains(':'));
-            Request::Delete {
-                services: services.into_iter().map(key).collect(),
-                value_sets: sets.into_iter().map(|name| value_ref(name).set(&key("x").namespace)).collect(),
-                namespaces: namespaces.into_iter().map(read_namespace_name).collect(),
-            }
+            Request::Delete { objects: names.iter().map(|name| read_object(&[name]).key()).collect() }
         }
         ("scale", [service, replicas]) => {
             Request::Scale { service: key(service), replicas: replicas.parse().ok()? }
@@ -359,7 +343,15 @@ fn node_request(verb: &str, words: &[&str]) -> Option<NodeRequest> {
     })
 }
 
-fn read_declaration(words: &[&str]) -> Declaration {
+fn read_object(words: &[&str]) -> Declaration {
+    match words[0] {
+        name if name.starts_with(NAMESPACE) => Declaration::Namespace(read_namespace(words)),
+        name if name.contains(':') => Declaration::ValueSet(read_value_set(words)),
+        _ => Declaration::Service(read_declaration(words)),
+    }
+}
+
+fn read_declaration(words: &[&str]) -> ServiceDeclaration {
     let mut declared = declaration(words[0]);
     for field in &words[1..] {
         set(&mut declared, field).unwrap_or_else(|| panic!("{field:?} is not a field of a service"));

@@ -1,12 +1,9 @@
 //! Minimal services for tests.
 
-use std::collections::BTreeMap;
-
-use manager::{Amendment, Declaration};
 use model::{
-    AllowRule, Bytes, ContainerSpec, EnvValue, ImageRef, Millis, Mount, Name, OnDrain, OnFailure,
-    OnPartition, Port, Protocol, ReplicaTemplate, ServiceKey, ServiceSpec, SessionAffinity, Source, TextPart,
-    TextTemplate, UpdatePolicy, ValueRef, ValueSetKind, Version,
+    AllowRule, Amendment, Bytes, ContainerSpec, EnvValue, ImageRef, Millis, Mount, Name, OnDrain, OnFailure,
+    OnPartition, Port, Protocol, ReplicaTemplate, ServiceDeclaration, ServiceKey, ServiceSpec,
+    SessionAffinity, Source, TextPart, TextTemplate, UpdatePolicy, ValueRef, ValueSetKind, Version,
 };
 
 use crate::codec::{BYTES, LEVEL};
@@ -15,22 +12,11 @@ pub(crate) fn key(name: &str) -> ServiceKey {
     ServiceKey { namespace: Name::new("default").unwrap(), name: Name::new(name).unwrap() }
 }
 
-pub(crate) fn declaration(name: &str) -> Declaration {
+pub(crate) fn declaration(name: &str) -> ServiceDeclaration {
     let main = ContainerSpec::new(Name::new("main").unwrap(), ImageRef::named("hello"));
     let template = ReplicaTemplate::new(main);
-    Declaration {
-        service: key(name),
-        labels: BTreeMap::new(),
-        annotations: BTreeMap::new(),
-        spec: ServiceSpec {
-            update: UpdatePolicy { min_ready: Millis::ZERO, ..UpdatePolicy::default() },
-            ..ServiceSpec::new(template)
-        },
-        keep_replicas: false,
-        amendment: None,
-        registry: Default::default(),
-        expects: None,
-    }
+    let update = UpdatePolicy { min_ready: Millis::ZERO, ..UpdatePolicy::default() };
+    ServiceDeclaration::new(key(name), ServiceSpec { update, ..ServiceSpec::new(template) })
 }
 
 /// Reads `config:app` or `secret:db:password`.
@@ -53,7 +39,7 @@ pub(crate) fn rules(text: &str) -> Vec<AllowRule> {
 }
 
 /// Sets a field from `name=value`; `None` if the field is unknown.
-pub(crate) fn set(declaration: &mut Declaration, field: &str) -> Option<()> {
+pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<()> {
     let (name, value) = field.split_once('=')?;
     let template = &mut declaration.spec.template;
     match name {

@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
-use model::AllowRule;
+use model::{AllowRule, Kind};
 
-use super::{API_VERSION, ApiVersion, Metadata, allow_from, metadata_of_namespace};
+use super::{ApiVersion, Metadata, allow_from, metadata_of_namespace, with_common};
 use crate::leaf::OneOf;
 use crate::shape::record::{Fields, Record, lens};
 
@@ -16,11 +16,6 @@ pub(crate) struct NamespaceDocument {
     /// Its `namespace` has no meaning.
     pub(crate) metadata: Metadata,
     pub(crate) spec: NamespaceSpec,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    Namespace,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -48,12 +43,6 @@ fn make_document() -> Record<NamespaceDocument> {
     );
     let spec = Record::new("NamespaceSpec", "The settings of a namespace.", NamespaceSpec::default(), spec);
     let fields = Fields::<NamespaceDocument>::new()
-        .required(
-            "apiVersion",
-            "The version of this format: `wharf/v1`.",
-            OneOf(&[(API_VERSION, ApiVersion::V1)]),
-            lens!(api_version),
-        )
         .required("kind", "The kind of object.", OneOf(&[("Namespace", Kind::Namespace)]), lens!(kind))
         .required(
             "metadata",
@@ -61,14 +50,8 @@ fn make_document() -> Record<NamespaceDocument> {
             metadata_of_namespace(),
             lens!(metadata),
         )
-        .field("spec", "The settings of the namespace.", spec, lens!(spec))
-        .observed(
-            "variables",
-            "Names with default values: `${NAME}` in the document stands for the value of `--set`, of the environment, or the \
-             default. `$${` is the text `${`.",
-        )
-        .observed("status", "The status that `wharf get -o yaml` adds. It is ignored.");
+        .field("spec", "The settings of the namespace.", spec, lens!(spec));
     let about = "Settings for the services of a namespace. Namespaces without settings need no manifest. Only administrators can change them.";
     let base = NamespaceDocument::new(Metadata::base(), NamespaceSpec::default());
-    Record::new("Namespace", about, base, fields)
+    Record::new("Namespace", about, base, with_common(lens!(api_version), fields))
 }

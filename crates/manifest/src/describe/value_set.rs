@@ -10,7 +10,7 @@ use model::{
 use serde_json::json;
 
 use super::value::KEY_PATTERN;
-use super::{API_VERSION, ApiVersion, Metadata, metadata};
+use super::{ApiVersion, Metadata, metadata, with_common};
 use crate::leaf::{Invalid, Leaf, OneOf, TEXT, text};
 use crate::shape::or_text::OrText;
 use crate::shape::record::{Fields, Record, lens};
@@ -67,12 +67,6 @@ fn make(
     word: OneOf<ValueSetKind>,
 ) -> Record<ValueSetDocument> {
     let fields = Fields::<ValueSetDocument>::new()
-        .required(
-            "apiVersion",
-            "The version of this format: `wharf/v1`.",
-            OneOf(&[(API_VERSION, ApiVersion::V1)]),
-            lens!(api_version),
-        )
         .required("kind", "The kind of object.", word, lens!(kind))
         .required("metadata", "The name, with labels and annotations.", metadata(), lens!(metadata))
         .optional("value", "A single value without a key.", value(), lens!(value))
@@ -86,15 +80,9 @@ fn make(
                 value: value(),
             },
             lens!(data),
-        )
-        .observed(
-            "variables",
-            "Names with default values: `${NAME}` in the document stands for the value of `--set`, of the environment, or the \
-             default. `$${` is the text `${`.",
-        )
-        .observed("status", "The status that `wharf get -o yaml` adds. It is ignored.");
+        );
     let base = ValueSetDocument { data: None, ..ValueSetDocument::new(kind, Metadata::base(), None) };
-    Record::new(name, about, base, fields)
+    Record::new(name, about, base, with_common(lens!(api_version), fields))
 }
 
 /// A value that is not a simple text, as written in a manifest.

@@ -1,35 +1,32 @@
 //! Conflicts between documents that are applied together.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use model::{Protocol, ServiceKey};
+use model::{Kind, ObjectKey, Protocol};
 
-use super::{Manifest, ParsedDocuments, ParsedService};
+use super::Parsed;
 use crate::errors::{Place, Problem};
 
-/// Returns a problem for each object that is declared a second time.
-pub(super) fn declared_twice(all: &ParsedDocuments) -> Vec<Problem> {
-    let services = all.services.iter().map(|read| {
-        let Manifest { key, source, .. } = &read.manifest;
-        (("service", key.to_string()), source, ())
-    });
-    let value_sets =
-        all.value_sets.iter().map(|set| ((set.key.kind.as_str(), set.key.qualified_name()), &set.source, ()));
-    let namespaces =
-        all.namespaces.iter().map(|found| (("namespace", found.name.to_string()), &found.source, ()));
-    let message = |(kind, name): &(&str, String), (), ()| format!("the {kind} `{name}` is declared twice");
-    let help = |(kind, _): &(&str, String)| match *kind {
-        "namespace" => "write one document with the fields of both",
-        _ => "rename one of the two, or put it into another namespace",
+/// Returns a problem for each object that is declared a second time, services first.
+pub(super) fn declared_twice(all: &[Parsed]) -> Vec<Problem> {
+    let mut keyed: Vec<_> = all.iter().map(|parsed| (parsed.declaration.key(), &parsed.source, ())).collect();
+    keyed.sort_by_key(|(key, ..)| Reverse(key.kind().stage()));
+    let message = |key: &ObjectKey, (), ()| {
+        format!("the {} `{}` is declared twice", key.kind().as_str().to_lowercase(), key.qualified_name())
     };
-    twice(services.chain(value_sets).chain(namespaces), message, "first declared here", help)
+    let help = |key: &ObjectKey| match key.kind() == Kind::Namespace {
+        true => "write one document with the fields of both",
+        false => "rename one of the two, or put it into another namespace",
+    };
+    twice(keyed.into_iter(), message, "first declared here", help)
 }
 
 /// Returns a problem for each port of the nodes that a second service publishes.
-pub(super) fn published_twice(all: &[ParsedService]) -> Vec<Problem> {
+pub(super) fn published_twice(all: &[Parsed]) -> Vec<Problem> {
     let published =
-        all.iter().flat_map(|read| read.published.iter().map(|(port, at)| (*port, at, &read.manifest.key)));
-    let message = |(port, protocol): &(u16, Protocol), a: &ServiceKey, b: &ServiceKey| {
+        all.iter().flat_map(|parsed| parsed.published.iter().map(move |(port, at)| (*port, at, parsed)));
+    let message = |(port, protocol): &(u16, Protocol), a: &Parsed, b: &Parsed| {
+        let [a, b] = [a, b].map(|parsed| parsed.declaration.key().qualified_name());
         format!("the services `{a}` and `{b}` both publish {port}/{}", protocol.as_str())
     };
     let help = |_: &(u16, Protocol)| "publish one of them at another port of the nodes";

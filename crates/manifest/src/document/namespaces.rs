@@ -1,29 +1,17 @@
 //! Reading of namespaces.
 
-use model::AllowRule;
+use model::{AllowRule, Declaration, NamespaceDeclaration};
 
-use super::{Inputs, NamespaceManifest, report};
+use super::{Inputs, report};
 use crate::check;
 use crate::describe::Metadata;
 use crate::describe::namespace::{NamespaceDocument, document};
 use crate::path::Path;
 use crate::reader::Reader;
 use crate::shape::Shape;
-use crate::source_lines::Lines;
-use crate::tree::{Node, Value};
+use crate::tree::Node;
 
-pub(super) fn is_namespace(tree: &Node) -> bool {
-    let kind = tree.get("kind").map(|kind| &kind.value);
-    matches!(kind, Some(Value::Scalar(scalar)) if scalar.text == "Namespace")
-}
-
-/// Reads a namespace. If it has errors, it is still returned as long as its name is valid.
-pub(super) fn read(
-    tree: &Node,
-    inputs: &Inputs<'_>,
-    reader: &mut Reader,
-    lines: &Lines<'_>,
-) -> Option<NamespaceManifest> {
+pub(super) fn read(tree: &Node, inputs: &Inputs<'_>, reader: &mut Reader) -> Option<Declaration> {
     let NamespaceDocument { metadata, spec, .. } = document().read(tree, reader)?;
     let rules: &[AllowRule] = spec.allow_from.as_deref().unwrap_or_default();
     report(check::namespace_rules(rules), tree, reader);
@@ -37,11 +25,10 @@ pub(super) fn read(
         reader.fault_at(path, at, message, Some(help));
         return None;
     }
-    Some(NamespaceManifest {
+    Some(Declaration::Namespace(NamespaceDeclaration {
         name,
         labels,
         annotations,
         allow_from: spec.allow_from,
-        source: lines.place(at),
-    })
+    }))
 }

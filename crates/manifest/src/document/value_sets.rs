@@ -1,11 +1,11 @@
 //! Reading of configs and secrets.
 
 use model::{
-    SecretBytes, ValueSetKey, ValueSetKind, Values,
+    Declaration, SecretBytes, ValueSetDeclaration, ValueSetKey, ValueSetKind, Values,
     value_set::{MAX_SET_BYTES, UNNAMED, is_key},
 };
 
-use super::{Inputs, ValueSetManifest, resolve_namespace};
+use super::{Inputs, resolve_namespace};
 use crate::characters::corrected;
 use crate::check;
 use crate::describe::Metadata;
@@ -17,23 +17,13 @@ use crate::shape::Shape;
 use crate::source_lines::Lines;
 use crate::tree::{Node, Span, Value};
 
-/// Returns `None` for a service.
-pub(super) fn kind(tree: &Node) -> Option<ValueSetKind> {
-    match &tree.get("kind")?.value {
-        Value::Scalar(scalar) if scalar.text == "Config" => Some(ValueSetKind::Config),
-        Value::Scalar(scalar) if scalar.text == "Secret" => Some(ValueSetKind::Secret),
-        Value::Scalar(_) | Value::List(_) | Value::Map(_) => None,
-    }
-}
-
-/// Reads a config or secret. If it has errors, it is still returned as long as its name is valid.
 pub(super) fn read(
     kind: ValueSetKind,
     tree: &Node,
     inputs: &Inputs<'_>,
     reader: &mut Reader,
     lines: &Lines<'_>,
-) -> Option<ValueSetManifest> {
+) -> Option<Declaration> {
     let mut document = document(kind).read(tree, reader)?;
     resolve_namespace(tree, inputs.namespace, &mut document.metadata.namespace, reader);
     let ValueSetDocument { metadata, value, data, .. } = document;
@@ -68,13 +58,9 @@ pub(super) fn read(
         let at = tree.at(&["data"]).or(tree.at(&["value"])).unwrap_or(tree).key_place();
         reader.fault(at, format!("the {} {reason}", kind.as_str()), None);
     }
-    let name = Path::of("metadata.name");
-    if reader.has_failed(&name) || reader.has_failed(&Path::of("metadata.namespace")) {
-        return None;
-    }
-    let source = lines.place(tree.nearest(&name).place());
     let Metadata { name, namespace, labels, annotations } = metadata;
-    Some(ValueSetManifest { key: ValueSetKey { kind, namespace, name }, labels, annotations, values, source })
+    let key = ValueSetKey { kind, namespace, name };
+    Some(Declaration::ValueSet(ValueSetDeclaration { key, labels, annotations, values, merge: false }))
 }
 
 /// Returns the bytes of a value, which can be in another file.

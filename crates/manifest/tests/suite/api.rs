@@ -52,7 +52,7 @@ fn counts_errors_beyond_the_limit() {
 
 #[test]
 fn rejects_specs_that_no_manifest_can_contain() {
-    let good = manifest::parse("x", &hello("web")).unwrap().services.remove(0);
+    let good = manifest::parse("x", &hello("web")).unwrap().into_services().remove(0);
     assert_eq!(manifest::check(&good), Ok(()));
 
     let mut bad = good.clone();
@@ -91,7 +91,7 @@ fn digest(digit: char) -> model::Digest {
 
 #[test]
 fn diffs_contain_moved_tags_if_both_digests_are_known() {
-    let manifest = manifest::parse("x", &hello("web")).unwrap().services.remove(0);
+    let manifest = manifest::parse("x", &hello("web")).unwrap().into_services().remove(0);
     let resolved = |digit| {
         let mut resolved = manifest.clone();
         resolved.spec.template.main.image.digest = Some(digest(digit));

@@ -1,7 +1,7 @@
 //! Values that depend on the command: the namespace and the number of replicas.
 
-use manifest::{Form, Inputs, Manifest, Source, TargetNamespace};
-use model::Name;
+use manifest::{Form, Inputs, Source, TargetNamespace};
+use model::{Name, ServiceDeclaration};
 
 const WEB: &str = "apiVersion: wharf/v1\nkind: Service\nmetadata: { name: web }\nspec: { image: web:1 }\n";
 
@@ -9,12 +9,12 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn parse(text: &str, scope: TargetNamespace) -> Result<Vec<Manifest>, String> {
+fn parse(text: &str, scope: TargetNamespace) -> Result<Vec<ServiceDeclaration>, String> {
     let sources = [Source { name: "web.yaml", text }];
     let no_files = |_: &str, _: &str| Err(String::new());
     let inputs = Inputs { namespace: &scope, read_file: &no_files, variable: &|_| None };
     let parsed = manifest::parse_all_in(&sources, inputs);
-    parsed.map(|parsed| parsed.services).map_err(|errors| errors.to_string())
+    parsed.map(|parsed| parsed.into_services()).map_err(|errors| errors.to_string())
 }
 
 #[test]
@@ -49,7 +49,7 @@ error: this manifest is for namespace `prod`, and the command for `staging`
 fn returns_whether_a_manifest_contains_replicas() {
     let states = |text: &str| {
         let manifest = parse(text, TargetNamespace::Default(name("default"))).unwrap().remove(0);
-        (manifest.has_replicas, manifest.spec.replicas)
+        (!manifest.keep_replicas, manifest.spec.replicas)
     };
     assert_eq!(states(WEB), (false, 1));
     assert_eq!(states(&WEB.replace("web:1", "web:1, replicas: 1")), (true, 1));
@@ -65,7 +65,7 @@ fn always_writes_namespace_and_replicas_and_ignores_a_status() {
         let again =
             parse(&manifest::yaml(&json), TargetNamespace::Default(name("staging"))).unwrap().remove(0);
         assert_eq!((&again.key, &again.spec), (&manifest.key, &manifest.spec));
-        assert!(again.has_replicas);
+        assert!(!again.keep_replicas);
     }
 }
 

@@ -13,8 +13,5 @@ fn example_manifests_can_be_applied_together() {
         files.iter().map(|f| (f.display().to_string(), golden::read(f))).collect();
     let sources: Vec<Source<'_>> = texts.iter().map(|(name, text)| Source { name, text }).collect();
     let manifests = manifest::parse_all(&sources).unwrap_or_else(|errors| panic!("{errors}"));
-    assert_eq!(
-        manifests.services.len() + manifests.value_sets.len() + manifests.namespaces.len(),
-        files.len()
-    );
+    assert_eq!(manifests.objects.len(), files.len());
 }

@@ -39,7 +39,7 @@ fn files() -> Vec<Vec<u8>> {
         folders.into_iter().flat_map(|folder| golden::files(folder, "yaml")).map(|file| golden::read(&file));
     let json = |text: &String| {
         let manifests = manifest::parse("example", text).ok()?;
-        Some(manifest::to_json(manifests.services.first()?, manifest::Form::Full).to_string().into_bytes())
+        Some(manifest::to_json(manifests.services().next()?, manifest::Form::Full).to_string().into_bytes())
     };
     let utf16 = |text: &String| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let texts: Vec<String> = texts.collect();

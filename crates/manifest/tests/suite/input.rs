@@ -10,12 +10,12 @@ fn read(text: &str) -> Manifests {
 }
 
 fn names(text: &str) -> Vec<String> {
-    read(text).services.iter().map(|service| service.key.to_string()).collect()
+    read(text).services().map(|service| service.key.to_string()).collect()
 }
 
 /// Returns the variable `A` of the first service.
 fn variable(text: &str) -> String {
-    match &read(text).services[0].spec.template.main.env["A"] {
+    match &read(text).into_services()[0].spec.template.main.env["A"] {
         EnvValue::Text(text) => text.clone(),
         EnvValue::Template(_) => panic!("{text}"),
     }
@@ -77,7 +77,7 @@ fn json_is_read_as_other_tools_write_it() {
             r#"{{"apiVersion":"wharf/v1","kind":"Service","metadata":{{"name":"{name}","labels":{{"a":"{label}"}}}},"spec":{{"image":"a:1"}}}}"#
         )
     };
-    let label = |text: &str| read(text).services[0].labels["a"].clone();
+    let label = |text: &str| read(text).into_services()[0].labels["a"].clone();
     assert_eq!(label(&json("web", r"\ud83d\ude80 \\ud83d \u00e9")), "🚀 \\ud83d é");
     assert_eq!(names(&format!("{}\n{}\n", json("a", "x"), json("b", r"\uD83D\uDE80"))), ["a", "b"]);
     let wrong = json("web", r"\ud83d\ude80").replace("a:1", "A:1");
@@ -112,7 +112,7 @@ fn lists_of_manifests_are_read_like_documents() {
 #[test]
 fn durations_can_have_days() {
     let text = format!("{HEAD}  restart: {{backoff: {{max: 1d, resetAfter: 12h}}}}\n");
-    assert_eq!(read(&text).services[0].spec.template.restart.backoff.max.to_string(), "24h");
+    assert_eq!(read(&text).into_services()[0].spec.template.restart.backoff.max.to_string(), "24h");
 }
 
 #[test]

@@ -1,22 +1,24 @@
 //! Namespaces and their rules.
 
-use manifest::{DeclaredNamespace, Inputs, Manifests, NamespaceManifest, Source, Style, TargetNamespace};
-use model::Name;
+use manifest::{DeclaredNamespace, Inputs, Source, Style, TargetNamespace};
+use model::{Declaration, Name, NamespaceDeclaration};
 use proptest::prelude::*;
 
 use crate::generated::declaration;
 
-fn parse(text: &str) -> NamespaceManifest {
-    let Manifests { mut namespaces, .. } = manifest::parse("shop.yaml", text).unwrap();
-    namespaces.remove(0)
+fn parse(text: &str) -> NamespaceDeclaration {
+    match manifest::parse("shop.yaml", text).unwrap().objects.remove(0) {
+        Declaration::Namespace(namespace) => namespace,
+        other => panic!("{other:?} is no namespace"),
+    }
 }
 
 fn document(spec: &str) -> String {
     format!("apiVersion: wharf/v1\nkind: Namespace\nmetadata: {{ name: shop }}\n{spec}")
 }
 
-fn declared(read: &NamespaceManifest) -> DeclaredNamespace<'_> {
-    let NamespaceManifest { name, labels, annotations, allow_from, .. } = read;
+fn declared(read: &NamespaceDeclaration) -> DeclaredNamespace<'_> {
+    let NamespaceDeclaration { name, labels, annotations, allow_from, .. } = read;
     DeclaredNamespace { name, labels, annotations, allow_from: allow_from.as_deref() }
 }
 
@@ -33,7 +35,7 @@ fn differences_of_namespaces_name_the_field() {
     let some =
         parse(&document("spec: { allowFrom: [{ service: web, ports: [80] }, { addresses: 10.0.0.5 }] }"));
     let nobody = parse(&document("spec: { allowFrom: [] }"));
-    let diff = |old: Option<&NamespaceManifest>, new| {
+    let diff = |old: Option<&NamespaceDeclaration>, new| {
         manifest::render_diff(&manifest::diff_namespace(old.map(declared), declared(new)), &Style::PLAIN)
     };
     let rules = r#"[{service: web, ports: [80]}, {addresses: "10.0.0.5/32"}]"#;
@@ -50,7 +52,7 @@ fn commands_for_one_namespace_refuse_the_settings_of_others() {
         let sources = [Source { name: "shop.yaml", text: &document("") }];
         let namespace = &TargetNamespace::Only(Name::new(name).unwrap());
         let inputs = Inputs { namespace, read_file: &|_, _| unreachable!(), variable: &|_| None };
-        manifest::parse_all_in(&sources, inputs).map(|read| read.namespaces.len())
+        manifest::parse_all_in(&sources, inputs).map(|read| read.objects.len())
     };
     assert_eq!(only("shop"), Ok(1));
     let error = only("other").unwrap_err().to_string();
@@ -71,7 +73,7 @@ proptest! {
         for form in [manifest::Form::Short, manifest::Form::Full] {
             let yaml = manifest::yaml(&manifest::namespace_to_json(declared, form));
             let read = manifest::parse("round trip", &yaml).map_err(|errors| TestCaseError::fail(format!("{errors}\n{yaml}")))?;
-            let read = &read.namespaces[0];
+            let Declaration::Namespace(read) = &read.objects[0] else { panic!("no namespace:\n{yaml}") };
             prop_assert_eq!((&read.name, &read.labels, &read.annotations), (name, labels, annotations));
             prop_assert_eq!(&read.allow_from, &rules, "{}", yaml);
         }

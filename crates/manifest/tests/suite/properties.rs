@@ -2,16 +2,16 @@
 
 use std::sync::LazyLock;
 
-use manifest::{Change, Form, Manifest, Manifests, Style};
-use model::{Bytes, Millis, Name, ServiceSpec};
+use manifest::{Change, Form, Manifests, Style};
+use model::{Bytes, Millis, Name, ServiceDeclaration, ServiceSpec};
 use proptest::prelude::*;
 
 use crate::generated::{Declaration, declaration};
 use crate::golden;
 
 fn the_only(manifests: Manifests) -> Declaration {
-    let services = <[Manifest; 1]>::try_from(manifests.services).unwrap();
-    let [Manifest { key, labels, annotations, spec, .. }] = services;
+    let services = <[ServiceDeclaration; 1]>::try_from(manifests.into_services()).unwrap();
+    let [ServiceDeclaration { key, labels, annotations, spec, .. }] = services;
     Declaration { key, labels, annotations, spec }
 }
 

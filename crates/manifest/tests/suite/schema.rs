@@ -142,7 +142,10 @@ fn documents(folder: &str) -> Vec<(String, Json)> {
     let read = |file: std::path::PathBuf| {
         let name = golden::name(&file).to_owned();
         let manifests = manifest::parse(&name, &golden::read(&file)).unwrap();
-        manifests.services.into_iter().map(move |read| (name.clone(), manifest::to_json(&read, Form::Short)))
+        manifests
+            .into_services()
+            .into_iter()
+            .map(move |read| (name.clone(), manifest::to_json(&read, Form::Short)))
     };
     golden::files(folder, "yaml").into_iter().flat_map(read).collect()
 }

@@ -28,18 +28,18 @@ fn writes_both_forms_of_valid_manifests() {
         let manifests =
             manifest::parse(golden::name(&file), &text).unwrap_or_else(|errors| panic!("{errors}"));
         let full: Vec<String> =
-            manifests.services.iter().map(|read| manifest::to_yaml(read, Form::Full)).collect();
+            manifests.services().map(|read| manifest::to_yaml(read, Form::Full)).collect();
         let short: Vec<String> =
-            manifests.services.iter().map(|read| manifest::to_yaml(read, Form::Short)).collect();
+            manifests.services().map(|read| manifest::to_yaml(read, Form::Short)).collect();
         for forms in [&full, &short] {
             let again =
                 manifest::parse("again", &forms.join("---\n")).unwrap_or_else(|errors| panic!("{errors}"));
-            let content = |m: &manifest::Manifest| {
+            let content = |m: &model::ServiceDeclaration| {
                 (m.key.clone(), m.labels.clone(), m.annotations.clone(), m.spec.clone())
             };
             assert_eq!(
-                again.services.iter().map(content).collect::<Vec<_>>(),
-                manifests.services.iter().map(content).collect::<Vec<_>>()
+                again.services().map(content).collect::<Vec<_>>(),
+                manifests.services().map(content).collect::<Vec<_>>()
             );
         }
         let shown = format!("# Short.\n{}\n# Full.\n{}", short.join("---\n"), full.join("---\n"));
@@ -58,7 +58,7 @@ fn formats_diffs_of_services() {
         let documents: Vec<&str> = text.split("---\n").collect();
         let sources = documents.iter().map(|text| Source { name: "document", text });
         let read: Vec<_> = sources
-            .map(|source| manifest::parse(source.name, source.text).unwrap().services.remove(0))
+            .map(|source| manifest::parse(source.name, source.text).unwrap().into_services().remove(0))
             .collect();
         let (old, new) = match read.as_slice() {
             [new] => (None, new),

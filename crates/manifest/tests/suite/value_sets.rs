@@ -1,11 +1,11 @@
 //! Configs and secrets, and their uses in services.
 
-use manifest::{DeclaredValues, Inputs, Source, TargetNamespace, ValueSetManifest};
-use model::{Name, SecretBytes, ValueSetKind, value_set::MAX_SET_BYTES};
+use manifest::{DeclaredValues, Inputs, Source, TargetNamespace};
+use model::{Declaration, Name, SecretBytes, ValueSetDeclaration, ValueSetKind, value_set::MAX_SET_BYTES};
 use proptest::prelude::*;
 
 /// Parses a text. The only file that it can name is `nginx.conf`.
-fn parse(text: &str) -> Result<Vec<ValueSetManifest>, String> {
+fn parse(text: &str) -> Result<Vec<ValueSetDeclaration>, String> {
     let read_file = |source: &str, path: &str| match (source, path) {
         ("shop/web.yaml", "nginx.conf") => Ok(b"worker_processes 1;\n".to_vec()),
         ("shop/web.yaml", "large") => Ok(vec![b'x'; MAX_SET_BYTES]),
@@ -15,7 +15,10 @@ fn parse(text: &str) -> Result<Vec<ValueSetManifest>, String> {
     let namespace = &TargetNamespace::Default(Name::new("shop").unwrap());
     let inputs = Inputs { namespace, read_file: &read_file, variable: &|_| None };
     let parsed = manifest::parse_all_in(&[Source { name: "shop/web.yaml", text }], inputs);
-    parsed.map(|parsed| parsed.value_sets).map_err(|errors| errors.to_string())
+    let set = |object| if let Declaration::ValueSet(set) = object { Some(set) } else { None };
+    parsed
+        .map(|parsed| parsed.objects.into_iter().filter_map(set).collect())
+        .map_err(|errors| errors.to_string())
 }
 
 fn document(kind: &str, content: &str) -> String {
@@ -28,7 +31,7 @@ fn values_are_text_bytes_or_the_content_of_a_file() {
         "Config",
         "data:\n  nginx.conf: { file: nginx.conf }\n  mode: \"on\"\n  logo: { base64: AP8= }",
     );
-    let [set] = <[ValueSetManifest; 1]>::try_from(parse(&text).unwrap()).unwrap();
+    let [set] = <[ValueSetDeclaration; 1]>::try_from(parse(&text).unwrap()).unwrap();
     assert_eq!(set.key.to_string(), "config shop/nginx");
     let values: Vec<(&str, &[u8])> =
         set.values.iter().flatten().map(|(key, value)| (key.as_str(), &*value.0)).collect();
@@ -39,7 +42,7 @@ fn values_are_text_bytes_or_the_content_of_a_file() {
 
 #[test]
 fn secrets_without_values_keep_theirs() {
-    let [set] = <[ValueSetManifest; 1]>::try_from(parse(&document("Secret", "")).unwrap()).unwrap();
+    let [set] = <[ValueSetDeclaration; 1]>::try_from(parse(&document("Secret", "")).unwrap()).unwrap();
     assert_eq!((set.key.kind, set.values), (ValueSetKind::Secret, None));
 }
 
@@ -151,7 +154,7 @@ proptest! {
         let values: model::Values =
             values.into_iter().map(|(key, value)| (if single { String::new() } else { key }, SecretBytes::from(value))).collect();
         prop_assume!(!single || !values.is_empty());
-        let [set] = <[ValueSetManifest; 1]>::try_from(parse(&document("Config", "value: a")).unwrap()).unwrap();
+        let [set] = <[ValueSetDeclaration; 1]>::try_from(parse(&document("Config", "value: a")).unwrap()).unwrap();
         let (labels, annotations) = (&set.labels, &set.annotations);
         let declared = DeclaredValues { key: &set.key, labels, annotations, values: Some(&values) };
         prop_assert_eq!(manifest::check_values(declared), Ok(()));

@@ -1,10 +1,10 @@
 //! Variables in documents that declare them.
 
-use manifest::{Inputs, Manifest, Source, TargetNamespace};
-use model::Name;
+use manifest::{Inputs, Source, TargetNamespace};
+use model::{Name, ServiceDeclaration};
 
 /// Parses a service. `TAG` and `COUNT` have values.
-fn parse(variables: &str, spec: &str) -> Result<Manifest, String> {
+fn parse(variables: &str, spec: &str) -> Result<ServiceDeclaration, String> {
     let text = format!(
         "apiVersion: wharf/v1\nkind: Service\n{variables}metadata: {{ name: web }}\nspec:\n  image: web:1\n{spec}"
     );
@@ -17,10 +17,10 @@ fn parse(variables: &str, spec: &str) -> Result<Manifest, String> {
     let namespace = &TargetNamespace::Default(Name::new("default").unwrap());
     let inputs = Inputs { namespace, read_file: &|_, _| Err(String::new()), variable: &variable };
     let parsed = manifest::parse_all_in(&[Source { name: "web.yaml", text: &text }], inputs);
-    parsed.map(|mut parsed| parsed.services.remove(0)).map_err(|errors| errors.to_string())
+    parsed.map(|parsed| parsed.into_services().remove(0)).map_err(|errors| errors.to_string())
 }
 
-fn env(manifest: &Manifest) -> Vec<String> {
+fn env(manifest: &ServiceDeclaration) -> Vec<String> {
     let shown = |value: &model::EnvValue| match value {
         model::EnvValue::Text(text) => text.clone(),
         model::EnvValue::Template(template) => format!("{:?}", template.0),

@@ -17,7 +17,7 @@ fn examples() -> Vec<PathBuf> {
 }
 
 fn meaning(manifests: &Manifests) -> Vec<(&ServiceKey, &ServiceSpec)> {
-    manifests.services.iter().map(|service| (&service.key, &service.spec)).collect()
+    manifests.services().map(|service| (&service.key, &service.spec)).collect()
 }
 
 type Save = fn(&str) -> String;

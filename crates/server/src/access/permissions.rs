@@ -12,8 +12,7 @@ use trust::permissions::Permission;
 use crate::grpc_errors::invalid;
 
 mod images;
-mod namespaces;
-mod value_sets;
+mod objects;
 mod volumes;
 
 /// The most services or images that one line of the audit log names.
@@ -74,10 +73,6 @@ fn in_namespaces<'a>(
     if required.is_empty() { cluster_wide(permission) } else { Ok(required) }
 }
 
-fn outcome(outcome: v1::apply_result::Outcome) -> String {
-    outcome.as_str_name().trim_start_matches("OUTCOME_").to_ascii_lowercase()
-}
-
 fn namespace(key: &Option<v1::ServiceKey>) -> &str {
     key.as_ref().map_or("", |key| &key.namespace)
 }
@@ -97,66 +92,6 @@ fn names(namespace: &str, name: &str) -> Vec<String> {
 /// Returns text of the user, truncated to fit into a line.
 fn user_text(text: &str) -> Vec<String> {
     vec![text.chars().take(200).collect()]
-}
-
-impl RequiresPermissions for v1::ApplyRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        // A dry run shows the current state and the planned changes, so a review can show the effect of a merge.
-        let permission = if self.dry_run { Permission::Read } else { Permission::WriteServices };
-        let services = self.services.iter().map(|declared| namespace(&declared.service));
-        value_sets::with_sets(in_namespaces(permission, services)?, self.services.len(), || {
-            let value_sets =
-                self.value_sets.iter().map(|declared| value_sets::to_declare(declared, permission));
-            let namespaces = self.namespaces.iter();
-            value_sets.chain(namespaces.map(|declared| namespaces::to_change(&declared.name, self.dry_run)))
-        })
-    }
-}
-
-impl AuditedRequest for v1::ApplyRequest {
-    const VERB: &'static str = "apply";
-
-    fn about(&self) -> Vec<String> {
-        self.services
-            .iter()
-            .filter_map(|declared| named(&declared.service))
-            .chain(self.value_sets.iter().filter_map(|declared| value_sets::named(declared.set.as_ref()?)))
-            .chain(self.namespaces.iter().filter_map(|declared| namespaces::named(&declared.name)))
-            .take(MAX_AUDITED_OBJECTS)
-            .collect()
-    }
-
-    fn is_audited(&self) -> bool {
-        !self.dry_run
-    }
-}
-
-impl RequiresPermissions for v1::DeleteRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let services = self.services.iter().map(|key| key.namespace.as_str());
-        value_sets::with_sets(
-            in_namespaces(Permission::WriteServices, services)?,
-            self.services.len(),
-            || {
-                let value_sets = self.value_sets.iter();
-                let value_sets = value_sets.map(|set| value_sets::to_write(set, Permission::WriteServices));
-                value_sets.chain(self.namespaces.iter().map(|name| namespaces::to_change(name, false)))
-            },
-        )
-    }
-}
-
-impl AuditedRequest for v1::DeleteRequest {
-    const VERB: &'static str = "delete";
-
-    fn about(&self) -> Vec<String> {
-        let services = self.services.iter().filter_map(|key| named(&Some(key.clone())));
-        services
-            .chain(self.value_sets.iter().filter_map(value_sets::named))
-            .chain(self.namespaces.iter().filter_map(|name| namespaces::named(name)))
-            .take(MAX_AUDITED_OBJECTS)
-            .collect()
-    }
 }
 
 macro_rules! of_one_service {
@@ -361,23 +296,6 @@ impl ReadCall for v1::ListRegistryLoginsRequest {}
 impl ReadCall for v1::StatusRequest {}
 impl ReadCall for v1::LogsRequest {}
 impl ReadCall for v1::MeasureRequest {}
-
-impl AuditResult for v1::ApplyResponse {
-    fn audit_result(&self) -> Json {
-        let one = |result: &v1::ApplyResult| {
-            json!({
-                "service": named(&result.service),
-                "generation": result.generation,
-                "revision": result.revision,
-                "change": outcome(result.outcome()),
-            })
-        };
-        let services = self.results.iter().chain(&self.affected).map(one);
-        let value_sets = self.value_sets.iter().map(value_sets::audit_result);
-        let namespaces = self.namespaces.iter().map(namespaces::audit_result);
-        services.chain(value_sets).chain(namespaces).take(MAX_AUDITED_OBJECTS).collect()
-    }
-}
 
 macro_rules! audit_result {
     ($($message:ident { $($field:ident),* };)*) => {$(

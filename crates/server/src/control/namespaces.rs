@@ -1,37 +1,15 @@
-//! Namespaces: their declarations in an apply, and lists.
+//! Namespaces: their results in an apply, and lists.
 
 use std::collections::BTreeSet;
 
-use manager::{AppliedNamespace, NamespaceDeclaration};
-use model::{Name, ServiceKey};
-use proto::{
-    allow_from_from_wire,
-    v1::{self, apply_result::Outcome},
-};
+use manager::AppliedNamespace;
+use model::Name;
+use proto::v1::{self, apply_result::Outcome};
 use store::State;
 use tonic::Status;
 
 use super::Control;
 use crate::{access::Authorized, grpc_errors::invalid};
-
-/// Reads a declaration and checks it by the rules for manifests, because clients may create declarations themselves.
-pub(super) fn read_declaration(declared: v1::NamespaceDeclaration) -> Result<NamespaceDeclaration, Status> {
-    let declaration = NamespaceDeclaration {
-        name: Name::new(&declared.name).map_err(invalid)?,
-        labels: declared.labels,
-        annotations: declared.annotations,
-        allow_from: allow_from_from_wire(declared.allow_from).map_err(invalid)?,
-    };
-    let NamespaceDeclaration { name, labels, annotations, allow_from } = &declaration;
-    let allow_from = allow_from.as_deref();
-    manifest::check_namespace(manifest::DeclaredNamespace { name, labels, annotations, allow_from })
-        .map_err(invalid)?;
-    Ok(declaration)
-}
-
-fn keys(services: &[ServiceKey]) -> Vec<v1::ServiceKey> {
-    services.iter().map(Into::into).collect()
-}
 
 pub(super) fn result(applied: &AppliedNamespace) -> v1::NamespaceResult {
     let outcome = match &applied.previous {
@@ -43,7 +21,7 @@ pub(super) fn result(applied: &AppliedNamespace) -> v1::NamespaceResult {
         name: applied.name.to_string(),
         outcome: outcome.into(),
         previous: applied.previous.as_ref().map(|previous| (&**previous).into()),
-        services: keys(&applied.services),
+        services: applied.services.iter().map(Into::into).collect(),
     }
 }
 

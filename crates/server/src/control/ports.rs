@@ -9,8 +9,7 @@ use std::{
     time::Duration,
 };
 
-use manager::Declaration;
-use model::{Name, Protocol, ServiceKey};
+use model::{Declaration, Name, Protocol, ServiceDeclaration, ServiceKey};
 use proto::v1::{
     self,
     apply_result::{BlockingFirewall, PortConflict},
@@ -27,11 +26,12 @@ const PATIENCE: Duration = Duration::from_secs(1);
 pub(super) type Published = BTreeMap<ServiceKey, BTreeSet<(u16, Protocol)>>;
 
 pub(super) fn published(declarations: &[Declaration]) -> Published {
-    let ports = |declared: &Declaration| {
+    let ports = |declared: &ServiceDeclaration| {
         let ports = declared.spec.template.ports.iter();
         ports.filter_map(|port| Some((port.publish?, port.protocol))).collect()
     };
-    declarations.iter().map(|declared| (declared.service.clone(), ports(declared))).collect()
+    let services = declarations.iter().filter_map(Declaration::as_service);
+    services.map(|declared| (declared.key.clone(), ports(declared))).collect()
 }
 
 impl Control {

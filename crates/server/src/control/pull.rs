@@ -1,9 +1,8 @@
 //! Pulls images onto nodes before a service needs them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use manager::Declaration;
-use model::{ImageRef, Name, ServiceKey};
+use model::{ImageRef, Name};
 use proto::v1::{self, open};
 use reference::Reference;
 use tokio::task::JoinSet;
@@ -64,28 +63,15 @@ impl Control {
             "spec": { "image": reference },
         });
         let declared = manifest::parse("the image", &manifest.to_string());
-        let declared = declared.map_err(|errors| invalid(&errors.problems()[0].message))?.services.remove(0);
-        let service: ServiceKey = declared.key;
-        let declaration = Declaration {
-            service,
-            labels: BTreeMap::new(),
-            annotations: BTreeMap::new(),
-            spec: declared.spec,
-            keep_replicas: false,
-            amendment: None,
-            registry: Default::default(),
-            expects: None,
-        };
-        let declarations = vec![declaration];
+        let declarations = declared.map_err(|errors| invalid(&errors.problems()[0].message))?.objects;
         check_namespaces(&self.event_loop.local_view().state, &declarations, may_read)?;
         // The error names the service of the declaration above, which the user did not write.
-        let of_service = format!(" of service {}, container main,", declarations[0].service);
-        let reply =
-            self.apply_declarations(declarations, Vec::new(), Vec::new(), true).await.map_err(|refusal| {
-                let message = refusal.message().replace(&of_service, "");
-                Status::with_metadata(refusal.code(), message, refusal.metadata().clone())
-            })?;
-        let resolved = reply.applied.into_iter().next().and_then(|applied| applied.current);
+        let of_service = format!(" of {}, container main,", declarations[0].key());
+        let reply = self.apply_declarations(declarations, true).await.map_err(|refusal| {
+            let message = refusal.message().replace(&of_service, "");
+            Status::with_metadata(refusal.code(), message, refusal.metadata().clone())
+        })?;
+        let resolved = reply.services().next().and_then(|applied| applied.current.as_ref());
         let image = resolved.map(|service| service.spec.template.main.image.clone());
         image.ok_or_else(|| Status::internal("the image was not resolved"))
     }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::{Declaration, Request, View};
-use model::{Digest, ImageRef, Name, NodeId, PushedImage, ReplicaTemplate, ServiceKey};
+use manager::{Request, View};
+use model::{Declaration, Digest, ImageRef, Name, NodeId, PushedImage, ReplicaTemplate, ServiceKey};
 use proto::{
     reason::refuse,
     v1::{self, Reason, open},
@@ -240,7 +240,7 @@ pub(super) fn check_namespaces(
     may_read: Option<&BTreeSet<Name>>,
 ) -> Result<(), Status> {
     let Some(may_read) = may_read else { return Ok(()) };
-    for declared in declarations {
+    for declared in declarations.iter().filter_map(Declaration::as_service) {
         for container in declared.spec.template.containers() {
             let reference = &container.image.reference;
             let namespace = state.registry_namespace(reference).filter(|named| !may_read.contains(named));
@@ -248,7 +248,7 @@ pub(super) fn check_namespaces(
                 return Err(Status::permission_denied(format!(
                     "image {reference:?} of service {} belongs to namespace {namespace}, to which this token has no access; push \
                      the image into namespace {}",
-                    declared.service, declared.service.namespace
+                    declared.key, declared.key.namespace
                 )));
             }
         }

@@ -12,8 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use manager::{Declaration, ImageError};
-use model::{Digest, FeatureLevel, Name, NodeId, ServiceKey};
+use manager::ImageError;
+use model::{Declaration, Digest, FeatureLevel, Name, NodeId, ServiceKey};
 use proto::{
     reason::refuse,
     v1::{self, Reason, open, relay_frame::Frame},
@@ -113,8 +113,8 @@ impl Control {
             let failures: Vec<String> = failures.into_iter().collect();
             return Err(refuse(Reason::ImageUnresolved, failures.join("\n")));
         }
-        for declared in declarations {
-            let own = found.iter().filter(|((namespace, _), _)| *namespace == declared.service.namespace);
+        for declared in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
+            let own = found.iter().filter(|((namespace, _), _)| *namespace == declared.key.namespace);
             declared.registry = own.map(|((_, name), digest)| (name.clone(), digest.clone())).collect();
         }
         Ok(true)

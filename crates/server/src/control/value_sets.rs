@@ -1,15 +1,15 @@
-//! Configs and secrets: their declarations in an apply, lists, and the values of a secret.
+//! Configs and secrets: their results in an apply, lists, and the values of a secret.
 //!
 //! Only [`Control::do_read_secret`] returns values of secrets, and only to users with a separate permission.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use manager::{AppliedValueSet, ValueSetDeclaration};
+use manager::AppliedValueSet;
 use model::{Name, SecretBytes, ValueSet, ValueSetKey, ValueSetKind, Values};
 use proto::{
     v1::{self, apply_result::Outcome, value_set_result::Change},
-    values_from_wire, values_to_wire,
+    values_to_wire,
 };
 use store::State;
 use tonic::Status;
@@ -19,22 +19,6 @@ use crate::{
     access::Authorized,
     grpc_errors::{invalid, not_found},
 };
-
-/// Reads a declaration and checks it by the rules for manifests, because clients may create declarations themselves.
-pub(super) fn read_declaration(declared: v1::ValueSetDeclaration) -> Result<ValueSetDeclaration, Status> {
-    let key = declared.set.ok_or_else(|| invalid("a config or secret has no name"))?;
-    let declaration = ValueSetDeclaration {
-        key: key.try_into().map_err(invalid)?,
-        labels: declared.labels,
-        annotations: declared.annotations,
-        values: declared.values.map(|values| values_from_wire(values.values)),
-        merge: declared.merge,
-    };
-    let ValueSetDeclaration { key, labels, annotations, values, .. } = &declaration;
-    let values = values.as_ref();
-    manifest::check_values(manifest::DeclaredValues { key, labels, annotations, values }).map_err(invalid)?;
-    Ok(declaration)
-}
 
 /// Describes the change of a set. `with_values` adds the values of a config.
 pub(super) fn result(applied: &AppliedValueSet, with_values: bool) -> v1::ValueSetResult {

@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use manager::{
-    Amendment, Applied, Declaration, NamespaceDeclaration, Reply, Request, RequestError, ValueSetDeclaration,
-};
-use model::{Name, Revision, RevisionNumber, RolloutPhase, Service, ServiceKey, Version};
-use proto::{allow_from_to_wire, v1};
+use manager::{Applied, AppliedService, Reply, Request, RequestError};
+use model::{Declaration, ObjectKey, Revision, RevisionNumber, RolloutPhase, Service, ServiceKey};
+use proto::{ObjectResult, allow_from_to_wire, v1};
 use store::Outcome;
 use tonic::Status;
 
@@ -26,60 +24,51 @@ impl Control {
     ) -> Result<v1::ApplyResponse, Status> {
         let may_read = asked.visible_namespaces();
         let request = asked.into_inner();
-        let declarations =
-            request.services.into_iter().map(read_declaration).collect::<Result<Vec<_>, _>>()?;
-        let mut named = BTreeSet::new();
-        if let Some(twice) = declarations.iter().find(|declared| !named.insert(&declared.service)) {
-            return Err(invalid(format!("service {} is declared twice", twice.service)));
-        }
-        let value_sets = request.value_sets.into_iter().map(value_sets::read_declaration);
-        let value_sets = value_sets.collect::<Result<Vec<_>, _>>()?;
-        let mut named = BTreeSet::new();
-        if let Some(twice) = value_sets.iter().find(|declared| !named.insert(&declared.key)) {
-            return Err(invalid(format!("{} is declared twice", twice.key)));
-        }
-        let namespaces = request.namespaces.into_iter().map(namespaces::read_declaration);
-        let namespaces = namespaces.collect::<Result<Vec<_>, _>>()?;
-        let mut named = BTreeSet::new();
-        if let Some(twice) = namespaces.iter().find(|declared| !named.insert(&declared.name)) {
-            return Err(invalid(format!("namespace {} is declared twice", twice.name)));
+        let dry_run = request.dry_run;
+        let answer = if request.brief { Answer::Brief } else { Answer::Full };
+        let declarations = request.into_declarations().map_err(invalid)?;
+        let mut declared = BTreeSet::new();
+        for declaration in &declarations {
+            // Clients may build declarations themselves, so the rules for manifests are checked again.
+            manifest::check_declaration(declaration).map_err(invalid)?;
+            if let Some(key) = declared.replace(declaration.key()) {
+                return Err(invalid(format!("{key} is declared twice")));
+            }
         }
         pushed::check_namespaces(&self.event_loop.local_view().state, &declarations, may_read.as_ref())?;
         let published = ports::published(&declarations);
-        let declared = declarations.len();
-        let reply = self.apply_declarations(declarations, value_sets, namespaces, request.dry_run).await?;
-        let answer =
-            |applied| apply_result(applied, if request.brief { Answer::Brief } else { Answer::Full });
-        let with_values = request.dry_run && !request.brief;
-        let value_sets = reply.value_sets.iter().map(|set| value_sets::result(set, with_values)).collect();
-        let namespaces = reply.namespaces.iter().map(namespaces::result).collect();
-        let mut results: Vec<v1::ApplyResult> = reply.applied.into_iter().map(answer).collect();
-        let affected = results.split_off(declared);
-        if request.dry_run {
-            self.add_port_obstacles(&published, &mut results).await;
+        let reply = self.apply_declarations(declarations, dry_run).await?;
+        let result = |applied: &Applied| match applied {
+            Applied::Service(service) => {
+                match declared.contains(&ObjectKey::Service(service.service.clone())) {
+                    true => ObjectResult::Service(apply_result(service, answer)),
+                    false => ObjectResult::Affected(apply_result(service, answer)),
+                }
+            }
+            Applied::ValueSet(set) => {
+                ObjectResult::ValueSet(value_sets::result(set, dry_run && answer == Answer::Full))
+            }
+            Applied::Namespace(namespace) => ObjectResult::Namespace(namespaces::result(namespace)),
+        };
+        let mut response: v1::ApplyResponse = reply.applied.iter().map(result).collect();
+        if dry_run {
+            self.add_port_obstacles(&published, &mut response.results).await;
         }
-        Ok(v1::ApplyResponse { results, value_sets, affected, namespaces })
+        Ok(response)
     }
 
     /// Applies declarations. Images that the cluster does not have are resolved through registries.
     pub(super) async fn apply_declarations(
         &self,
         mut declarations: Vec<Declaration>,
-        value_sets: Vec<ValueSetDeclaration>,
-        namespaces: Vec<NamespaceDeclaration>,
         dry_run: bool,
     ) -> Result<Reply, Status> {
-        let request = Request::Apply {
-            declarations: declarations.clone(),
-            value_sets: value_sets.clone(),
-            namespaces: namespaces.clone(),
-            dry_run,
-        };
+        let request = Request::Apply { declarations: declarations.clone(), dry_run };
         match self.event_loop.request(request).await.map_err(stopped)? {
             Err(RequestError::Images(errors))
                 if self.look_up_images(&mut declarations, &errors, dry_run).await? =>
             {
-                self.request(Request::Apply { declarations, value_sets, namespaces, dry_run }).await
+                self.request(Request::Apply { declarations, dry_run }).await
             }
             reply => reply.map_err(request_error),
         }
@@ -89,22 +78,8 @@ impl Control {
         &self,
         asked: Authorized<v1::DeleteRequest>,
     ) -> Result<v1::DeleteResponse, Status> {
-        let request = asked.into_inner();
-        let services =
-            request.services.into_iter().map(TryInto::try_into).collect::<Result<_, _>>().map_err(invalid)?;
-        let value_sets = request
-            .value_sets
-            .into_iter()
-            .map(TryInto::try_into)
-            .collect::<Result<_, _>>()
-            .map_err(invalid)?;
-        let namespaces = request
-            .namespaces
-            .iter()
-            .map(|name| Name::new(name))
-            .collect::<Result<_, _>>()
-            .map_err(invalid)?;
-        self.request(Request::Delete { services, value_sets, namespaces }).await?;
+        let objects = asked.into_inner().into_keys().map_err(invalid)?;
+        self.request(Request::Delete { objects }).await?;
         Ok(v1::DeleteResponse {})
     }
 
@@ -165,37 +140,14 @@ impl Control {
         self.event_loop.request(request).await.map_err(stopped)?.map_err(request_error)
     }
 
-    async fn request_one(&self, request: Request) -> Result<Applied, Status> {
+    async fn request_one(&self, request: Request) -> Result<AppliedService, Status> {
         let reply = self.request(request).await?;
-        reply.applied.into_iter().next().ok_or_else(|| Status::internal("the answer to the request is empty"))
+        reply.services().next().cloned().ok_or_else(|| Status::internal("the answer to the request is empty"))
     }
 }
 
 pub(super) fn read_key(key: Option<v1::ServiceKey>) -> Result<ServiceKey, Status> {
     key.ok_or_else(|| invalid("no service is named"))?.try_into().map_err(invalid)
-}
-
-/// Reads a declaration and checks it by the rules for manifests, because clients may build specs themselves.
-fn read_declaration(declared: v1::ServiceDeclaration) -> Result<Declaration, Status> {
-    let service = read_key(declared.service)?;
-    let of_service = |error: &dyn std::fmt::Display| invalid(format!("service {service}: {error}"));
-    let spec = declared.spec.ok_or_else(|| of_service(&"the declaration has no spec"))?;
-    let spec = spec.try_into().map_err(|error: proto::DecodeError| of_service(&error))?;
-    let declaration = Declaration {
-        service: service.clone(),
-        labels: declared.labels.into_iter().collect(),
-        annotations: declared.annotations.into_iter().collect(),
-        spec,
-        keep_replicas: declared.keep_replicas,
-        amendment: declared
-            .amendment
-            .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),
-        registry: Default::default(),
-        expects: declared.expects_version.map(Version),
-    };
-    let Declaration { service: key, labels, annotations, spec, .. } = &declaration;
-    manifest::check(manifest::Declared { key, labels, annotations, spec }).map_err(invalid)?;
-    Ok(declaration)
 }
 
 /// The amount of detail in the answer to an apply.
@@ -206,7 +158,7 @@ enum Answer {
     Brief,
 }
 
-fn apply_result(applied: Applied, answer: Answer) -> v1::ApplyResult {
+fn apply_result(applied: &AppliedService, answer: Answer) -> v1::ApplyResult {
     use v1::apply_result::Outcome as Wire;
     let (outcome, rollout) = match applied.outcome {
         Outcome::Created { .. } => (Wire::Created, true),
@@ -223,11 +175,11 @@ fn apply_result(applied: Applied, answer: Answer) -> v1::ApplyResult {
     v1::ApplyResult {
         running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
         earlier_failure: applied.earlier_failure.clone(),
-        paused_revision: paused_revision(&applied),
+        paused_revision: paused_revision(applied),
         service: Some(v1::ServiceKey::from(&applied.service)),
         outcome: outcome.into(),
         generation: applied.generation.0,
-        revision: revision(&applied),
+        revision: revision(applied),
         rollout,
         previous: full(&applied.previous).as_deref().map(v1::Service::from),
         resolved: full(&applied.current).map(|service| v1::ServiceSpec::from(&service.spec)),
@@ -237,7 +189,7 @@ fn apply_result(applied: Applied, answer: Answer) -> v1::ApplyResult {
     }
 }
 
-fn revision(applied: &Applied) -> u64 {
+fn revision(applied: &AppliedService) -> u64 {
     match applied.outcome {
         Outcome::Created { revision }
         | Outcome::Changed { revision, .. }
@@ -247,7 +199,7 @@ fn revision(applied: &Applied) -> u64 {
 }
 
 /// Returns the target of a paused rollout that the change sets going again. A paused rollback has none.
-fn paused_revision(applied: &Applied) -> Option<u64> {
+fn paused_revision(applied: &AppliedService) -> Option<u64> {
     let before = applied.previous.as_ref().filter(|_| matches!(applied.outcome, Outcome::Changed { .. }))?;
     let is_paused = matches!(before.rollout.phase, RolloutPhase::Paused { .. });
     (is_paused && before.revision == before.rollout.to).then_some(before.revision.0)

@@ -38,7 +38,9 @@ use manager::{
     Hello, Manager, MemberError, MemberRequest, Reply, Report, Request, RequestError, SessionId, View,
 };
 use metrics::Histogram;
-use model::{DirectoryUpdate, Dispatch, MemberId as Id, NodeInfo, Usage, VolumeOrders, VolumeReport};
+use model::{
+    Declaration, DirectoryUpdate, Dispatch, MemberId as Id, NodeInfo, Usage, VolumeOrders, VolumeReport,
+};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
 
@@ -197,8 +199,9 @@ impl Input {
     /// Returns whether a connection thread may process this input without delaying its connections.
     fn is_small(&self) -> bool {
         match self {
-            Input::Request { request: Request::Apply { declarations, value_sets, .. }, .. } => {
-                declarations.len() <= MAX_INLINE_SERVICES && value_sets.is_empty()
+            Input::Request { request: Request::Apply { declarations, .. }, .. } => {
+                let is_large = |declared: &Declaration| matches!(declared, Declaration::ValueSet(_));
+                declarations.len() <= MAX_INLINE_SERVICES && !declarations.iter().any(is_large)
             }
             Input::Peer(PeerEvent::Received(message, _)) => message.kind != PeerMessageKind::Snapshot,
             _ => true,

@@ -197,16 +197,8 @@ pub(crate) fn declaration(name: &str, spec: &str) -> v1::ServiceDeclaration {
     let indented: String = spec.lines().map(|line| format!("  {}\n", line.trim_start())).collect();
     let text = format!("apiVersion: wharf/v1\nkind: Service\nmetadata:\n  name: {name}\nspec:\n{indented}");
     let manifest =
-        manifest::parse("test", &text).unwrap_or_else(|errors| panic!("{errors}")).services.remove(0);
-    v1::ServiceDeclaration {
-        service: Some((&manifest.key).into()),
-        labels: manifest.labels.into_iter().collect(),
-        annotations: manifest.annotations.into_iter().collect(),
-        spec: Some((&manifest.spec).into()),
-        expects_version: None,
-        keep_replicas: !manifest.has_replicas,
-        amendment: None,
-    }
+        manifest::parse("test", &text).unwrap_or_else(|errors| panic!("{errors}")).into_services().remove(0);
+    (&manifest).into()
 }
 
 pub(crate) fn web(spec: &str) -> v1::ApplyRequest {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::Applied;
+use manager::AppliedService;
 use model::{Generation, ServiceKey, Timestamp, Version};
 use store::{Outcome, State};
 
@@ -64,7 +64,7 @@ impl History {
         OperationRef { service, at: history.len() - 1 }
     }
 
-    pub(crate) fn succeeds(&mut self, asked: &OperationRef, applied: &Applied) {
+    pub(crate) fn succeeds(&mut self, asked: &OperationRef, applied: &AppliedService) {
         self.acknowledge(applied);
         let told = Response::of(applied);
         self.ends(asked, |action| action.answered(told));
@@ -106,7 +106,7 @@ impl History {
         }
     }
 
-    fn acknowledge(&mut self, applied: &Applied) {
+    fn acknowledge(&mut self, applied: &AppliedService) {
         let current = applied.current.as_ref();
         let index = current.map_or(0, |service| service.version.0);
         self.acknowledged_index = self.acknowledged_index.max(index);

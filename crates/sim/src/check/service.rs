@@ -4,7 +4,7 @@
 //! Every change increments the generation of the service. Lost, repeated and reordered writes are therefore visible in
 //! the generations, even if there was no response.
 
-use manager::Applied;
+use manager::AppliedService;
 use model::{Service, ServiceKey};
 use store::{Outcome, State};
 
@@ -72,7 +72,7 @@ enum Kind {
 
 impl Response {
     /// Returns `None` for a deletion, whose response contains nothing else.
-    pub(crate) fn of(applied: &Applied) -> Option<Response> {
+    pub(crate) fn of(applied: &AppliedService) -> Option<Response> {
         let kind = match applied.outcome {
             Outcome::Created { .. } => Kind::Created,
             Outcome::Changed { .. } => Kind::Changed,

@@ -3,14 +3,13 @@
 //! Volumes outlive their services, and their data may be useless without a password or a key.
 
 use client::{Client, value_sets};
-use manifest::ValueSetManifest;
-use model::{Name, ValueSetKey};
+use model::{Declaration, Name, ValueSetDeclaration, ValueSetKey};
 use proto::{
     reason::reason,
     v1::{self, Reason},
 };
 
-use crate::{exit::Failure, verbs::apply};
+use crate::exit::Failure;
 
 /// A config or secret of the manifests that is not deleted.
 pub(super) struct Kept {
@@ -27,7 +26,10 @@ impl std::fmt::Display for Kept {
 }
 
 /// Returns `None` if the set can be deleted with its manifest, or does not exist.
-pub(super) async fn kept(client: &mut Client, manifest: &ValueSetManifest) -> Result<Option<Kept>, Failure> {
+pub(super) async fn kept(
+    client: &mut Client,
+    manifest: &ValueSetDeclaration,
+) -> Result<Option<Kept>, Failure> {
     let key = manifest.key.clone();
     if value_sets::find(client, &key).await?.is_none() {
         return Ok(None);
@@ -52,9 +54,9 @@ async fn has_volumes(client: &mut Client, namespace: &Name) -> Result<bool, Fail
 }
 
 /// Whether applying the manifest would replace or remove a value. A dry run tells this without reading a secret.
-async fn has_other_values(client: &mut Client, manifest: &ValueSetManifest) -> Result<bool, Failure> {
-    let value_sets = vec![apply::value_set_declaration(manifest)];
-    let request = v1::ApplyRequest { value_sets, dry_run: true, brief: true, ..Default::default() };
+async fn has_other_values(client: &mut Client, manifest: &ValueSetDeclaration) -> Result<bool, Failure> {
+    let declared = Declaration::ValueSet(manifest.clone());
+    let request = v1::ApplyRequest { dry_run: true, brief: true, ..[&declared].into_iter().collect() };
     match client.apply(request).await {
         Ok(answer) => {
             let mut changes = answer.get_ref().value_sets.iter().flat_map(|result| &result.changes);

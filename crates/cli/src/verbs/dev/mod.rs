@@ -42,7 +42,7 @@ pub async fn run(global: &Global, args: args::Dev) -> Result<Code, Failure> {
     // Read the manifests before anything is started, to report errors early.
     let manifests = manifests::read(global, &args.files, &args.variables)?;
     if args.nodes == 1 {
-        preflight::check_ports(&manifests.services)?;
+        preflight::check_ports(&manifests.clone().into_services())?;
     }
     let _lock = preflight::take_lock().await?;
     if args.fresh {

@@ -1,12 +1,11 @@
 //! The checks and preparations before `wharf dev` starts a cluster.
 
+use model::ServiceDeclaration;
 use std::{
     io::ErrorKind,
     path::Path,
     time::{Duration, Instant},
 };
-
-use manifest::Manifest;
 
 use super::hosts;
 use crate::{
@@ -43,7 +42,7 @@ const SERVER_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Refuses published ports that are in use. On a real cluster this is only a warning, but here it would affect this
 /// machine.
-pub fn check_ports(manifests: &[Manifest]) -> Result<(), Failure> {
+pub fn check_ports(manifests: &[ServiceDeclaration]) -> Result<(), Failure> {
     match ports::local_conflicts_of(manifests).first() {
         None => Ok(()),
         Some(taken) => {
