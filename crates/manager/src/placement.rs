@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     Desired, EventKind, Replica, ReplicaId, ServiceKey, Timestamp, TransferPurpose, Unplaceable, WaitingOn,
 };
-use scheduler::Decision;
+use scheduler::{Decision, Pending};
 use store::{Changes, Command, State};
 
 use crate::{Codec, Manager, proposals::Origin, volumes::slot_conflict};
@@ -104,8 +104,8 @@ impl<C: Codec> Manager<C> {
 
     /// Runs the scheduler for the replicas whose volumes allow a placement.
     fn decide(&self, now: Timestamp) -> Vec<Decision> {
-        let (pending, mut nodes) = scheduler::views(&self.state, &self.observed);
-        let (mut decisions, mut usual, mut returning) = (Vec::new(), Vec::new(), Vec::new());
+        let (pending, nodes) = scheduler::views(&self.state, &self.observed);
+        let (mut decisions, mut placeable) = (Vec::new(), Vec::new());
         for pending in pending {
             let Some(replica) = self.state.replica(pending.replica) else { continue };
             // It would start with an incomplete copy. The planner replaces it by a prepared one.
@@ -117,18 +117,12 @@ impl<C: Codec> Manager<C> {
             let with_data = pending.volumes.first().and_then(|(node, _)| self.state.node(*node));
             if let Some(reason) = slot_conflict(self.reported_copies(), replica) {
                 decisions.push(Decision::Unplaceable { replica: replica.id, reason });
-            } else if with_data.is_some_and(|node| self.state.may_return_to(replica, node, now)) {
-                returning.push(pending);
             } else {
-                usual.push(pending);
+                let may_return = with_data.is_some_and(|node| self.state.may_return_to(replica, node, now));
+                placeable.push(Pending { may_return, ..pending });
             }
         }
-        decisions.extend(scheduler::place(&usual, &nodes));
-        if !returning.is_empty() {
-            // Their nodes are closed to all others, so none of the decisions above has used their resources.
-            nodes.iter_mut().for_each(|node| node.open = true);
-            decisions.extend(scheduler::place(&returning, &nodes));
-        }
+        decisions.extend(scheduler::place(&placeable, &nodes));
         decisions
     }
 

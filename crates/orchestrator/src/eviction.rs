@@ -16,7 +16,7 @@
 //! two machines are never compared. The node has stopped the replica by then, so it is given up for good.
 
 use model::{
-    CopyId, Desired, Millis, Name, NodeId, OnPartition, Replica, RolloutPhase, Scheduling, Service, Settings,
+    Desired, Millis, Name, NodeId, OnPartition, Replica, RolloutPhase, Scheduling, Service, Settings,
     StopReason, Timestamp,
 };
 use store::{Observations, ReportedCopies, State};
@@ -155,10 +155,8 @@ impl Eviction {
 
 /// Whether a newer copy of one of the replica's volumes exists, or a user has adopted another copy while it runs.
 fn has_wrong_copy(state: &State, observed: &Observations, replica: &Replica) -> bool {
-    let is_replaced = |(name, id): (&Name, &CopyId)| {
-        state.volumes().current_of(replica, name).is_some_and(|current| current.id != *id)
-    };
-    replica.desired == Desired::Running && replica.volumes.iter().any(is_replaced)
+    let current = |name: &Name| state.volumes().current_of(replica, name).map(|copy| copy.id);
+    replica.desired == Desired::Running && replica.has_other_copy(current)
         || ReportedCopies { state, observed }.is_outdated(replica)
 }
 
@@ -166,11 +164,9 @@ fn has_wrong_copy(state: &State, observed: &Observations, replica: &Replica) -> 
 /// copies than the next replica of its slot.
 fn must_release_volumes(state: &State, service: &Service, replica: &Replica) -> bool {
     let volumes = state.volumes();
-    let is_outdated = |(name, id): (&Name, &CopyId)| {
-        volumes.next_copy(&service.key, replica.slot, name).is_some_and(|next| next.id != *id)
-    };
     replica.desired == Desired::Running && volumes.is_switching(&service.key, replica.slot)
-        || replica.volumes.iter().any(is_outdated)
+        || replica
+            .has_other_copy(|name| volumes.next_copy(&service.key, replica.slot, name).map(|copy| copy.id))
 }
 
 /// The eviction of a replica with `onPartition: stop`, whose node may hold a lease of at most `longest_lease`.

@@ -56,6 +56,7 @@ fn pending(count: u64, services: u64) -> Result<Vec<Pending>, model::id::NameErr
             needs: FeatureLevel::FIRST,
             wants,
             frees,
+            may_return: false,
             ineligible: Default::default(),
             volumes: Vec::new(),
         })

@@ -31,7 +31,7 @@ impl Filtered {
             *counts.lacking.entry(format!("{key}={value}")).or_default() += 1;
             return false;
         }
-        if !node.open {
+        if !node.open && !pending.may_return {
             counts.cordoned += 1;
             return false;
         }

@@ -7,7 +7,7 @@
 //! - The requested resources of the replicas placed on a node never exceed its free resources.
 //! - A node takes no replicas if it is not ready, is cordoned or drained, lacks a label that the service requires, has
 //!   an agent that does not support everything in the replica's template, or is [`Ineligible`] for its revision.
-//! - A replica with a volume is placed on the node that has its data.
+//! - A replica with a volume is placed on the node that has its data. After a failed move, that node may be drained.
 //! - If all nodes have enough resources, the replicas of a service differ by at most one between the values of the
 //!   label that the service is spread over, and then between nodes.
 //! - A replica that fits a ready node is placed. One that does not is explained, and does not delay those after it.
@@ -53,6 +53,8 @@ pub struct Pending {
     pub frees: Vec<(NodeId, Amount)>,
     /// The volumes of the replica that have data, with their nodes. No other node can take the replica.
     pub volumes: Vec<(NodeId, BoundVolume)>,
+    /// Whether the node with the data takes the replica even if it is cordoned or drained: [`store::State::may_return_to`].
+    pub may_return: bool,
     /// Nodes that cannot run the revision whatever resources they have.
     pub ineligible: Arc<BTreeMap<NodeId, Ineligible>>,
 }

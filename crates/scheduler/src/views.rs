@@ -71,6 +71,7 @@ pub fn place_elsewhere(
         wants: demand.wants,
         frees: Vec::new(),
         volumes: Vec::new(),
+        may_return: false,
         ineligible: Arc::new(ineligible::ineligible(state, observed, key, revision.number)),
     };
     let (_, mut nodes) = views(state, observed);
@@ -171,6 +172,7 @@ impl<'a> Views<'a> {
                 needs: *needs,
                 wants: *wants,
                 volumes: Vec::new(),
+                may_return: false,
                 ineligible: Arc::default(),
                 frees: match replica.desired {
                     Desired::Prepared => freed.clone(),

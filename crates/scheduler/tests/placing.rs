@@ -63,6 +63,7 @@ fn any_pending() -> impl Strategy<Value = Vec<Pending>> {
             needs: FeatureLevel::FIRST,
             wants: amount(cpu, memory),
             frees: Vec::new(),
+            may_return: false,
             ineligible: Default::default(),
             volumes: Vec::new(),
         });
@@ -145,6 +146,7 @@ proptest! {
                 needs: FeatureLevel::FIRST,
                 wants: amount(*cpu, 10),
                 frees: Vec::new(),
+                may_return: false,
                 ineligible: Default::default(),
                 volumes: Vec::new(),
             }));
@@ -189,6 +191,7 @@ proptest! {
             wants: amount(10, 10),
             frees: Vec::new(),
             volumes: Vec::new(),
+            may_return: false,
             ineligible: Default::default(),
         }).collect();
         let mut of: BTreeMap<&Option<String>, u32> = zones.iter().map(|zone| (zone, 0)).collect();

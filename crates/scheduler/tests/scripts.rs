@@ -134,6 +134,7 @@ fn want(words: &[&str], pending: &mut Vec<Pending>) {
             needs,
             wants,
             frees,
+            may_return: false,
             ineligible: Default::default(),
             volumes: Vec::new(),
         });

@@ -4,7 +4,7 @@
 //! current one in a part of the cluster's history that was lost (`model::volume_inventory`). No replica runs with a volume
 //! that has a newer copy, and no volume is created beside an unknown one. Only users adopt or delete such copies.
 
-use model::{CopyId, CurrentCopy, HeldCopy, Name, NodeId, Replica, VolumeCopy, VolumeKey};
+use model::{CopyId, CurrentCopy, HeldCopy, NodeId, Replica, VolumeCopy, VolumeKey};
 
 use crate::{Observations, State};
 
@@ -108,10 +108,6 @@ impl<'a> ReportedCopies<'a> {
 
     /// Whether a replica has a copy that a newer one has replaced.
     pub fn is_outdated(self, replica: &Replica) -> bool {
-        let is_replaced = |(name, id): (&Name, &CopyId)| {
-            let newer = self.newer(&VolumeKey::of_slot(&replica.service, replica.slot, name));
-            newer.is_some_and(|newer| newer != *id)
-        };
-        replica.volumes.iter().any(is_replaced)
+        replica.has_other_copy(|name| self.newer(&VolumeKey::of_slot(&replica.service, replica.slot, name)))
     }
 }
