@@ -22,7 +22,7 @@ pub enum NotText {
 }
 
 impl NotText {
-    /// What to do about it.
+    /// Returns the advice for the user.
     pub fn help(self) -> &'static str {
         match self {
             NotText::Utf32 | NotText::BrokenUtf16 { .. } => "save the file as UTF-8",

@@ -74,7 +74,7 @@ struct Builder {
     anchors: HashMap<usize, Node>,
     /// The number of nodes in the current document.
     nodes: usize,
-    /// What the aliases of all documents have added.
+    /// The size that expanded aliases have added to all documents.
     aliased: Size,
 }
 

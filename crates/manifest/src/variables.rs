@@ -16,8 +16,8 @@ pub type ReadVariable<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// The field that declares variables, with their default values.
 pub(crate) const FIELD: &str = "variables";
 
-/// Replaces the variables in a document. Returns the faults, for example of variables without a value. Those of a secret
-/// contain nothing of its texts.
+/// Replaces the variables in a document. Returns the faults, for example of variables without a value. The faults of a
+/// secret do not contain its texts.
 pub(crate) fn substitute(document: &mut Node, read: ReadVariable<'_>, is_secret: bool) -> Vec<Fault> {
     let mut faults = Vec::new();
     let Some(declared) = document.get(FIELD) else { return faults };

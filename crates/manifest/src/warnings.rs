@@ -14,7 +14,7 @@ const MANY_CORES: u64 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Values {
     Shown,
-    /// Those of a secret.
+    /// Warnings about a secret must not contain its values.
     Hidden,
 }
 

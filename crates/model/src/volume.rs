@@ -238,7 +238,7 @@ pub struct IncomingCopy {
     pub is_final: bool,
 }
 
-/// What a node reports about volumes.
+/// A node's report about its volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeReport {
     pub incoming: BTreeMap<CopyId, CopyProgress>,

@@ -1,4 +1,4 @@
-//! What a node knows about volumes by itself: its directories, and the newest copy of each volume that it has heard of.
+//! A node's own records of volumes: its directories, and the newest copy of each volume that it knows of.
 //!
 //! The replicated state can be older than the data, as after the restore of a cluster backup. Nodes are the witnesses
 //! for that. Leaders tell them the current copy of each volume with its generation, and they keep the highest one. A

@@ -109,82 +109,66 @@ impl<T: 'static> Fields<T> {
         let revalidate: Revalidate<T> = Box::new(|_, _, _| Some(()));
         let schema = Box::new(|_: &mut Defs| json!({ "type": "object" }));
         let describe = Box::new(|_: &mut Manual| "anything".to_owned());
-        self.0.push(Field {
-            name,
-            about,
-            absence: Absence::Default,
-            read,
-            write,
-            revalidate,
-            schema,
-            describe,
-        });
+        let absence = Absence::Default;
+        self.0.push(Field { name, about, absence, read, write, revalidate, schema, describe });
         self
     }
 
     fn always<S: Shape + Send + Sync + 'static>(
-        mut self,
+        self,
         name: &'static str,
         about: &'static str,
         shape: S,
         absence: Absence,
         lens: Lens<T, S::Value>,
     ) -> Fields<T> {
-        let shape = Arc::new(shape);
-        let (reads, writes, revalidates) = (shape.clone(), shape.clone(), shape.clone());
-        let (has_schema, describes) = (shape.clone(), shape);
-        let read: Read<T> = Box::new(move |node, target, reader| {
-            if let Some(value) = reads.read(node, reader) {
-                *(lens.get_mut)(target) = value;
-            }
-        });
-        let write: Write<T> = Box::new(move |value, form| Some(writes.write((lens.get)(value), form)));
-        let revalidate: Revalidate<T> = Box::new(move |value, target, budget| {
-            *(lens.get_mut)(target) = revalidates.revalidate((lens.get)(value), budget)?;
-            Some(())
-        });
-        let schema = Box::new(move |defs: &mut Defs| has_schema.schema(defs));
-        let describe = Box::new(move |manual: &mut Manual| describes.describe(manual));
-        self.0.push(Field { name, about, absence, read, write, revalidate, schema, describe });
-        self
+        let Lens { get, get_mut } = lens;
+        self.add(
+            (name, about, absence),
+            shape,
+            move |of| Some(get(of)),
+            move |of, value| *get_mut(of) = value,
+        )
     }
 
     /// Adds a field without a default.
     pub(crate) fn optional<S: Shape + Send + Sync + 'static>(
-        mut self,
+        self,
         name: &'static str,
         about: &'static str,
         shape: S,
         lens: Lens<T, Option<S::Value>>,
+    ) -> Fields<T> {
+        let Lens { get, get_mut } = lens;
+        let set = move |of: &mut T, value| *get_mut(of) = Some(value);
+        self.add((name, about, Absence::Default), shape, move |of| get(of).as_ref(), set)
+    }
+
+    fn add<S: Shape + Send + Sync + 'static>(
+        mut self,
+        (name, about, absence): (&'static str, &'static str, Absence),
+        shape: S,
+        get: impl Fn(&T) -> Option<&S::Value> + Copy + Send + Sync + 'static,
+        set: impl Fn(&mut T, S::Value) + Copy + Send + Sync + 'static,
     ) -> Fields<T> {
         let shape = Arc::new(shape);
         let (reads, writes, revalidates) = (shape.clone(), shape.clone(), shape.clone());
         let (has_schema, describes) = (shape.clone(), shape);
         let read: Read<T> = Box::new(move |node, target, reader| {
             if let Some(value) = reads.read(node, reader) {
-                *(lens.get_mut)(target) = Some(value);
+                set(target, value);
             }
         });
-        let write: Write<T> =
-            Box::new(move |value, form| Some(writes.write((lens.get)(value).as_ref()?, form)));
+        let write: Write<T> = Box::new(move |value, form| Some(writes.write(get(value)?, form)));
         let revalidate: Revalidate<T> = Box::new(move |value, target, budget| {
-            if let Some(value) = (lens.get)(value) {
-                *(lens.get_mut)(target) = Some(revalidates.revalidate(value, budget)?);
+            if let Some(value) = get(value) {
+                set(target, revalidates.revalidate(value, budget)?);
             }
             Some(())
         });
         let schema = Box::new(move |defs: &mut Defs| has_schema.schema(defs));
         let describe = Box::new(move |manual: &mut Manual| describes.describe(manual));
-        self.0.push(Field {
-            name,
-            about,
-            absence: Absence::Default,
-            read,
-            write,
-            revalidate,
-            schema,
-            describe,
-        });
+        self.0.push(Field { name, about, absence, read, write, revalidate, schema, describe });
         self
     }
 

@@ -16,6 +16,7 @@
 pub mod audit;
 mod authentication;
 mod caller;
+mod calls;
 mod expiry;
 mod permissions;
 
@@ -29,6 +30,7 @@ use trust::permissions::{RequestScope, authorize};
 pub(crate) use self::{
     authentication::{Authenticator, allows_stale, requires_leader},
     caller::{Caller, ForwardedCaller},
+    calls::authorized_calls,
     expiry::final_frame,
     permissions::{AuditResult, AuditedRequest, ReadCall},
 };
