@@ -7,7 +7,7 @@ use model::{
 
 use crate::{
     error::{DecodeError, Within},
-    field, v1, values,
+    field, table, v1, values,
 };
 
 impl From<&ContainerSpec> for v1::ContainerSpec {
@@ -58,44 +58,21 @@ impl TryFrom<v1::ContainerSpec> for ContainerSpec {
     }
 }
 
-impl From<&ImageRef> for v1::ImageRef {
-    fn from(image: &ImageRef) -> Self {
-        v1::ImageRef {
-            reference: image.reference.clone(),
-            digest: image.digest.as_ref().map(Digest::to_string),
-            from_registry: image.from_registry,
-        }
+table::conversions! {
+    ImageRef as v1::ImageRef {
+        reference: same,
+        digest: with(
+            |digest| digest.as_ref().map(Digest::to_string),
+            |wire| wire.map(|text| field::parsed(&text, "digest")).transpose()?,
+        ),
+        from_registry: same,
     }
-}
 
-impl TryFrom<v1::ImageRef> for ImageRef {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ImageRef) -> Result<Self, DecodeError> {
-        let digest = wire.digest.map(|text| field::parsed(&text, "digest")).transpose()?;
-        Ok(ImageRef { reference: wire.reference, digest, from_registry: wire.from_registry })
-    }
-}
-
-impl From<&Resources> for v1::Resources {
-    fn from(resources: &Resources) -> Self {
-        v1::Resources {
-            cpu_millicores: resources.cpu.map(|cpu| cpu.0),
-            memory_bytes: resources.memory.0,
-            pids: resources.pids,
-            ephemeral_storage_bytes: resources.ephemeral_storage.map(|size| size.0),
-        }
-    }
-}
-
-impl TryFrom<v1::Resources> for Resources {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Resources) -> Result<Self, DecodeError> {
-        Ok(Resources {
-            cpu: wire.cpu_millicores.map(MilliCpu),
-            memory: Bytes(wire.memory_bytes),
-            pids: wire.pids,
-            ephemeral_storage: wire.ephemeral_storage_bytes.map(Bytes),
-        })
+    Resources as v1::Resources {
+        cpu as cpu_millicores: optional_newtype(MilliCpu),
+        memory as memory_bytes: newtype(Bytes),
+        pids: same,
+        ephemeral_storage as ephemeral_storage_bytes: optional_newtype(Bytes),
     }
 }
 
@@ -168,42 +145,17 @@ impl TryFrom<v1::Mount> for Mount {
     }
 }
 
-impl From<&Capabilities> for v1::Capabilities {
-    fn from(capabilities: &Capabilities) -> Self {
-        v1::Capabilities {
-            add: capabilities.add.iter().cloned().collect(),
-            drop: capabilities.drop.iter().cloned().collect(),
-        }
+table::conversions! {
+    Capabilities as v1::Capabilities {
+        add: with(|names| names.iter().cloned().collect(), |wire| wire.into_iter().collect()),
+        drop: with(|names| names.iter().cloned().collect(), |wire| wire.into_iter().collect()),
     }
-}
 
-impl TryFrom<v1::Capabilities> for Capabilities {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Capabilities) -> Result<Self, DecodeError> {
-        Ok(Capabilities { add: wire.add.into_iter().collect(), drop: wire.drop.into_iter().collect() })
-    }
-}
-
-impl From<&Health> for v1::Health {
-    fn from(health: &Health) -> Self {
-        v1::Health {
-            startup: health.startup.as_ref().map(Into::into),
-            readiness: health.readiness.as_ref().map(Into::into),
-            liveness: health.liveness.as_ref().map(Into::into),
-            ignore_image: health.ignore_image,
-        }
-    }
-}
-
-impl TryFrom<v1::Health> for Health {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Health) -> Result<Self, DecodeError> {
-        Ok(Health {
-            startup: field::optional(wire.startup, "startup")?,
-            readiness: field::optional(wire.readiness, "readiness")?,
-            liveness: field::optional(wire.liveness, "liveness")?,
-            ignore_image: wire.ignore_image,
-        })
+    Health as v1::Health {
+        startup: optional,
+        readiness: optional,
+        liveness: optional,
+        ignore_image: same,
     }
 }
 

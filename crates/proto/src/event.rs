@@ -6,28 +6,18 @@ use model::{
 
 use crate::{
     error::{DecodeError, Within},
-    field,
+    field, table,
     v1::{self, event as wire, event::Kind},
 };
 
-impl From<&Event> for v1::Event {
-    fn from(event: &Event) -> Self {
-        v1::Event {
-            at_unix_ms: event.at.0,
-            service: event.service.as_ref().map(Into::into),
-            kind: Some((&event.kind).into()),
-        }
-    }
-}
-
-impl TryFrom<v1::Event> for Event {
-    type Error = DecodeError;
-    fn try_from(event: v1::Event) -> Result<Self, DecodeError> {
-        Ok(Event {
-            at: Timestamp(event.at_unix_ms),
-            service: field::optional(event.service, "service")?,
-            kind: EventKind::try_from(field::kind(event.kind, "kind")?).within("kind")?,
-        })
+table::conversions! {
+    Event as v1::Event {
+        at as at_unix_ms: newtype(Timestamp),
+        service: optional,
+        kind: with(
+            |kind| Some(kind.into()),
+            |wire| EventKind::try_from(field::kind(wire, "kind")?).within("kind")?,
+        ),
     }
 }
 
@@ -163,51 +153,28 @@ impl TryFrom<Kind> for EventKind {
     }
 }
 
-impl From<&Unplaceable> for v1::Unplaceable {
-    fn from(reason: &Unplaceable) -> Self {
-        let volume = |of: &BoundVolume| v1::BoundVolume { volume: of.volume.clone(), node: of.node.clone() };
-        v1::Unplaceable {
-            nodes: reason.nodes,
-            not_ready: reason.not_ready,
-            too_little_cpu: reason.too_little_cpu,
-            too_little_memory: reason.too_little_memory,
-            wants_cpu_millicores: reason.wants_cpu.0,
-            wants_memory_bytes: reason.wants_memory.0,
-            most_free_cpu_millicores: reason.most_free_cpu.0,
-            most_free_memory_bytes: reason.most_free_memory.0,
-            cordoned: reason.cordoned,
-            lacking: reason.lacking.clone(),
-            too_old: reason.too_old,
-            no_image: reason.no_image,
-            no_address: reason.no_address,
-            volume_conflict: reason.volume_conflict.clone(),
-            refused: reason.refused.clone(),
-            volumes: reason.volumes.iter().map(volume).collect(),
-        }
+table::conversions! {
+    Unplaceable as v1::Unplaceable {
+        nodes: same,
+        not_ready: same,
+        too_little_cpu: same,
+        too_little_memory: same,
+        wants_cpu as wants_cpu_millicores: newtype(MilliCpu),
+        wants_memory as wants_memory_bytes: newtype(Bytes),
+        most_free_cpu as most_free_cpu_millicores: newtype(MilliCpu),
+        most_free_memory as most_free_memory_bytes: newtype(Bytes),
+        cordoned: same,
+        lacking: same,
+        too_old: same,
+        no_image: same,
+        no_address: same,
+        volume_conflict: same,
+        refused: same,
+        volumes: list,
     }
-}
 
-impl TryFrom<v1::Unplaceable> for Unplaceable {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Unplaceable) -> Result<Self, DecodeError> {
-        let volume = |of: v1::BoundVolume| BoundVolume { volume: of.volume, node: of.node };
-        Ok(Unplaceable {
-            volumes: wire.volumes.into_iter().map(volume).collect(),
-            nodes: wire.nodes,
-            not_ready: wire.not_ready,
-            too_little_cpu: wire.too_little_cpu,
-            too_little_memory: wire.too_little_memory,
-            wants_cpu: MilliCpu(wire.wants_cpu_millicores),
-            wants_memory: Bytes(wire.wants_memory_bytes),
-            most_free_cpu: MilliCpu(wire.most_free_cpu_millicores),
-            most_free_memory: Bytes(wire.most_free_memory_bytes),
-            cordoned: wire.cordoned,
-            lacking: wire.lacking,
-            too_old: wire.too_old,
-            no_image: wire.no_image,
-            no_address: wire.no_address,
-            volume_conflict: wire.volume_conflict,
-            refused: wire.refused,
-        })
+    BoundVolume as v1::BoundVolume {
+        volume: same,
+        node: same,
     }
 }

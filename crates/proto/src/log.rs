@@ -7,7 +7,7 @@ use store::{Apply, Command, PushChange, ReplicaPlacement, Step};
 
 use crate::{
     error::{DecodeError, Within},
-    field, v1, volumes,
+    field, table, v1, volumes,
 };
 
 impl From<&Command> for v1::Command {
@@ -173,85 +173,34 @@ impl TryFrom<v1::ImageName> for (String, BTreeSet<Digest>) {
     }
 }
 
-impl From<&PushedName> for v1::PushedName {
-    fn from(name: &PushedName) -> Self {
-        let PushedName { namespace, repository, tag } = name.clone();
-        v1::PushedName { namespace: namespace.to_string(), repository, tag }
+table::conversions! {
+    PushedName as v1::PushedName {
+        namespace: parsed,
+        repository: same,
+        tag: same,
     }
-}
 
-impl TryFrom<v1::PushedName> for PushedName {
-    type Error = DecodeError;
-    fn try_from(wire: v1::PushedName) -> Result<Self, DecodeError> {
-        let namespace = field::parsed(&wire.namespace, "namespace")?;
-        Ok(PushedName { namespace, repository: wire.repository, tag: wire.tag })
+    PushedImage as v1::PushedImage {
+        name: required,
+        digest: parsed,
+        pushed_digest: parsed,
+        size_bytes: same,
+        pushed_at as pushed_at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl From<&PushedImage> for v1::PushedImage {
-    fn from(image: &PushedImage) -> Self {
-        v1::PushedImage {
-            name: Some((&image.name).into()),
-            digest: image.digest.to_string(),
-            pushed_digest: image.pushed_digest.to_string(),
-            size_bytes: image.size_bytes,
-            pushed_at_unix_ms: image.pushed_at.0,
-        }
+    Apply as v1::command::Apply {
+        service: required,
+        labels: same,
+        annotations: same,
+        spec: required,
+        hash: with(|hash| hash.0.to_vec().into(), |wire| field::hash(&wire)?),
+        expects: optional_newtype(Version),
+        at as at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl TryFrom<v1::PushedImage> for PushedImage {
-    type Error = DecodeError;
-    fn try_from(wire: v1::PushedImage) -> Result<Self, DecodeError> {
-        Ok(PushedImage {
-            name: field::required(wire.name, "name")?,
-            digest: field::parsed(&wire.digest, "digest")?,
-            pushed_digest: field::parsed(&wire.pushed_digest, "pushed_digest")?,
-            size_bytes: wire.size_bytes,
-            pushed_at: Timestamp(wire.pushed_at_unix_ms),
-        })
-    }
-}
-
-impl From<&Apply> for v1::command::Apply {
-    fn from(apply: &Apply) -> Self {
-        v1::command::Apply {
-            service: Some((&apply.service).into()),
-            labels: apply.labels.clone(),
-            annotations: apply.annotations.clone(),
-            spec: Some((&apply.spec).into()),
-            hash: apply.hash.0.to_vec().into(),
-            expects: apply.expects.map(|version| version.0),
-            at_unix_ms: apply.at.0,
-        }
-    }
-}
-
-impl TryFrom<v1::command::Apply> for Apply {
-    type Error = DecodeError;
-    fn try_from(wire: v1::command::Apply) -> Result<Self, DecodeError> {
-        Ok(Apply {
-            service: field::required(wire.service, "service")?,
-            labels: wire.labels,
-            annotations: wire.annotations,
-            spec: field::required(wire.spec, "spec")?,
-            hash: field::hash(&wire.hash)?,
-            expects: wire.expects.map(Version),
-            at: Timestamp(wire.at_unix_ms),
-        })
-    }
-}
-
-impl From<&ReplicaPlacement> for v1::Placement {
-    fn from(placement: &ReplicaPlacement) -> Self {
-        v1::Placement { replica: placement.replica.0, node: placement.node.0 }
-    }
-}
-
-impl TryFrom<v1::Placement> for ReplicaPlacement {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Placement) -> Result<Self, DecodeError> {
-        Ok(ReplicaPlacement { replica: ReplicaId(wire.replica), node: NodeId(wire.node) })
+    ReplicaPlacement as v1::Placement {
+        replica: newtype(ReplicaId),
+        node: newtype(NodeId),
     }
 }
 

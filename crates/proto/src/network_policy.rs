@@ -9,7 +9,7 @@ use store::PutNamespace;
 
 use crate::{
     error::{DecodeError, Problem, Within},
-    field,
+    field, table,
     v1::{self, allow_rule as rule, command, directory as listed},
 };
 
@@ -120,56 +120,22 @@ impl TryFrom<listed::Rule> for ListedRule {
     }
 }
 
-impl From<&Namespace> for v1::Namespace {
-    fn from(namespace: &Namespace) -> Self {
-        v1::Namespace {
-            name: namespace.name.to_string(),
-            labels: namespace.labels.clone(),
-            annotations: namespace.annotations.clone(),
-            allow_from: allow_from_to_wire(namespace.allow_from.as_deref()),
-            version: namespace.version.0,
-            created_at_unix_ms: namespace.created_at.0,
-            changed_at_unix_ms: namespace.changed_at.0,
-        }
+table::conversions! {
+    Namespace as v1::Namespace {
+        name: parsed,
+        labels: same,
+        annotations: same,
+        allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
+        version: newtype(Version),
+        created_at as created_at_unix_ms: newtype(Timestamp),
+        changed_at as changed_at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl TryFrom<v1::Namespace> for Namespace {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Namespace) -> Result<Self, DecodeError> {
-        Ok(Namespace {
-            name: field::parsed(&wire.name, "name")?,
-            labels: wire.labels,
-            annotations: wire.annotations,
-            allow_from: allow_from_from_wire(wire.allow_from)?,
-            version: Version(wire.version),
-            created_at: Timestamp(wire.created_at_unix_ms),
-            changed_at: Timestamp(wire.changed_at_unix_ms),
-        })
-    }
-}
-
-impl From<&PutNamespace> for command::PutNamespace {
-    fn from(put: &PutNamespace) -> Self {
-        command::PutNamespace {
-            name: put.name.to_string(),
-            labels: put.labels.clone(),
-            annotations: put.annotations.clone(),
-            allow_from: allow_from_to_wire(put.allow_from.as_deref()),
-            at_unix_ms: put.at.0,
-        }
-    }
-}
-
-impl TryFrom<command::PutNamespace> for PutNamespace {
-    type Error = DecodeError;
-    fn try_from(wire: command::PutNamespace) -> Result<Self, DecodeError> {
-        Ok(PutNamespace {
-            name: field::parsed(&wire.name, "name")?,
-            labels: wire.labels,
-            annotations: wire.annotations,
-            allow_from: allow_from_from_wire(wire.allow_from)?,
-            at: Timestamp(wire.at_unix_ms),
-        })
+    PutNamespace as command::PutNamespace {
+        name: parsed,
+        labels: same,
+        annotations: same,
+        allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
+        at as at_unix_ms: newtype(Timestamp),
     }
 }

@@ -8,36 +8,18 @@ use model::{
 };
 use store::NodeChange;
 
-use crate::{error::DecodeError, field, v1};
+use crate::{error::DecodeError, field, table, v1};
 
-impl From<&NodeInfo> for v1::NodeInfo {
-    fn from(info: &NodeInfo) -> Self {
-        v1::NodeInfo {
-            id: info.id.0,
-            name: info.name.to_string(),
-            labels: info.labels.clone(),
-            cpu_millicores: info.cpu.0,
-            memory_bytes: info.memory.0,
-            address_ipv4: info.address.into(),
-            agent_version: info.agent_version.clone(),
-            subnet: info.subnet.map(Into::into),
-        }
-    }
-}
-
-impl TryFrom<v1::NodeInfo> for NodeInfo {
-    type Error = DecodeError;
-    fn try_from(wire: v1::NodeInfo) -> Result<Self, DecodeError> {
-        Ok(NodeInfo {
-            id: NodeId(wire.id),
-            name: field::parsed(&wire.name, "name")?,
-            labels: wire.labels,
-            cpu: MilliCpu(wire.cpu_millicores),
-            memory: Bytes(wire.memory_bytes),
-            address: Ipv4Addr::from(wire.address_ipv4),
-            agent_version: wire.agent_version,
-            subnet: field::optional(wire.subnet, "subnet")?,
-        })
+table::conversions! {
+    NodeInfo as v1::NodeInfo {
+        id: newtype(NodeId),
+        name: parsed,
+        labels: same,
+        cpu as cpu_millicores: newtype(MilliCpu),
+        memory as memory_bytes: newtype(Bytes),
+        address as address_ipv4: with(|address| (*address).into(), |wire| Ipv4Addr::from(wire)),
+        agent_version: same,
+        subnet: with(|subnet| subnet.map(Into::into), |wire| field::optional(wire, "subnet")?),
     }
 }
 
@@ -145,25 +127,14 @@ impl TryFrom<v1::NodeChange> for NodeChange {
     }
 }
 
-impl From<&Settings> for v1::Settings {
-    fn from(settings: &Settings) -> Self {
-        let range = Some(settings.replica_range).filter(|range| *range != ReplicaRange::default());
-        v1::Settings {
-            node_lost_after_ms: settings.node_lost_after.0,
-            longest_lease_ms: settings.longest_lease.0,
-            replica_range: range.map(Into::into),
-        }
-    }
-}
-
-impl TryFrom<v1::Settings> for Settings {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Settings) -> Result<Settings, DecodeError> {
-        Ok(Settings {
-            node_lost_after: Millis(wire.node_lost_after_ms),
-            longest_lease: Millis(wire.longest_lease_ms),
-            replica_range: field::optional(wire.replica_range, "replica_range")?.unwrap_or_default(),
-        })
+table::conversions! {
+    Settings as v1::Settings {
+        node_lost_after as node_lost_after_ms: newtype(Millis),
+        longest_lease as longest_lease_ms: newtype(Millis),
+        replica_range: with(
+            |range| Some(*range).filter(|range| *range != ReplicaRange::default()).map(Into::into),
+            |wire| field::optional(wire, "replica_range")?.unwrap_or_default(),
+        ),
     }
 }
 

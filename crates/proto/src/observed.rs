@@ -9,43 +9,24 @@ use model::{
 
 use crate::{
     error::{DecodeError, Problem, Within},
-    field, v1,
+    field, table, v1,
 };
 
 field::same_variants! {
     Phase { Assigned, Preparing, Prepared, Running, Stopping, Completed, Failed, Removed }
 }
 
-impl From<&Observed> for v1::Observed {
-    fn from(observed: &Observed) -> Self {
-        v1::Observed {
-            replica: observed.replica.0,
-            phase: v1::Phase::from(observed.phase).into(),
-            ready_since_unix_ms: observed.ready_since.map(|at| at.0),
-            timeline: Some((&observed.timeline).into()),
-            address_ipv4: observed.address.map(u32::from),
-            ipv6: observed.ipv6.as_ref().map(Into::into),
-            containers: observed.containers.iter().map(Into::into).collect(),
-            message: observed.message.clone(),
-            longest_ready_ms: observed.longest_ready.map(|span| span.0),
-        }
-    }
-}
-
-impl TryFrom<v1::Observed> for Observed {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Observed) -> Result<Self, DecodeError> {
-        Ok(Observed {
-            replica: ReplicaId(wire.replica),
-            phase: field::value::<v1::Phase, _>(wire.phase, "phase")?,
-            ready_since: wire.ready_since_unix_ms.map(Timestamp),
-            longest_ready: wire.longest_ready_ms.map(Millis),
-            timeline: field::required(wire.timeline, "timeline")?,
-            address: wire.address_ipv4.map(Ipv4Addr::from),
-            ipv6: field::optional(wire.ipv6, "ipv6")?,
-            containers: field::list(wire.containers, "containers")?,
-            message: wire.message,
-        })
+table::conversions! {
+    Observed as v1::Observed {
+        replica: newtype(ReplicaId),
+        phase: value(v1::Phase),
+        ready_since as ready_since_unix_ms: optional_newtype(Timestamp),
+        longest_ready as longest_ready_ms: optional_newtype(Millis),
+        timeline: required,
+        address as address_ipv4: with(|address| address.map(u32::from), |wire| wire.map(Ipv4Addr::from)),
+        ipv6: optional,
+        containers: list,
+        message: same,
     }
 }
 
@@ -80,26 +61,12 @@ impl TryFrom<v1::OpenPort> for (Protocol, u16) {
     }
 }
 
-impl From<&Timeline> for v1::Timeline {
-    fn from(timeline: &Timeline) -> Self {
-        v1::Timeline {
-            received_unix_ms: timeline.received.map(|at| at.0),
-            image_ready_unix_ms: timeline.image_ready.map(|at| at.0),
-            started_unix_ms: timeline.started.map(|at| at.0),
-            ready_unix_ms: timeline.ready.map(|at| at.0),
-        }
-    }
-}
-
-impl TryFrom<v1::Timeline> for Timeline {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Timeline) -> Result<Self, DecodeError> {
-        Ok(Timeline {
-            received: wire.received_unix_ms.map(Timestamp),
-            image_ready: wire.image_ready_unix_ms.map(Timestamp),
-            started: wire.started_unix_ms.map(Timestamp),
-            ready: wire.ready_unix_ms.map(Timestamp),
-        })
+table::conversions! {
+    Timeline as v1::Timeline {
+        received as received_unix_ms: optional_newtype(Timestamp),
+        image_ready as image_ready_unix_ms: optional_newtype(Timestamp),
+        started as started_unix_ms: optional_newtype(Timestamp),
+        ready as ready_unix_ms: optional_newtype(Timestamp),
     }
 }
 
@@ -172,20 +139,11 @@ impl From<v1::Stop> for Stop {
     }
 }
 
-impl From<&Exit> for v1::Exit {
-    fn from(exit: &Exit) -> Self {
-        v1::Exit { at_unix_ms: exit.at.0, ran_for_ms: exit.ran_for.0, cause: Some((&exit.cause).into()) }
-    }
-}
-
-impl TryFrom<v1::Exit> for Exit {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Exit) -> Result<Self, DecodeError> {
-        Ok(Exit {
-            cause: field::kind(wire.cause, "cause")?.try_into()?,
-            at: Timestamp(wire.at_unix_ms),
-            ran_for: Millis(wire.ran_for_ms),
-        })
+table::conversions! {
+    Exit as v1::Exit {
+        cause: with(|cause| Some(cause.into()), |wire| field::kind(wire, "cause")?.try_into()?),
+        at as at_unix_ms: newtype(Timestamp),
+        ran_for as ran_for_ms: newtype(Millis),
     }
 }
 

@@ -9,7 +9,7 @@ use model::{
 
 use crate::{
     error::{DecodeError, Problem, Within},
-    field, v1, volumes,
+    field, table, v1, volumes,
 };
 
 mod agent_message;
@@ -133,20 +133,10 @@ impl From<v1::Heard> for HeartbeatReply {
     }
 }
 
-impl From<&NodeImage> for v1::NodeImage {
-    fn from(image: &NodeImage) -> Self {
-        v1::NodeImage {
-            reference: image.name.clone(),
-            digest: image.digest.to_string(),
-            unpacked_only: image.unpacked_only,
-        }
-    }
-}
-
-impl TryFrom<v1::NodeImage> for NodeImage {
-    type Error = DecodeError;
-    fn try_from(wire: v1::NodeImage) -> Result<Self, DecodeError> {
-        let digest = field::parsed(&wire.digest, "digest")?;
-        Ok(NodeImage { name: wire.reference, digest, unpacked_only: wire.unpacked_only })
+table::conversions! {
+    NodeImage as v1::NodeImage {
+        name as reference: same,
+        digest: parsed,
+        unpacked_only: same,
     }
 }

@@ -8,75 +8,38 @@ use model::{
     Service, StopReason, Timestamp, Version,
 };
 
-use crate::{error::DecodeError, field, v1, volumes};
+use crate::{error::DecodeError, field, table, v1, volumes};
 
 field::same_variants! {
     Desired { Prepared, Running, Stopped }
 }
 
-impl From<&Service> for v1::Service {
-    fn from(service: &Service) -> Self {
-        v1::Service {
-            key: Some((&service.key).into()),
-            labels: service.labels.clone(),
-            annotations: service.annotations.clone(),
-            spec: Some((&service.spec).into()),
-            generation: service.generation.0,
-            version: service.version.0,
-            created_at_unix_ms: service.created_at.0,
-            revision: service.revision.0,
-            rollout: Some((&service.rollout).into()),
-            deleting_since_unix_ms: service.deleting_since.map(|at| at.0),
-            virtual_address_ipv4: service.virtual_address.map(Into::into),
-        }
+table::conversions! {
+    Service as v1::Service {
+        key: required,
+        labels: same,
+        annotations: same,
+        spec: required,
+        generation: newtype(Generation),
+        version: newtype(Version),
+        created_at as created_at_unix_ms: newtype(Timestamp),
+        revision: newtype(RevisionNumber),
+        rollout: required,
+        deleting_since as deleting_since_unix_ms: optional_newtype(Timestamp),
+        virtual_address as virtual_address_ipv4: with(
+            |address| address.map(Into::into),
+            |wire| wire.map(Into::into),
+        ),
     }
-}
 
-impl TryFrom<v1::Service> for Service {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Service) -> Result<Self, DecodeError> {
-        Ok(Service {
-            key: field::required(wire.key, "key")?,
-            labels: wire.labels,
-            annotations: wire.annotations,
-            spec: field::required(wire.spec, "spec")?,
-            generation: Generation(wire.generation),
-            version: Version(wire.version),
-            created_at: Timestamp(wire.created_at_unix_ms),
-            revision: RevisionNumber(wire.revision),
-            rollout: field::required(wire.rollout, "rollout")?,
-            deleting_since: wire.deleting_since_unix_ms.map(Timestamp),
-            virtual_address: wire.virtual_address_ipv4.map(Into::into),
-        })
-    }
-}
-
-impl From<&Rollout> for v1::Rollout {
-    fn from(rollout: &Rollout) -> Self {
-        v1::Rollout {
-            generation: rollout.generation.0,
-            from: rollout.from.map(|number| number.0),
-            to: rollout.to.0,
-            started_at_unix_ms: rollout.started_at.0,
-            progressed_at_unix_ms: rollout.progressed_at.0,
-            available: rollout.available,
-            phase: Some((&rollout.phase).into()),
-        }
-    }
-}
-
-impl TryFrom<v1::Rollout> for Rollout {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Rollout) -> Result<Self, DecodeError> {
-        Ok(Rollout {
-            generation: Generation(wire.generation),
-            from: wire.from.map(RevisionNumber),
-            to: RevisionNumber(wire.to),
-            started_at: Timestamp(wire.started_at_unix_ms),
-            progressed_at: Timestamp(wire.progressed_at_unix_ms),
-            available: wire.available,
-            phase: field::kind(wire.phase, "phase")?.into(),
-        })
+    Rollout as v1::Rollout {
+        generation: newtype(Generation),
+        from: optional_newtype(RevisionNumber),
+        to: newtype(RevisionNumber),
+        started_at as started_at_unix_ms: newtype(Timestamp),
+        progressed_at as progressed_at_unix_ms: newtype(Timestamp),
+        available: same,
+        phase: with(|phase| Some(phase.into()), |wire| field::kind(wire, "phase")?.into()),
     }
 }
 
@@ -161,38 +124,18 @@ impl TryFrom<v1::Revision> for Revision {
     }
 }
 
-impl From<&Replica> for v1::Replica {
-    fn from(replica: &Replica) -> Self {
-        v1::Replica {
-            id: replica.id.0,
-            service: Some((&replica.service).into()),
-            slot: replica.slot.get(),
-            revision: replica.revision.0,
-            node: replica.node.map(|node| node.0),
-            desired: v1::Desired::from(replica.desired).into(),
-            created_at_unix_ms: replica.created_at.0,
-            placed_at_unix_ms: replica.placed_at.map(|at| at.0),
-            volumes: volumes::copies_to_wire(&replica.volumes),
-            stop_reason: replica.stop_reason.as_ref().map(Into::into),
-        }
-    }
-}
-
-impl TryFrom<v1::Replica> for Replica {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Replica) -> Result<Self, DecodeError> {
-        Ok(Replica {
-            id: ReplicaId(wire.id),
-            service: field::required(wire.service, "service")?,
-            slot: field::slot(wire.slot)?,
-            revision: RevisionNumber(wire.revision),
-            node: wire.node.map(NodeId),
-            desired: field::value::<v1::Desired, _>(wire.desired, "desired")?,
-            created_at: Timestamp(wire.created_at_unix_ms),
-            placed_at: wire.placed_at_unix_ms.map(Timestamp),
-            volumes: volumes::copies_from_wire(wire.volumes)?,
-            stop_reason: field::optional(wire.stop_reason, "stop_reason")?,
-        })
+table::conversions! {
+    Replica as v1::Replica {
+        id: newtype(ReplicaId),
+        service: required,
+        slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
+        revision: newtype(RevisionNumber),
+        node: optional_newtype(NodeId),
+        desired: value(v1::Desired),
+        created_at as created_at_unix_ms: newtype(Timestamp),
+        placed_at as placed_at_unix_ms: optional_newtype(Timestamp),
+        volumes: with(|copies| volumes::copies_to_wire(copies), |wire| volumes::copies_from_wire(wire)?),
+        stop_reason: optional,
     }
 }
 

@@ -10,7 +10,7 @@ use store::TrustChange;
 use crate::{
     error::{DecodeError, Problem, Within},
     field::{self, same_variants},
-    v1,
+    table, v1,
 };
 
 same_variants! {
@@ -54,31 +54,19 @@ pub fn read_belief(wire: v1::Belief) -> Result<(NodeId, HostTrust), DecodeError>
     Ok((NodeId(wire.host), HostTrust { generation: wire.generation, signed_by }))
 }
 
-impl From<&JoinToken> for v1::JoinToken {
-    fn from(token: &JoinToken) -> Self {
-        v1::JoinToken {
-            id: token.id.0,
-            secret_hash: token.secret.0.to_vec().into(),
-            role: v1::HostRole::from(token.role).into(),
-            expires_at_unix_ms: token.expires_at.map(|at| at.0),
-            uses_left: match token.uses {
+table::conversions! {
+    JoinToken as v1::JoinToken {
+        id: newtype(TokenId),
+        secret as secret_hash: with(|hash| hash.0.to_vec().into(), |wire| secret_hash(&wire)?),
+        role: value(v1::HostRole),
+        expires_at as expires_at_unix_ms: optional_newtype(Timestamp),
+        uses as uses_left: with(
+            |uses| match *uses {
                 RemainingUses::Unlimited => None,
                 RemainingUses::Limited(left) => Some(left),
             },
-        }
-    }
-}
-
-impl TryFrom<v1::JoinToken> for JoinToken {
-    type Error = DecodeError;
-    fn try_from(wire: v1::JoinToken) -> Result<Self, DecodeError> {
-        Ok(JoinToken {
-            id: TokenId(wire.id),
-            secret: secret_hash(&wire.secret_hash)?,
-            role: field::value::<v1::HostRole, _>(wire.role, "role")?,
-            expires_at: wire.expires_at_unix_ms.map(Timestamp),
-            uses: wire.uses_left.map_or(RemainingUses::Unlimited, RemainingUses::Limited),
-        })
+            |wire| wire.map_or(RemainingUses::Unlimited, RemainingUses::Limited),
+        ),
     }
 }
 
@@ -118,26 +106,12 @@ impl TryFrom<v1::AccessToken> for AccessToken {
     }
 }
 
-impl From<&RegistryLogin> for v1::RegistryLogin {
-    fn from(login: &RegistryLogin) -> Self {
-        v1::RegistryLogin {
-            namespace: login.namespace.to_string(),
-            registry: login.registry.clone(),
-            username: login.username.clone(),
-            password: login.password.0.clone(),
-        }
-    }
-}
-
-impl TryFrom<v1::RegistryLogin> for RegistryLogin {
-    type Error = DecodeError;
-    fn try_from(wire: v1::RegistryLogin) -> Result<Self, DecodeError> {
-        Ok(RegistryLogin {
-            namespace: field::parsed(&wire.namespace, "namespace")?,
-            registry: wire.registry,
-            username: wire.username,
-            password: SecretText(wire.password),
-        })
+table::conversions! {
+    RegistryLogin as v1::RegistryLogin {
+        namespace: parsed,
+        registry: same,
+        username: same,
+        password: with(|password| password.0.clone(), |wire| SecretText(wire)),
     }
 }
 

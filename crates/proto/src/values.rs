@@ -12,6 +12,7 @@ use store::PutValueSet;
 use crate::{
     error::DecodeError,
     field::{self, same_variants},
+    table,
     v1::{self, command, text_template::part},
 };
 
@@ -28,127 +29,47 @@ pub fn values_from_wire(wire: BTreeMap<String, Bytes>) -> Values {
     wire.into_iter().map(|(key, value)| (key, SecretBytes(value.as_ref().into()))).collect()
 }
 
-impl From<&ValueSetKey> for v1::ValueSetKey {
-    fn from(key: &ValueSetKey) -> Self {
-        v1::ValueSetKey {
-            kind: v1::ValueSetKind::from(key.kind).into(),
-            namespace: key.namespace.to_string(),
-            name: key.name.to_string(),
-        }
+table::conversions! {
+    ValueSetKey as v1::ValueSetKey {
+        kind: value(v1::ValueSetKind),
+        namespace: parsed,
+        name: parsed,
     }
-}
 
-impl TryFrom<v1::ValueSetKey> for ValueSetKey {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ValueSetKey) -> Result<Self, DecodeError> {
-        Ok(ValueSetKey {
-            kind: field::value::<v1::ValueSetKind, _>(wire.kind, "kind")?,
-            namespace: field::parsed(&wire.namespace, "namespace")?,
-            name: field::parsed(&wire.name, "name")?,
-        })
+    ValueSet as v1::ValueSet {
+        key: required,
+        labels: same,
+        annotations: same,
+        content: newtype(ContentId),
+        version: newtype(Version),
+        created_at as created_at_unix_ms: newtype(Timestamp),
+        changed_at as changed_at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl From<&ValueSet> for v1::ValueSet {
-    fn from(set: &ValueSet) -> Self {
-        v1::ValueSet {
-            key: Some((&set.key).into()),
-            labels: set.labels.clone(),
-            annotations: set.annotations.clone(),
-            content: set.content.0,
-            version: set.version.0,
-            created_at_unix_ms: set.created_at.0,
-            changed_at_unix_ms: set.changed_at.0,
-        }
+    Content as v1::ValueSetContent {
+        id: newtype(ContentId),
+        set: required,
+        values: with(|values| values_to_wire(values), |wire| values_from_wire(wire)),
+        created_at as created_at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl TryFrom<v1::ValueSet> for ValueSet {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ValueSet) -> Result<Self, DecodeError> {
-        Ok(ValueSet {
-            key: field::required(wire.key, "key")?,
-            labels: wire.labels,
-            annotations: wire.annotations,
-            content: ContentId(wire.content),
-            version: Version(wire.version),
-            created_at: Timestamp(wire.created_at_unix_ms),
-            changed_at: Timestamp(wire.changed_at_unix_ms),
-        })
+    PutValueSet as command::PutValueSet {
+        key: required,
+        labels: same,
+        annotations: same,
+        content: newtype(ContentId),
+        values: with(
+            |all| all.as_ref().map(|all| command::put_value_set::Values { values: values_to_wire(all) }),
+            |wire| wire.map(|values| values_from_wire(values.values)),
+        ),
+        at as at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl From<&Content> for v1::ValueSetContent {
-    fn from(content: &Content) -> Self {
-        v1::ValueSetContent {
-            id: content.id.0,
-            set: Some((&content.set).into()),
-            values: values_to_wire(&content.values),
-            created_at_unix_ms: content.created_at.0,
-        }
-    }
-}
-
-impl TryFrom<v1::ValueSetContent> for Content {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ValueSetContent) -> Result<Self, DecodeError> {
-        Ok(Content {
-            id: ContentId(wire.id),
-            set: field::required(wire.set, "set")?,
-            values: values_from_wire(wire.values),
-            created_at: Timestamp(wire.created_at_unix_ms),
-        })
-    }
-}
-
-impl From<&PutValueSet> for command::PutValueSet {
-    fn from(put: &PutValueSet) -> Self {
-        let values = |values| command::put_value_set::Values { values: values_to_wire(values) };
-        command::PutValueSet {
-            key: Some((&put.key).into()),
-            labels: put.labels.clone(),
-            annotations: put.annotations.clone(),
-            content: put.content.0,
-            values: put.values.as_ref().map(values),
-            at_unix_ms: put.at.0,
-        }
-    }
-}
-
-impl TryFrom<command::PutValueSet> for PutValueSet {
-    type Error = DecodeError;
-    fn try_from(wire: command::PutValueSet) -> Result<Self, DecodeError> {
-        Ok(PutValueSet {
-            key: field::required(wire.key, "key")?,
-            labels: wire.labels,
-            annotations: wire.annotations,
-            content: ContentId(wire.content),
-            values: wire.values.map(|values| values_from_wire(values.values)),
-            at: Timestamp(wire.at_unix_ms),
-        })
-    }
-}
-
-impl From<&ValueRef> for v1::ValueRef {
-    fn from(used: &ValueRef) -> Self {
-        v1::ValueRef {
-            kind: v1::ValueSetKind::from(used.kind).into(),
-            name: used.name.to_string(),
-            key: used.key.clone(),
-            content: used.content.map(|content| content.0),
-        }
-    }
-}
-
-impl TryFrom<v1::ValueRef> for ValueRef {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ValueRef) -> Result<Self, DecodeError> {
-        Ok(ValueRef {
-            kind: field::value::<v1::ValueSetKind, _>(wire.kind, "kind")?,
-            name: field::parsed(&wire.name, "name")?,
-            key: wire.key,
-            content: wire.content.map(ContentId),
-        })
+    ValueRef as v1::ValueRef {
+        kind: value(v1::ValueSetKind),
+        name: parsed,
+        key: same,
+        content: optional_newtype(ContentId),
     }
 }
 

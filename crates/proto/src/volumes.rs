@@ -14,7 +14,7 @@ pub use messages::progress_to_wire;
 
 use crate::{
     error::{DecodeError, Within},
-    field,
+    field, table,
     v1::{self, volume_change as change, volume_transfer as transfer},
 };
 
@@ -27,24 +27,11 @@ pub(crate) fn copies_from_wire(copies: BTreeMap<String, u64>) -> Result<BTreeMap
     copies.into_iter().map(|(name, id)| Ok((field::parsed(&name, "volumes")?, CopyId(id)))).collect()
 }
 
-impl From<&VolumeKey> for v1::VolumeKey {
-    fn from(key: &VolumeKey) -> Self {
-        v1::VolumeKey {
-            namespace: key.namespace.to_string(),
-            name: key.name.to_string(),
-            slot: key.slot.get(),
-        }
-    }
-}
-
-impl TryFrom<v1::VolumeKey> for VolumeKey {
-    type Error = DecodeError;
-    fn try_from(wire: v1::VolumeKey) -> Result<Self, DecodeError> {
-        Ok(VolumeKey {
-            namespace: field::parsed(&wire.namespace, "namespace")?,
-            name: field::parsed(&wire.name, "name")?,
-            slot: field::slot(wire.slot)?,
-        })
+table::conversions! {
+    VolumeKey as v1::VolumeKey {
+        namespace: parsed,
+        name: parsed,
+        slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
     }
 }
 
@@ -60,39 +47,18 @@ impl From<v1::VolumeCopy> for VolumeCopy {
     }
 }
 
-impl From<&Volume> for v1::Volume {
-    fn from(volume: &Volume) -> Self {
-        let kept = |kept: &KeptCopy| v1::volume::KeptCopy {
-            copy: Some((&kept.copy).into()),
-            until_unix_ms: kept.until.0,
-        };
-        v1::Volume {
-            key: Some((&volume.key).into()),
-            current: Some((&volume.current).into()),
-            generation: volume.generation.0,
-            kept: volume.kept.iter().map(kept).collect(),
-            created_at_unix_ms: volume.created_at.0,
-        }
+table::conversions! {
+    Volume as v1::Volume {
+        key: required,
+        current: with(|copy| Some(copy.into()), |wire| field::kind(wire, "current")?.into()),
+        generation: newtype(VolumeGeneration),
+        kept: list,
+        created_at as created_at_unix_ms: newtype(Timestamp),
     }
-}
 
-impl TryFrom<v1::volume::KeptCopy> for KeptCopy {
-    type Error = DecodeError;
-    fn try_from(wire: v1::volume::KeptCopy) -> Result<Self, DecodeError> {
-        Ok(KeptCopy { copy: field::kind(wire.copy, "copy")?.into(), until: Timestamp(wire.until_unix_ms) })
-    }
-}
-
-impl TryFrom<v1::Volume> for Volume {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Volume) -> Result<Self, DecodeError> {
-        Ok(Volume {
-            key: field::required(wire.key, "key")?,
-            current: field::kind(wire.current, "current")?.into(),
-            generation: VolumeGeneration(wire.generation),
-            kept: field::list(wire.kept, "kept")?,
-            created_at: Timestamp(wire.created_at_unix_ms),
-        })
+    KeptCopy as v1::volume::KeptCopy {
+        copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
+        until as until_unix_ms: newtype(Timestamp),
     }
 }
 

@@ -8,7 +8,7 @@ use model::{
 use crate::{
     directory,
     error::{DecodeError, Within},
-    field, trust,
+    field, table, trust,
     v1::{self, agent_message::Message},
 };
 
@@ -221,31 +221,14 @@ impl TryFrom<v1::Hello> for Hello {
     }
 }
 
-impl From<&ContainerExit> for v1::ContainerExit {
-    fn from(exited: &ContainerExit) -> Self {
-        v1::ContainerExit {
-            replica: exited.replica.0,
-            slot: exited.slot.get(),
-            service: Some((&exited.service).into()),
-            container: exited.container.to_string(),
-            exit: Some((&exited.exit).into()),
-            restarts: exited.restarts,
-            stop: exited.stop.map(Into::into),
-        }
-    }
-}
-
-impl TryFrom<v1::ContainerExit> for ContainerExit {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ContainerExit) -> Result<Self, DecodeError> {
-        Ok(ContainerExit {
-            replica: ReplicaId(wire.replica),
-            slot: field::slot(wire.slot)?,
-            service: field::required(wire.service, "service")?,
-            container: field::parsed(&wire.container, "container")?,
-            exit: field::required(wire.exit, "exit")?,
-            restarts: wire.restarts,
-            stop: wire.stop.map(Into::into),
-        })
+table::conversions! {
+    ContainerExit as v1::ContainerExit {
+        replica: newtype(ReplicaId),
+        slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
+        service: required,
+        container: parsed,
+        exit: required,
+        restarts: same,
+        stop: with(|stop| stop.map(Into::into), |wire| wire.map(Into::into)),
     }
 }

@@ -9,52 +9,29 @@ use model::{
 
 use crate::{
     error::{DecodeError, Within},
-    field,
+    field, table,
     v1::{self, volume_inventory as inventory, volume_orders as orders, volume_report as report},
 };
 
-impl From<&VolumeOrders> for v1::VolumeOrders {
-    fn from(of: &VolumeOrders) -> Self {
-        let incoming = |copy: &IncomingCopy| orders::Incoming {
-            id: copy.id.0,
-            volume: Some((&copy.volume).into()),
-            from: Some((&copy.from).into()),
-            is_final: copy.is_final,
-        };
-        v1::VolumeOrders {
-            incoming: of.incoming.iter().map(incoming).collect(),
-            outgoing: of
-                .outgoing
-                .iter()
-                .map(|(copy, node)| orders::Outgoing { copy: copy.0, node: node.0 })
-                .collect(),
-            unwanted: of.unwanted.iter().map(|id| id.0).collect(),
-            current: current_to_wire(&of.current),
-        }
+table::conversions! {
+    VolumeOrders as v1::VolumeOrders {
+        incoming: list,
+        outgoing: with(
+            |all| all.iter().map(|(copy, node)| orders::Outgoing { copy: copy.0, node: node.0 }).collect(),
+            |wire| wire.into_iter().map(|one| (CopyId(one.copy), NodeId(one.node))).collect(),
+        ),
+        unwanted: with(
+            |ids| ids.iter().map(|id| id.0).collect(),
+            |wire| wire.into_iter().map(CopyId).collect(),
+        ),
+        current: with(|copies| current_to_wire(copies), |wire| current_from_wire(wire).within("current")?),
     }
-}
 
-impl TryFrom<orders::Incoming> for IncomingCopy {
-    type Error = DecodeError;
-    fn try_from(wire: orders::Incoming) -> Result<Self, DecodeError> {
-        Ok(IncomingCopy {
-            id: CopyId(wire.id),
-            volume: field::required(wire.volume, "volume")?,
-            from: field::kind(wire.from, "from")?.into(),
-            is_final: wire.is_final,
-        })
-    }
-}
-
-impl TryFrom<v1::VolumeOrders> for VolumeOrders {
-    type Error = DecodeError;
-    fn try_from(wire: v1::VolumeOrders) -> Result<Self, DecodeError> {
-        Ok(VolumeOrders {
-            incoming: field::list(wire.incoming, "incoming")?,
-            outgoing: wire.outgoing.into_iter().map(|one| (CopyId(one.copy), NodeId(one.node))).collect(),
-            unwanted: wire.unwanted.into_iter().map(CopyId).collect(),
-            current: current_from_wire(wire.current).within("current")?,
-        })
+    IncomingCopy as orders::Incoming {
+        id: newtype(CopyId),
+        volume: required,
+        from: with(|copy| Some(copy.into()), |wire| field::kind(wire, "from")?.into()),
+        is_final: same,
     }
 }
 
