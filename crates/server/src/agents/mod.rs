@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use manager::{Hello, Report, SessionId};
+use manager::{Event, Hello, Report, SessionId};
 use model::{ClusterId, ContentId, Digest, MemberId, NodeId};
 use proto::{
     CLUSTER_HEADER, PROTOCOL_VERSION,
@@ -420,47 +420,38 @@ async fn handle_message(
     session_guard: &SessionGuard,
     permit: RequestPermit,
 ) -> Result<(), Status> {
-    let report = match AgentMessage::try_from(message)? {
+    let session = session_guard.session;
+    let event = match AgentMessage::try_from(message)? {
         AgentMessage::Report(mut message) => {
             text_limits::limit_observed(&mut message.observed);
             text_limits::limit_exits(&mut message.exits);
             let exits = message.exits.into_iter().map(Into::into).collect();
             let proto::session::Report { sent_at, observed, tunnel_key, .. } = message;
-            Report { sent_at, observed, exits, images: None, tunnel_key }
+            let report = Report { sent_at, observed, exits, images: None, tunnel_key };
+            Event::SessionReport { session, report }
         }
-        AgentMessage::Images(images) => Report { images: Some(images), ..Report::default() },
+        AgentMessage::Images(images) => {
+            Event::SessionReport { session, report: Report { images: Some(images), ..Report::default() } }
+        }
         AgentMessage::Hello(_) | AgentMessage::Introduction { .. } => {
             return Err(Status::invalid_argument(
                 "`hello` is only allowed as the first message of a session",
             ));
         }
-        AgentMessage::Heartbeat { number, usage } => {
-            return session_guard
-                .event_loop
-                .heartbeat(session_guard.session, number, usage, permit)
-                .map_err(stopped);
-        }
+        AgentMessage::Heartbeat { number, usage } => Event::SessionHeartbeat { session, number, usage },
         // Waits for the write, so that reports cannot overtake each other. If it fails, the session ends, and the agent
         // reports again in the next one.
         AgentMessage::TrustReport(_, belief) => {
             return authority_rotation::record_report(&session_guard.event_loop, session_guard.node, belief)
                 .await;
         }
-        AgentMessage::DirectoryApplied { version } => {
-            return session_guard
-                .event_loop
-                .directory_applied(session_guard.session, version, permit)
-                .map_err(stopped);
-        }
+        AgentMessage::DirectoryApplied { version } => Event::SessionDirectoryApplied { session, version },
         AgentMessage::Volumes(mut report) => {
             text_limits::limit_volumes(&mut report);
-            return session_guard
-                .event_loop
-                .volumes_reported(session_guard.session, report, permit)
-                .map_err(stopped);
+            Event::SessionVolumes { session, report }
         }
         // Nothing waits for acknowledgements.
         AgentMessage::Acknowledged { .. } => return Ok(()),
     };
-    session_guard.event_loop.report(session_guard.session, report, permit).map_err(stopped)
+    session_guard.event_loop.session_message(event, permit).map_err(stopped)
 }

@@ -35,12 +35,10 @@ use std::{
 
 use consensus::{MemberId, PeerMessageKind, Snapshot};
 use manager::{
-    Hello, Manager, MemberError, MemberRequest, Reply, Report, Request, RequestError, SessionId, View,
+    Event, Hello, Manager, MemberError, MemberRequest, Reply, Request, RequestError, SessionId, View,
 };
 use metrics::Histogram;
-use model::{
-    Declaration, DirectoryUpdate, Dispatch, MemberId as Id, NodeInfo, Usage, VolumeOrders, VolumeReport,
-};
+use model::{Declaration, DirectoryUpdate, Dispatch, MemberId as Id, NodeInfo, VolumeOrders};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tonic::Status;
 
@@ -161,25 +159,9 @@ enum Input {
         first: FirstMessage,
         to_agent: mpsc::UnboundedSender<ToAgent>,
     },
-    SessionReport {
-        session: SessionId,
-        report: Report,
-        _permit: RequestPermit,
-    },
-    SessionHeartbeat {
-        session: SessionId,
-        number: u64,
-        usage: Option<Usage>,
-        _permit: RequestPermit,
-    },
-    SessionDirectoryApplied {
-        session: SessionId,
-        version: u64,
-        _permit: RequestPermit,
-    },
-    SessionVolumes {
-        session: SessionId,
-        report: VolumeReport,
+    /// A message in an open session. The worker passes its event to the manager unchanged.
+    SessionMessage {
+        event: Event,
         _permit: RequestPermit,
     },
     SessionClosed {
@@ -357,41 +339,9 @@ impl EventLoopHandle {
         Ok(from_event_loop)
     }
 
-    pub(crate) fn report(
-        &self,
-        session: SessionId,
-        report: Report,
-        permit: RequestPermit,
-    ) -> Result<(), Stopped> {
-        self.send(Input::SessionReport { session, report, _permit: permit })
-    }
-
-    pub(crate) fn heartbeat(
-        &self,
-        session: SessionId,
-        number: u64,
-        usage: Option<Usage>,
-        permit: RequestPermit,
-    ) -> Result<(), Stopped> {
-        self.send(Input::SessionHeartbeat { session, number, usage, _permit: permit })
-    }
-
-    pub(crate) fn directory_applied(
-        &self,
-        session: SessionId,
-        version: u64,
-        permit: RequestPermit,
-    ) -> Result<(), Stopped> {
-        self.send(Input::SessionDirectoryApplied { session, version, _permit: permit })
-    }
-
-    pub(crate) fn volumes_reported(
-        &self,
-        session: SessionId,
-        report: VolumeReport,
-        permit: RequestPermit,
-    ) -> Result<(), Stopped> {
-        self.send(Input::SessionVolumes { session, report, _permit: permit })
+    /// Passes a report, a heartbeat or another message of an agent's open session to the manager.
+    pub(crate) fn session_message(&self, event: Event, permit: RequestPermit) -> Result<(), Stopped> {
+        self.send(Input::SessionMessage { event, _permit: permit })
     }
 
     pub fn close_session(&self, session: SessionId) -> Result<(), Stopped> {

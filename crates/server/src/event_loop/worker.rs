@@ -239,14 +239,7 @@ impl Worker {
                     FirstMessage::Introduction(info) => Event::SubnetRequested { session, info },
                 }
             }
-            Input::SessionDirectoryApplied { session, version, .. } => {
-                Event::SessionDirectoryApplied { session, version }
-            }
-            Input::SessionReport { session, report, .. } => Event::SessionReport { session, report },
-            Input::SessionVolumes { session, report, .. } => Event::SessionVolumes { session, report },
-            Input::SessionHeartbeat { session, number, usage, .. } => {
-                Event::SessionHeartbeat { session, number, usage }
-            }
+            Input::SessionMessage { event, .. } => event,
             Input::SessionClosed { session } => {
                 self.sessions.remove(&session);
                 Event::SessionClosed { session }
