@@ -14,6 +14,7 @@ use trust::{
 };
 
 use crate::{
+    access::Authorized,
     administration::ClusterService,
     clock,
     cluster::{
@@ -23,7 +24,10 @@ use crate::{
 };
 
 impl ClusterService {
-    pub(crate) async fn do_get_authority(&self) -> Result<v1::GetAuthorityResponse, Status> {
+    pub(crate) async fn do_get_authority(
+        &self,
+        _: Authorized<v1::GetAuthorityRequest>,
+    ) -> Result<v1::GetAuthorityResponse, Status> {
         let state = self.state().await?;
         let known = state.trust().ok_or_else(single_host_error)?;
         let bundle = TrustBundle::from_pem(&known.bundle).map_err(|error| Status::internal(chain(&error)))?;
@@ -48,12 +52,18 @@ impl ClusterService {
         })
     }
 
-    pub(crate) async fn do_rotate_authority(&self) -> Result<v1::RotateAuthorityResponse, Status> {
+    pub(crate) async fn do_rotate_authority(
+        &self,
+        _: Authorized<v1::RotateAuthorityRequest>,
+    ) -> Result<v1::RotateAuthorityResponse, Status> {
         self.rotate(|known| authority_rotation::begin(known, self.cluster, clock::wall())).await?;
         Ok(v1::RotateAuthorityResponse {})
     }
 
-    pub(crate) async fn do_abandon_rotation(&self) -> Result<v1::AbandonRotationResponse, Status> {
+    pub(crate) async fn do_abandon_rotation(
+        &self,
+        _: Authorized<v1::AbandonRotationRequest>,
+    ) -> Result<v1::AbandonRotationResponse, Status> {
         self.rotate(authority_rotation::abandon).await?;
         Ok(v1::AbandonRotationResponse {})
     }

@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status};
 
 use self::backup::Parts;
 use crate::{
-    access::{Authorizer, authorized_calls},
+    access::{Authorized, Authorizer, authorized_calls},
     event_loop::EventLoopHandle,
     log::data_keys::DataKeys,
 };
@@ -56,6 +56,10 @@ impl ClusterService {
 authorized_calls! {
     impl v1::cluster_server::Cluster => ClusterService;
     reads {
+        get_settings(v1::GetSettingsRequest) -> v1::GetSettingsResponse = do_get_settings;
+        get_authority(v1::GetAuthorityRequest) -> v1::GetAuthorityResponse = do_get_authority;
+        list_join_tokens(v1::ListJoinTokensRequest) -> v1::ListJoinTokensResponse = do_list_join_tokens;
+        list_access_tokens(v1::ListAccessTokensRequest) -> v1::ListAccessTokensResponse = do_list_access_tokens;
         list_registry_logins(v1::ListRegistryLoginsRequest) -> v1::ListRegistryLoginsResponse = do_list_registry_logins;
     }
     writes {
@@ -68,6 +72,9 @@ authorized_calls! {
         revoke_access_token(v1::RevokeAccessTokenRequest) -> v1::RevokeAccessTokenResponse = do_revoke_access_token;
         put_registry_login(v1::PutRegistryLoginRequest) -> v1::PutRegistryLoginResponse = do_put_registry_login;
         remove_registry_login(v1::RemoveRegistryLoginRequest) -> v1::RemoveRegistryLoginResponse = do_remove_registry_login;
+        rotate_data_key(v1::RotateDataKeyRequest) -> v1::RotateDataKeyResponse = do_rotate_data_key;
+        rotate_authority(v1::RotateAuthorityRequest) -> v1::RotateAuthorityResponse = do_rotate_authority;
+        abandon_rotation(v1::AbandonRotationRequest) -> v1::AbandonRotationResponse = do_abandon_rotation;
     }
     others {
         type BackupStream = Parts;
@@ -91,67 +98,14 @@ authorized_calls! {
             let changed = self.change(MemberRequest::Transfer { to }).await;
             write.finish(changed.map(|()| v1::TransferLeaderResponse {}))
         }
-
-        async fn rotate_data_key(
-            &self,
-            request: Request<v1::RotateDataKeyRequest>,
-        ) -> Answer<v1::RotateDataKeyResponse> {
-            let (_, write) = self.authorizer.write(request)?;
-            write.finish(self.do_rotate_data_key().await)
-        }
-
-        async fn get_settings(
-            &self,
-            request: Request<v1::GetSettingsRequest>,
-        ) -> Answer<v1::GetSettingsResponse> {
-            self.authorizer.read(request)?;
-            self.do_get_settings().await.map(Response::new)
-        }
-
-        async fn get_authority(
-            &self,
-            request: Request<v1::GetAuthorityRequest>,
-        ) -> Answer<v1::GetAuthorityResponse> {
-            self.authorizer.read(request)?;
-            self.do_get_authority().await.map(Response::new)
-        }
-
-        async fn rotate_authority(
-            &self,
-            request: Request<v1::RotateAuthorityRequest>,
-        ) -> Answer<v1::RotateAuthorityResponse> {
-            let (_, write) = self.authorizer.write(request)?;
-            write.finish(self.do_rotate_authority().await)
-        }
-
-        async fn abandon_rotation(
-            &self,
-            request: Request<v1::AbandonRotationRequest>,
-        ) -> Answer<v1::AbandonRotationResponse> {
-            let (_, write) = self.authorizer.write(request)?;
-            write.finish(self.do_abandon_rotation().await)
-        }
-
-        async fn list_join_tokens(
-            &self,
-            request: Request<v1::ListJoinTokensRequest>,
-        ) -> Answer<v1::ListJoinTokensResponse> {
-            self.authorizer.read(request)?;
-            self.do_list_join_tokens().await.map(Response::new)
-        }
-
-        async fn list_access_tokens(
-            &self,
-            request: Request<v1::ListAccessTokensRequest>,
-        ) -> Answer<v1::ListAccessTokensResponse> {
-            self.authorizer.read(request)?;
-            self.do_list_access_tokens().await.map(Response::new)
-        }
     }
 }
 
 impl ClusterService {
-    async fn do_rotate_data_key(&self) -> Result<v1::RotateDataKeyResponse, Status> {
+    async fn do_rotate_data_key(
+        &self,
+        _: Authorized<v1::RotateDataKeyRequest>,
+    ) -> Result<v1::RotateDataKeyResponse, Status> {
         let keys = self.keys.clone();
         // Writes a file, and may derive a key from a passphrase.
         let rotate = move || keys.lock().unwrap_or_else(PoisonError::into_inner).rotate();

@@ -13,7 +13,10 @@ use crate::{
 };
 
 impl ClusterService {
-    pub(crate) async fn do_get_settings(&self) -> Result<v1::GetSettingsResponse, Status> {
+    pub(crate) async fn do_get_settings(
+        &self,
+        _: Authorized<v1::GetSettingsRequest>,
+    ) -> Result<v1::GetSettingsResponse, Status> {
         Ok(v1::GetSettingsResponse { settings: Some(self.state().await?.settings().into()) })
     }
 

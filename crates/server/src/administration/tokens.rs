@@ -80,7 +80,10 @@ impl ClusterService {
         Ok(v1::CreateJoinTokenResponse { id: text.id().0, token: text.reveal().to_string() })
     }
 
-    pub(crate) async fn do_list_join_tokens(&self) -> Result<v1::ListJoinTokensResponse, Status> {
+    pub(crate) async fn do_list_join_tokens(
+        &self,
+        _: Authorized<v1::ListJoinTokensRequest>,
+    ) -> Result<v1::ListJoinTokensResponse, Status> {
         let state = self.state().await?;
         let shown = |token: &Arc<JoinToken>| v1::JoinToken {
             secret_hash: Bytes::new(),
@@ -144,7 +147,10 @@ impl ClusterService {
         Ok(v1::CreateAccessTokenResponse { id: text.id().0, token: text.reveal().to_string() })
     }
 
-    pub(crate) async fn do_list_access_tokens(&self) -> Result<v1::ListAccessTokensResponse, Status> {
+    pub(crate) async fn do_list_access_tokens(
+        &self,
+        _: Authorized<v1::ListAccessTokensRequest>,
+    ) -> Result<v1::ListAccessTokensResponse, Status> {
         let state = self.state().await?;
         let mut tokens: Vec<&Arc<AccessToken>> = state.access_tokens().collect();
         tokens.sort_by_key(|token| (&token.name, token.id));
