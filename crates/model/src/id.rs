@@ -4,6 +4,8 @@ use std::{fmt, num::NonZeroU32, str::FromStr, sync::Arc};
 
 pub use reference::{Digest, DigestError};
 
+use crate::quantity::debug_as_display;
+
 /// A DNS label (RFC 1123): 1 to 63 of `a-z`, `0-9` and `-`, beginning and ending with a letter or digit.
 ///
 /// Cheap to clone, because clones share the text.
@@ -93,11 +95,7 @@ pub(crate) fn qualified(namespace: &Name, name: &Name) -> String {
     }
 }
 
-impl fmt::Debug for ServiceKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(ServiceKey);
 
 /// The id of a replica, never reused. It is drawn at random before the replica is proposed, and written as 13
 /// characters of Crockford's base32.
@@ -164,11 +162,7 @@ macro_rules! base32_id {
                 write_base32(self.0, f)
             }
         }
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write_base32(self.0, f)
-            }
-        }
+        debug_as_display!($name);
         impl FromStr for $name {
             type Err = IdError;
             fn from_str(text: &str) -> Result<Self, IdError> {
@@ -241,11 +235,7 @@ macro_rules! shown_as_number {
                 fmt::Display::fmt(&self.0, f)
             }
         }
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Display::fmt(&self.0, f)
-            }
-        }
+        debug_as_display!($name);
     )*};
 }
 shown_as_number!(Slot, RevisionNumber, Generation, Version);

@@ -69,12 +69,6 @@ impl fmt::Display for Millis {
     }
 }
 
-impl fmt::Debug for Millis {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
 /// CPU time in thousandths of a core.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MilliCpu(pub u64);
@@ -93,10 +87,11 @@ impl fmt::Display for MilliCpu {
     }
 }
 
+const UNITS: [(u64, &str); 4] = [(1 << 40, "Ti"), (1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki")];
+
 impl fmt::Display for Bytes {
     /// Writes the amount with the largest exact binary unit (`64Mi`, `1Gi`, `1000`).
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNITS: [(u64, &str); 4] = [(1 << 40, "Ti"), (1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki")];
         let exact = UNITS.iter().find(|(size, _)| self.0 > 0 && self.0.is_multiple_of(*size));
         match exact {
             Some((size, unit)) => f.pad(&format!("{}{unit}", self.0 / size)),
@@ -108,7 +103,6 @@ impl fmt::Display for Bytes {
 impl Bytes {
     /// Formats the amount with about three digits (`23.0Gi`, `7.6Gi`, `512Mi`).
     pub fn roughly(self) -> String {
-        const UNITS: [(u64, &str); 4] = [(1 << 40, "Ti"), (1 << 30, "Gi"), (1 << 20, "Mi"), (1 << 10, "Ki")];
         match UNITS.iter().find(|(size, _)| self.0 >= *size) {
             Some((size, unit)) if self.0.is_multiple_of(*size) => format!("{}{unit}", self.0 / size),
             Some((size, unit)) if self.0 >= 100 * size => format!("{}{unit}", self.0 / size),
@@ -118,16 +112,19 @@ impl Bytes {
     }
 }
 
+/// Implements `Debug` with the text of `Display`.
 macro_rules! debug_as_display {
     ($($name:ident),*) => {$(
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                fmt::Display::fmt(self, f)
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(self, f)
             }
         }
     )*};
 }
-debug_as_display!(MilliCpu, Bytes, CountOrPercent);
+pub(crate) use debug_as_display;
+
+debug_as_display!(Millis, MilliCpu, Bytes, CountOrPercent);
 
 /// A number of replicas, or a percentage of the desired ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::{Generation, ReplicaTemplate, RevisionNumber, Timestamp};
+use crate::{Generation, ReplicaTemplate, RevisionNumber, Timestamp, quantity::debug_as_display};
 
 /// SHA-256 of the template's canonical encoding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,11 +16,7 @@ impl fmt::Display for RevisionHash {
     }
 }
 
-impl fmt::Debug for RevisionHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(RevisionHash);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revision {

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use crate::{ContentId, Name, Timestamp, Version, id::qualified};
+use crate::{ContentId, Name, Timestamp, Version, id::qualified, quantity::debug_as_display};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ValueSetKind {
@@ -45,11 +45,7 @@ impl fmt::Display for ValueSetKey {
     }
 }
 
-impl fmt::Debug for ValueSetKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(ValueSetKey);
 
 /// A config or secret in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::{
     CopyId, CurrentCopy, Millis, Name, NodeId, ServiceKey, Slot, Timestamp, VolumeGeneration,
-    VolumeInventory, id::qualified,
+    VolumeInventory, id::qualified, quantity::debug_as_display,
 };
 
 /// The unique name of a volume in the cluster, such as `shop/db-data.1`.
@@ -49,11 +49,7 @@ impl fmt::Display for VolumeKey {
     }
 }
 
-impl fmt::Debug for VolumeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+debug_as_display!(VolumeKey);
 
 /// A directory on a node with the data of a volume. A copy never moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
