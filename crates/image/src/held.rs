@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io;
 use std::path::PathBuf;
 
 use crate::durable::{At, IoError};
@@ -34,10 +33,7 @@ impl Store {
             return self.inner.write_names(digest, &names);
         }
         let path = self.inner.held_path(digest);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error).at("remove", &path),
-            _ => Ok(()),
-        }
+        durable_file::remove_if_there(&path).at("remove", &path)
     }
 }
 

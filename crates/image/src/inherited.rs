@@ -129,22 +129,14 @@ impl Inner {
         if text == earlier::UNKNOWN {
             let found = earlier::implied_directories(layer, self.limits.layer_path_bytes)?;
             match found.is_empty() {
-                true => remove_record(&record)?,
+                // Not durable: a record that reappears is only examined again.
+                true => durable_file::remove_if_there(&record).at("remove", &record)?,
                 false => replace_file(&record, &to_text(&found), &self.temporary("implied"))?,
             }
             return Ok(found);
         }
         let paths = text.split(|byte| *byte == 0).filter(|path| !path.is_empty());
         Ok(paths.map(<[u8]>::to_vec).collect())
-    }
-}
-
-/// Not durable: a record that reappears is only examined again.
-fn remove_record(record: &Path) -> Result<(), IoError> {
-    match fs::remove_file(record) {
-        // Another caller removed it first.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.at("remove", record),
     }
 }
 

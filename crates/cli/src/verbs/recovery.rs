@@ -32,7 +32,7 @@ pub async fn backup(client: &mut ClusterClient, args: args::Backup) -> Result<Co
     let mut parts = client.backup(v1::BackupRequest {}).await?.into_inner();
     let draft = with_suffix(&file, ".tmp");
     let written = write(&draft, &mut parts, &lock).await.and_then(|length| {
-        let named = fs::rename(&draft, &file).and_then(|()| File::open(folder_of(&file))?.sync_all());
+        let named = fs::rename(&draft, &file).and_then(|()| durable_file::sync_folder_of(&file));
         named.map(|()| length).or_cannot("write", &file)
     });
     if written.is_err() {
@@ -159,8 +159,4 @@ fn with_suffix(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
     name.into()
-}
-
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -10,7 +10,7 @@ mod bootstrap;
 mod lan;
 
 use std::{
-    fs, io,
+    fs,
     net::Ipv4Addr,
     path::{Path, PathBuf},
 };
@@ -137,10 +137,5 @@ fn name(number: u8) -> String {
 }
 
 fn remove_file(path: &Path) -> Result<(), Failure> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Failure::new(format!("cannot remove {}", path.display())).caused_by(error))
-        }
-        _ => Ok(()),
-    }
+    durable_file::remove_if_there(path).or_cannot("remove", path)
 }
