@@ -4,9 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use consensus::{Membership, Status};
 use imbl::OrdMap;
-use model::{
-    FeatureLevel, MemberId, Millis, Node, NodeId, NodeReadiness, ServiceKey, Timestamp, Version, WaitingOn,
-};
+use model::{FeatureLevel, MemberId, Millis, Node, NodeReadiness, ServiceKey, Timestamp, Version, WaitingOn};
 use store::{Observations, State};
 
 use crate::{
@@ -69,12 +67,6 @@ impl View {
             (false, Some(_)) => NodeReadiness::Down,
             (false, None) => NodeReadiness::Unknown,
         }
-    }
-
-    /// Returns the time since which a node has had no session with this leader; `None` if it has one.
-    pub fn silent_since(&self, node: NodeId) -> Option<Timestamp> {
-        let report = self.observed.node(node)?;
-        (report.status == store::NodeStatus::Unknown).then_some(report.since)
     }
 }
 

@@ -124,14 +124,6 @@ impl Error {
     pub fn is_temporary(&self) -> bool {
         self.problem.retry() != Retry::Never
     }
-
-    /// Returns the pause that the registry demanded, if any.
-    pub fn retry_after(&self) -> Option<Duration> {
-        match self.problem.retry() {
-            Retry::After(wait) => Some(wait),
-            Retry::Never | Retry::BackOff => None,
-        }
-    }
 }
 
 impl fmt::Display for Error {

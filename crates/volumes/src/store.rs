@@ -30,7 +30,6 @@ use rustix::fs::{CWD, RenameFlags};
 
 use crate::error::{At, Error};
 use crate::removal;
-use crate::tree::Tree;
 pub use deletion::Temporary;
 pub use limit::Limit;
 use marks::{Mark, Marks};
@@ -175,21 +174,6 @@ impl VolumeStore {
             }
         }
         Ok(found)
-    }
-
-    /// Returns the disk space of a volume, like du(1). This reads all its directories.
-    pub fn used_bytes(&self, name: &CopyName) -> Result<u64, Error> {
-        let tree = Tree::open(&self.path(name))?;
-        let mut linked = BTreeSet::new();
-        let mut blocks = 0;
-        tree.walk(|_, entry| {
-            let stat = &entry.stat;
-            if entry.is_directory() || stat.stx_nlink < 2 || linked.insert(stat.stx_ino) {
-                blocks += stat.stx_blocks;
-            }
-            Ok(())
-        })?;
-        Ok(blocks * 512)
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {

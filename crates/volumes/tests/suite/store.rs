@@ -29,13 +29,10 @@ fn an_existing_directory_is_not_changed() {
     let owner = || fs::metadata(&path).map(|stat| (stat.uid(), stat.gid(), stat.mode() & 0o7777)).unwrap();
     assert_eq!(owner(), (70, 71, 0o2750));
     fs::write(path.join("table"), vec![1; 100_000]).unwrap();
-    fs::hard_link(path.join("table"), path.join("same")).unwrap();
     chown(&path, Some(999), None).unwrap();
     open(dir.path()).create(&db, OWNER).unwrap();
     assert_eq!(owner().0, 999);
     assert!(path.join("table").exists() && store.exists(&db).unwrap());
-    let used = store.used_bytes(&db).unwrap();
-    assert!((100_000..200_000).contains(&used), "{used}");
 }
 
 #[test]
