@@ -59,6 +59,16 @@ impl RolloutPhase {
 }
 
 impl Rollout {
+    /// Returns the previous revision until the rollout has completed or rolled back.
+    pub fn previous_in_use(&self) -> Option<RevisionNumber> {
+        match self.phase {
+            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {
+                self.from
+            }
+            RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => None,
+        }
+    }
+
     /// Returns when the rollout fails if no further replica becomes available.
     pub fn progress_due(&self, progress_deadline: Millis) -> Timestamp {
         self.progressed_at + progress_deadline

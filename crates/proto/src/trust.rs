@@ -176,11 +176,7 @@ impl TryFrom<v1::TrustChange> for TrustChange {
             },
             Kind::PutJoinToken(put) => TrustChange::PutJoinToken {
                 token: field::required(put.token, "put_join_token.token")?,
-                replaces: put
-                    .replaces
-                    .map(TryInto::try_into)
-                    .transpose()
-                    .within("put_join_token.replaces")?,
+                replaces: field::optional(put.replaces, "put_join_token.replaces")?,
             },
             Kind::RemoveJoinToken(remove) => TrustChange::RemoveJoinToken { id: TokenId(remove.id) },
             Kind::PutAccessToken(put) => {

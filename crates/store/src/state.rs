@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc};
 use imbl::{OrdMap, OrdSet, Vector};
 use model::{
     AccessToken, ClusterTrust, Event, FeatureLevel, JoinToken, Member, MemberId, Name, Namespace, Node,
-    NodeId, Protocol, RegistryLogin, Replica, ReplicaId, ReplicaTemplate, Revision, RevisionNumber,
-    RolloutPhase, Service, ServiceKey, Settings, Slot, Timestamp, TokenId, Version,
+    NodeId, Protocol, RegistryLogin, Replica, ReplicaId, ReplicaTemplate, Revision, RevisionNumber, Service,
+    ServiceKey, Settings, Slot, Timestamp, TokenId, Version,
 };
 
 use crate::{ImageNames, PushedImages, ValueSets, Volumes};
@@ -259,12 +259,7 @@ impl State {
     /// previous one while a rollback to it is possible. After a rollback, the current revision can differ from the
     /// spec.
     fn ports_held(&self, service: &Service) -> BTreeSet<(Protocol, u16)> {
-        let before = match service.rollout.phase {
-            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {
-                service.rollout.from
-            }
-            RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => None,
-        };
+        let before = service.rollout.previous_in_use();
         let revisions = [Some(service.revision), before].into_iter().flatten();
         let mut ports = published_ports(&service.spec.template);
         for revision in revisions.filter_map(|number| self.revision(&service.key, number)) {

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 use model::{
-    CopyId, Desired, FeatureLevel, Name, Node, NodeId, OnDrain, Replica, ReplicaTemplate, RolloutPhase,
-    Scheduling, Service, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume,
-    VolumeCopy, VolumeGeneration, VolumeKey,
+    CopyId, Desired, FeatureLevel, Name, Node, NodeId, OnDrain, Replica, ReplicaTemplate, Scheduling,
+    Service, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume, VolumeCopy,
+    VolumeGeneration, VolumeKey,
 };
 
 use crate::State;
@@ -214,12 +214,7 @@ impl State {
 
     fn uses_volume(&self, service: &Service, volume: &Name) -> bool {
         let uses = |template: &ReplicaTemplate| template.volumes().contains(volume);
-        let before = match service.rollout.phase {
-            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {
-                service.rollout.from
-            }
-            RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => None,
-        };
+        let before = service.rollout.previous_in_use();
         // A replica of an earlier revision may still be stopping.
         let running = self.replicas_of(&service.key).map(|replica| replica.revision);
         let revisions = running.chain([service.revision]).chain(before);

@@ -15,22 +15,22 @@ use super::{
 use crate::config;
 
 /// linux/rtnetlink.h and linux/if_link.h.
-mod uapi {
-    pub(super) const NEWLINK: u16 = 16;
+pub(super) mod uapi {
+    pub(crate) const NEWLINK: u16 = 16;
     pub(super) const DELLINK: u16 = 17;
     pub(super) const GETLINK: u16 = 18;
     pub(super) const NEWNEIGH: u16 = 28;
     pub(super) const NEIGH_ETHERNET: u16 = 2;
-    pub(super) const ADDRESS: u16 = 1;
-    pub(super) const IFNAME: u16 = 3;
-    pub(super) const MTU: u16 = 4;
+    pub(crate) const ADDRESS: u16 = 1;
+    pub(crate) const IFNAME: u16 = 3;
+    pub(crate) const MTU: u16 = 4;
     pub(super) const MASTER: u16 = 10;
-    pub(super) const LINKINFO: u16 = 18;
+    pub(crate) const LINKINFO: u16 = 18;
     pub(super) const AF_SPEC: u16 = 26;
-    pub(super) const GROUP: u16 = 27;
+    pub(crate) const GROUP: u16 = 27;
     pub(super) const NET_NS_FD: u16 = 28;
-    pub(super) const INFO_KIND: u16 = 1;
-    pub(super) const INFO_DATA: u16 = 2;
+    pub(crate) const INFO_KIND: u16 = 1;
+    pub(crate) const INFO_DATA: u16 = 2;
     pub(super) const VETH_PEER: u16 = 1;
     pub(super) const BRIDGE_MCAST_SNOOPING: u16 = 23;
     pub(super) const INFO_SLAVE_KIND: u16 = 4;

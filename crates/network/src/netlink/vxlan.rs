@@ -12,14 +12,10 @@ use super::{
 
 /// linux/if_link.h.
 mod uapi {
-    pub(super) const NEWLINK: u16 = 16;
-    pub(super) const ADDRESS: u16 = 1;
-    pub(super) const IFNAME: u16 = 3;
-    pub(super) const MTU: u16 = 4;
-    pub(super) const LINKINFO: u16 = 18;
-    pub(super) const GROUP: u16 = 27;
-    pub(super) const INFO_KIND: u16 = 1;
-    pub(super) const INFO_DATA: u16 = 2;
+    pub(super) use crate::netlink::link::uapi::{
+        ADDRESS, GROUP, IFNAME, INFO_DATA, INFO_KIND, LINKINFO, MTU, NEWLINK,
+    };
+
     pub(super) const VXLAN_ID: u16 = 1;
     pub(super) const VXLAN_LOCAL: u16 = 4;
     pub(super) const VXLAN_LEARNING: u16 = 7;

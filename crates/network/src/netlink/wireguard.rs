@@ -16,12 +16,7 @@ use super::{
 use crate::{PrivateKey, PublicKey, Subnet, ip::IpVersion};
 
 mod uapi {
-    pub(super) const NEWLINK: u16 = 16;
-    pub(super) const IFNAME: u16 = 3;
-    pub(super) const MTU: u16 = 4;
-    pub(super) const LINKINFO: u16 = 18;
-    pub(super) const GROUP: u16 = 27;
-    pub(super) const INFO_KIND: u16 = 1;
+    pub(super) use crate::netlink::link::uapi::{GROUP, IFNAME, INFO_KIND, LINKINFO, MTU, NEWLINK};
 
     /// The family with which generic netlink describes the others: linux/genetlink.h.
     pub(super) const CONTROL: u16 = 16;
