@@ -5,6 +5,7 @@
 
 mod connect;
 mod error;
+mod metadata;
 mod retry;
 mod server_pool;
 

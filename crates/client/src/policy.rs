@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 use model::{AllowRule, Caller, ListedRule, Name, Port, Protocol, ServiceSpec};
 use serde::Serialize;
 
-use crate::{display, status::ServiceView, views::Metadata};
+use crate::{display, metadata::Metadata, status::ServiceView};
 
 /// The rules that apply to a service, and the object that declares them.
 struct Rules<'a> {

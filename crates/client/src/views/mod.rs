@@ -18,6 +18,7 @@ use serde_json::Value as Json;
 
 pub use self::{access::*, cluster::*, declared::*, node::*, replica::*, service::*, usage::*, volume::*};
 use crate::display::utc;
+pub use crate::metadata::Metadata;
 
 /// A time, serialized as RFC 3339 in UTC.
 #[derive(Clone, Copy, Debug)]
@@ -26,24 +27,6 @@ pub struct Time(pub Timestamp);
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&utc(self.0))
-    }
-}
-
-/// The name and namespace of an object that has no manifest.
-#[derive(Clone, Debug, Serialize)]
-pub struct Metadata {
-    pub name: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub namespace: Option<String>,
-}
-
-impl Metadata {
-    pub fn new(name: impl ToString, namespace: impl ToString) -> Metadata {
-        Metadata { name: name.to_string(), namespace: Some(namespace.to_string()) }
-    }
-
-    fn without_namespace(name: &str) -> Metadata {
-        Metadata { name: name.to_owned(), namespace: None }
     }
 }
 
