@@ -16,6 +16,7 @@ use crate::{
     error::{DecodeError, Problem, Within},
     field,
     network_policy::{policy_from_wire, policy_to_wire},
+    table,
     v1::{self, directory as wire},
 };
 
@@ -59,17 +60,6 @@ fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
         port: endpoint.backend.port().into(),
         accepts_ipv6: endpoint.accepts_ipv6,
     };
-    let replica = |replica: &ListedReplica| wire::ListedReplica {
-        service: Some((&replica.service).into()),
-        slot: replica.slot.get(),
-        address_ipv4: replica.address.into(),
-        is_ready: replica.is_ready,
-        has_ipv6: replica.has_ipv6,
-    };
-    let caller = |caller: &ListedCaller| wire::Caller {
-        service: Some((&caller.service).into()),
-        address_ipv4: caller.address.into(),
-    };
     let callers = listing.callers.as_ref();
     let endpoints = listing.endpoints.as_ref();
     wire::Listing {
@@ -79,9 +69,9 @@ fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
         subnet: listing.subnet.map(Into::into),
         endpoints: endpoints.map(|all| wire::Endpoints {
             endpoints: all.iter().map(endpoint).collect(),
-            replicas: listing.replicas.iter().map(replica).collect(),
+            replicas: listing.replicas.iter().map(Into::into).collect(),
         }),
-        callers: callers.map(|all| wire::Callers { callers: all.iter().map(caller).collect() }),
+        callers: callers.map(|all| wire::Callers { callers: all.iter().map(Into::into).collect() }),
         tunnel_key: match listing.encryption {
             NodeEncryption::Unchanged => None,
             NodeEncryption::None => Some(Bytes::new()),
@@ -128,24 +118,18 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
     }
 }
 
-impl TryFrom<wire::ListedReplica> for ListedReplica {
-    type Error = DecodeError;
-    fn try_from(wire: wire::ListedReplica) -> Result<Self, DecodeError> {
-        Ok(ListedReplica {
-            service: field::required(wire.service, "service")?,
-            slot: field::slot(wire.slot)?,
-            address: Ipv4Addr::from(wire.address_ipv4),
-            is_ready: wire.is_ready,
-            has_ipv6: wire.has_ipv6,
-        })
+table::conversions! {
+    ListedReplica as wire::ListedReplica {
+        service: required,
+        slot: with(|slot| slot.get(), |number| field::slot(number)?),
+        address as address_ipv4: with(|address| (*address).into(), |number| Ipv4Addr::from(number)),
+        is_ready: same,
+        has_ipv6: same,
     }
-}
 
-impl TryFrom<wire::Caller> for ListedCaller {
-    type Error = DecodeError;
-    fn try_from(wire: wire::Caller) -> Result<Self, DecodeError> {
-        let address = Ipv4Addr::from(wire.address_ipv4);
-        Ok(ListedCaller { service: field::required(wire.service, "service")?, address })
+    ListedCaller as wire::Caller {
+        service: required,
+        address as address_ipv4: with(|address| (*address).into(), |number| Ipv4Addr::from(number)),
     }
 }
 

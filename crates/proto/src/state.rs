@@ -85,46 +85,38 @@ impl From<v1::rollout::Phase> for RolloutPhase {
     }
 }
 
-impl From<&Revision> for v1::Revision {
-    fn from(revision: &Revision) -> Self {
-        use v1::revision::{Failed, Stable, Status, Untried};
-        let status = match &revision.status {
-            RevisionStatus::Untried => Status::Untried(Untried {}),
-            RevisionStatus::Stable => Status::Stable(Stable {}),
-            RevisionStatus::Failed { reason } => Status::Failed(Failed { reason: reason.clone() }),
-        };
-        v1::Revision {
-            number: revision.number.0,
-            hash: revision.hash.0.to_vec().into(),
-            template: Some((&*revision.template).into()),
-            generation: revision.generation.0,
-            created_at_unix_ms: revision.created_at.0,
-            status: Some(status),
+impl From<&RevisionStatus> for v1::revision::Status {
+    fn from(status: &RevisionStatus) -> Self {
+        use v1::revision::{Failed, Stable, Untried};
+        match status {
+            RevisionStatus::Untried => Self::Untried(Untried {}),
+            RevisionStatus::Stable => Self::Stable(Stable {}),
+            RevisionStatus::Failed { reason } => Self::Failed(Failed { reason: reason.clone() }),
         }
     }
 }
 
-impl TryFrom<v1::Revision> for Revision {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Revision) -> Result<Self, DecodeError> {
+impl From<v1::revision::Status> for RevisionStatus {
+    fn from(wire: v1::revision::Status) -> Self {
         use v1::revision::Status;
-        let status = match field::kind(wire.status, "status")? {
+        match wire {
             Status::Untried(_) => RevisionStatus::Untried,
             Status::Stable(_) => RevisionStatus::Stable,
             Status::Failed(failed) => RevisionStatus::Failed { reason: failed.reason },
-        };
-        Ok(Revision {
-            number: RevisionNumber(wire.number),
-            hash: field::hash(&wire.hash)?,
-            template: Arc::new(field::required(wire.template, "template")?),
-            generation: Generation(wire.generation),
-            created_at: Timestamp(wire.created_at_unix_ms),
-            status,
-        })
+        }
     }
 }
 
 table::conversions! {
+    Revision as v1::Revision {
+        status: with(|status| Some(status.into()), |wire| field::kind(wire, "status")?.into()),
+        number: newtype(RevisionNumber),
+        hash: with(|hash| hash.0.to_vec().into(), |wire| field::hash(&wire)?),
+        template: with(|shared| Some((&**shared).into()), |wire| Arc::new(field::required(wire, "template")?)),
+        generation: newtype(Generation),
+        created_at as created_at_unix_ms: newtype(Timestamp),
+    }
+
     Replica as v1::Replica {
         id: newtype(ReplicaId),
         service: required,

@@ -18,27 +18,15 @@ same_variants! {
     AccessRole { Viewer, Deployer, Admin }
 }
 
-impl From<&ClusterTrust> for v1::ClusterTrust {
-    fn from(trust: &ClusterTrust) -> Self {
-        v1::ClusterTrust {
-            bundle: trust.bundle.clone(),
-            authority: trust.authority.0.clone(),
-            next_authority: trust.next_authority.as_ref().map(|next| next.0.clone()),
-            beliefs: trust.hosts.iter().map(|(host, belief)| belief_of(*host, *belief)).collect(),
-        }
-    }
-}
-
-impl TryFrom<v1::ClusterTrust> for ClusterTrust {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ClusterTrust) -> Result<Self, DecodeError> {
-        let beliefs: Result<_, DecodeError> = wire.beliefs.into_iter().map(read_belief).collect();
-        Ok(ClusterTrust {
-            bundle: wire.bundle,
-            authority: SecretText(wire.authority),
-            next_authority: wire.next_authority.map(SecretText),
-            hosts: beliefs.within("beliefs")?,
-        })
+table::conversions! {
+    ClusterTrust as v1::ClusterTrust {
+        bundle: same,
+        authority: with(|key| key.0.clone(), |wire| SecretText(wire)),
+        next_authority: with(|key| key.as_ref().map(|next| next.0.clone()), |wire| wire.map(SecretText)),
+        hosts as beliefs: with(
+            |hosts| hosts.iter().map(|(host, belief)| belief_of(*host, *belief)).collect(),
+            |wire| wire.into_iter().map(read_belief).collect::<Result<_, DecodeError>>().within("beliefs")?,
+        ),
     }
 }
 

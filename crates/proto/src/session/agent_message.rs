@@ -107,27 +107,17 @@ impl TryFrom<v1::ContainerExit> for Event {
 
 impl From<&AgentMessage> for v1::AgentMessage {
     fn from(says: &AgentMessage) -> Self {
-        let images = |images: &[NodeImage]| images.iter().map(Into::into).collect();
         let message = match says {
-            AgentMessage::Hello(hello) => Message::Hello(v1::Hello {
-                protocol_version: hello.protocol_version,
-                node: Some((&hello.node).into()),
-                observed: hello.observed.iter().map(Into::into).collect(),
-                images: images(&hello.images),
-                level: hello.level.0,
-                said_at_unix_ms: hello.sent_at.map(|at| at.0),
-                tunnel_key: hello.tunnel_key.map(directory::tunnel_key_to_wire),
-                volumes: Some(&hello.volumes)
-                    .filter(|volumes| **volumes != VolumeInventory::default())
-                    .map(Into::into),
-            }),
+            AgentMessage::Hello(hello) => Message::Hello(hello.into()),
             AgentMessage::Report(report) => Message::Report(v1::Report {
                 observed: report.observed.iter().map(Into::into).collect(),
                 exits: report.exits.iter().map(Into::into).collect(),
                 said_at_unix_ms: report.sent_at.map(|at| at.0),
                 tunnel_key: report.tunnel_key.map(directory::tunnel_key_to_wire),
             }),
-            AgentMessage::Images(all) => Message::Images(v1::Images { images: images(all) }),
+            AgentMessage::Images(all) => {
+                Message::Images(v1::Images { images: all.iter().map(Into::into).collect() })
+            }
             AgentMessage::Heartbeat { number, usage } => {
                 Message::Heartbeat(v1::Heartbeat { number: *number, usage: usage.clone().map(Into::into) })
             }
@@ -205,23 +195,24 @@ impl From<v1::Usage> for Usage {
     }
 }
 
-impl TryFrom<v1::Hello> for Hello {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Hello) -> Result<Self, DecodeError> {
-        Ok(Hello {
-            protocol_version: wire.protocol_version,
-            node: field::required(wire.node, "node")?,
-            observed: field::list(wire.observed, "observed")?,
-            images: field::list(wire.images, "images")?,
-            level: FeatureLevel::from_wire(wire.level),
-            volumes: wire.volumes.unwrap_or_default().try_into().within("volumes")?,
-            sent_at: wire.said_at_unix_ms.map(Timestamp),
-            tunnel_key: wire.tunnel_key.map(directory::tunnel_key).transpose()?,
-        })
-    }
-}
-
 table::conversions! {
+    Hello as v1::Hello {
+        protocol_version: same,
+        node: required,
+        observed: list,
+        images: list,
+        level: with(|level| level.0, |wire| FeatureLevel::from_wire(wire)),
+        volumes: with(
+            |volumes| Some(volumes).filter(|volumes| **volumes != VolumeInventory::default()).map(Into::into),
+            |wire| wire.unwrap_or_default().try_into().within("volumes")?,
+        ),
+        sent_at as said_at_unix_ms: optional_newtype(Timestamp),
+        tunnel_key: with(
+            |key| key.map(directory::tunnel_key_to_wire),
+            |wire| wire.map(directory::tunnel_key).transpose()?,
+        ),
+    }
+
     ContainerExit as v1::ContainerExit {
         replica: newtype(ReplicaId),
         slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
