@@ -257,12 +257,6 @@ fn explain_unreachable(socket: &Path, unreachable: Unreachable) -> Error {
 
 /// Returns the first I/O error in the chain of causes.
 fn io_error(error: &DialError) -> Option<&io::Error> {
-    let mut next: Option<&(dyn StdError + 'static)> = Some(error.source.as_ref());
-    while let Some(error) = next {
-        match error.downcast_ref() {
-            Some(io) => return Some(io),
-            None => next = error.source(),
-        }
-    }
-    None
+    let first: &(dyn StdError + 'static) = error.source.as_ref();
+    std::iter::successors(Some(first), |error| (*error).source()).find_map(|error| error.downcast_ref())
 }
