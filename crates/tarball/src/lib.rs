@@ -179,7 +179,9 @@ impl<R: Read> Members<R> {
     ) -> Result<Member, TarError> {
         let Extensions { long_name, long_link, mut pax, any: _ } = extensions;
         let malformed = |field| TarError::Malformed { at, field };
-        let path = pax.path.take().or(long_name).unwrap_or_else(|| header.path());
+        // The other names of a sparse file are placeholders, which may end in a slash.
+        let sparse_name = pax.sparse.as_mut().and_then(|sparse| sparse.name.take());
+        let path = sparse_name.or(pax.path.take()).or(long_name).unwrap_or_else(|| header.path());
         let link = pax.link.take().or(long_link).unwrap_or_else(|| header.link());
         let kind = match header.kind() {
             // Before ustar, a directory was a file whose name ends in a slash.
@@ -221,7 +223,6 @@ impl<R: Read> Members<R> {
             if self.rules == Rules::Backup && (sparse.version != [Some(1), Some(0)] || sparse.map.is_some()) {
                 return Err(malformed("version of sparse files: use GNU tar's --sparse-version=1.0"));
             }
-            member.path = sparse.name.unwrap_or(member.path);
             member.size = sparse.real_size;
             member.extents = match sparse.map {
                 Some(map) => map,

@@ -26,6 +26,8 @@ pub enum ArchiveError {
     DataAfterEnd { at: u64 },
     #[error("the tar header at byte {at} has a bad {field}")]
     Malformed { at: u64, field: &'static str },
+    #[error("the names, attributes and holes of the tar member at byte {at} take more than {limit_mib} MiB")]
+    HeaderTooLarge { at: u64, limit_mib: u64 },
     #[error("the tar member at byte {at} has an unknown type {:?}", char::from(*.kind))]
     UnknownKind { at: u64, kind: u8 },
     #[error("the link {path:?} leads to {target:?}, which is not before it in the archive")]
@@ -40,7 +42,7 @@ impl From<TarError> for ArchiveError {
             TarError::NotAHeader { at } => ArchiveError::NotAHeader { at },
             TarError::DataAfterEnd { at } => ArchiveError::DataAfterEnd { at },
             TarError::Malformed { at, field } => ArchiveError::Malformed { at, field },
-            TarError::HeaderTooLarge { at, .. } => ArchiveError::Malformed { at, field: "size" },
+            TarError::HeaderTooLarge { at, limit_mib } => ArchiveError::HeaderTooLarge { at, limit_mib },
             TarError::UnknownKind { at, kind } => ArchiveError::UnknownKind { at, kind },
         }
     }

@@ -19,6 +19,10 @@ fn fill(root: &Path) {
     file.write_all_at(b"data", 5 << 20).unwrap();
     file.set_len(9 << 20).unwrap();
     File::create(root.join("only-a-hole")).unwrap().set_len(64 << 20).unwrap();
+    // The name in the header of this sparse file is cut after the slash.
+    let long = root.join("d".repeat(99));
+    fs::create_dir(&long).unwrap();
+    File::create(long.join("hole")).unwrap().set_len(1 << 20).unwrap();
     let mut deep = root.to_owned();
     for _ in 0..3 {
         deep.push("long".repeat(20));
