@@ -119,11 +119,11 @@ fn config(args: args::Agent) -> Result<Config, Failure> {
             true => ServerAddress::Joined,
             false => ServerAddress::Unix(args.server),
         },
-        network: args.prefix,
+        network: args.prefix.clone(),
         subnet: args.subnet,
         user_namespaces: args.user_namespaces.then_some(Config::FIRST_HOST_ID),
         warm_sandboxes: WARM_SANDBOXES,
-        address: args.address.unwrap_or_else(|| source_address_for_servers(&args.data)),
+        address: args.address.unwrap_or_else(|| source_address_for_servers(&args.data, &args.prefix)),
         reserved_cpu: RESERVED_CPU,
         reserved_memory: RESERVED_MEMORY,
         registries: registries(args.registries)?,
@@ -168,10 +168,10 @@ pub(super) fn host_name() -> String {
 
 /// Returns the address that this host uses to reach a server, because other hosts probably reach it there too. Loopback
 /// addresses are skipped: they only mean that the server runs on this host.
-fn source_address_for_servers(data: &Path) -> Ipv4Addr {
+fn source_address_for_servers(data: &Path, prefix: &str) -> Ipv4Addr {
     let servers = std::fs::read_to_string(Config::servers_path(data)).unwrap_or_default();
     let mut towards = servers.lines().filter_map(|server| source_address_for(server.trim()));
-    towards.find(|address| !address.is_loopback()).unwrap_or_else(host_address)
+    towards.find(|address| !address.is_loopback()).unwrap_or_else(|| host_address(prefix))
 }
 
 fn source_address_for(destination: &str) -> Option<Ipv4Addr> {
@@ -185,15 +185,20 @@ fn source_address_for(destination: &str) -> Option<Ipv4Addr> {
 
 /// Returns the address that this host uses to reach other networks. Connecting a UDP socket looks up the route without
 /// sending a packet. The destination is reserved for documentation (RFC 5737).
-pub(super) fn host_address() -> Ipv4Addr {
+pub(super) fn host_address(prefix: &str) -> Ipv4Addr {
     let towards = source_address_for("192.0.2.1:9").filter(|address| !address.is_loopback());
-    towards.or_else(first_address).unwrap_or(Ipv4Addr::LOCALHOST)
+    towards.or_else(|| first_address(prefix)).unwrap_or(Ipv4Addr::LOCALHOST)
 }
 
 /// Returns the address of the first network interface, for hosts without a default route. The interfaces of containers
-/// and virtual machines are created after those of the hardware.
-fn first_address() -> Option<Ipv4Addr> {
+/// and virtual machines are created after those of the hardware. The agent's own interfaces, whose names start with
+/// `prefix`, do not count: a tunnel over its own bridge would lower the MTU at every start.
+fn first_address(prefix: &str) -> Option<Ipv4Addr> {
     let is_meant = |address: &Ipv4Addr| !address.is_loopback() && !address.is_link_local();
     let address = |found: InterfaceAddress| Some(found.address?.as_sockaddr_in()?.ip());
-    getifaddrs().ok()?.filter_map(address).find(is_meant)
+    getifaddrs()
+        .ok()?
+        .filter(|found| !found.interface_name.starts_with(prefix))
+        .filter_map(address)
+        .find(is_meant)
 }

@@ -182,7 +182,8 @@ pub(super) fn membership(
     let args::ServerAddress { advertise, listen, name } = address;
     let name = name.unwrap_or_else(host_name);
     let name = Name::new(&name).or_fail(format!("--name {name:?} is not a valid server name"))?.to_string();
-    let advertise = advertise.unwrap_or_else(|| format!("{}:{PORT}", host_address()));
+    let advertise =
+        advertise.unwrap_or_else(|| format!("{}:{PORT}", host_address(crate::args::Agent::PREFIX)));
     if !dial::is_address(&advertise) {
         let failure = Failure::new(format!("--advertise {advertise:?} is not a valid address"));
         return Err(
