@@ -1,7 +1,7 @@
 //! Measures the load of thousands of agents on the single thread of a server: all agents open a session, as after the
 //! loss of a leader, and all agents send heartbeats.
 //!
-//!     cargo run --release -p manager --example sessions -- [nodes [replicas per node]]
+//!     cargo run --profile packaged -p manager --example sessions -- [nodes [replicas per node]]
 
 #![allow(clippy::expect_used)]
 

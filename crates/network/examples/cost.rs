@@ -1,4 +1,4 @@
-//! Measures the cost of network operations on this host, as medians: `cargo run --release -p network --example cost`.
+//! Measures the cost of network operations on this host, as medians: `cargo run --profile packaged -p network --example cost`.
 //!
 //! Runs in its own network and mount namespaces; the host is not changed.
 

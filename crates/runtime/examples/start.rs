@@ -1,6 +1,6 @@
 //! Measures the time to start a container, from the call to the application's exec, in comparison with other runtimes.
 //!
-//! `cargo run --release -p runtime --example start [ROUNDS]`, as root. The container has the features of a production
+//! `cargo run --profile packaged -p runtime --example start [ROUNDS]`, as root. The container has the features of a production
 //! one: every namespace, overlay, masks, capabilities, seccomp, memory and pids limits. On an idle host, the kernel
 //! adds waits (the cgroup lock) that back-to-back starts hide, so both are measured. Other runtimes are found on the
 //! PATH.

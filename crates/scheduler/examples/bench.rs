@@ -1,6 +1,6 @@
 //! Measures a placement of 5,000 replicas of 50 services on 100 nodes, with enough resources and without any.
 //!
-//! `cargo run --release -p scheduler --example bench`
+//! `cargo run --profile packaged -p scheduler --example bench`
 
 use std::{collections::BTreeMap, time::Instant};
 

@@ -2,7 +2,7 @@
 //! with 64 concurrent users. Also measures reads, which use no disk. `tests/bench` with the mode `writes` compares real
 //! processes with etcd.
 //!
-//!     cargo run --release -p server --example apply_bench -- [folder]
+//!     cargo run --profile packaged -p server --example apply_bench -- [folder]
 //!
 //! The log is written to `folder`, by default the current one, so that its disk is measured.
 

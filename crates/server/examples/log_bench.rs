@@ -1,7 +1,7 @@
 //! Measures the rate and latency of synced appends to the log, unencrypted and encrypted, with 1 to 64 writers that
 //! each wait for their own append.
 //!
-//!     cargo run --release -p server --example log_bench -- [folder]
+//!     cargo run --profile packaged -p server --example log_bench -- [folder]
 //!
 //! `folder` decides which disk is measured; by default it is the folder for temporary files. All created files are
 //! removed.

@@ -1,5 +1,5 @@
 //! Measures passes over 1 GiB in four files, and over 50,000 small files:
-//! `cargo run --release -p volumes --example speed -- DIRECTORY`
+//! `cargo run --profile packaged -p volumes --example speed -- DIRECTORY`
 
 use std::error::Error;
 use std::fs::{self, File};
