@@ -18,7 +18,7 @@ use std::{
 use tests::{
     Hosts,
     busybox::{busybox_archive, busybox_service},
-    in_network_of, wait_for,
+    in_network_of, wait_closely_for,
 };
 
 const PORT: u16 = 7_000;
@@ -82,7 +82,7 @@ fn start(hosts: &Hosts, name: &str, host: u8, more: &str) -> i64 {
     std::fs::write(&path, busybox_service(name, "exec sleep 100000", &more)).expect("a manifest");
     hosts.cluster.ok(&["apply", "-f", &path.to_string_lossy()]);
     let pid = || hosts.cluster.pids(name).first().copied().ok_or_else(|| hosts.cluster.service(name));
-    wait_for(name, LIMIT, pid).into()
+    wait_closely_for(name, LIMIT, pid).into()
 }
 
 fn summary(row: &mut [Duration]) -> String {
@@ -146,7 +146,7 @@ impl Client {
     fn wait(&self, is_ready: bool) -> [Instant; 2] {
         let (mut name, mut address) = (None, None);
         in_network_of(self.pid, || {
-            wait_for("a change of readiness", LIMIT, || {
+            wait_closely_for("a change of readiness", LIMIT, || {
                 if name.is_none()
                     && has_answers(&ask(self.resolver, SRV, &["_http", "_tcp", "gate"])) == is_ready
                 {

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, path::Path, process::Command, time::Duration};
 use serde_json::Value;
 use tests::{
     leftovers::{Process, processes},
-    wait_for,
+    wait_closely_for,
 };
 
 use self::daemon::Daemon;
@@ -66,7 +66,7 @@ impl Swarm {
         args.extend([image::NAME, "/bin/sleep", &sleep]);
         self.docker(&args);
         // API versions since 1.41 return the number of running tasks.
-        wait_for("the tasks to run", PATIENCE, || {
+        wait_closely_for("the tasks to run", PATIENCE, || {
             let services = self.get("/v1.41/services?status=true")?;
             let running = &services[0]["ServiceStatus"]["RunningTasks"];
             if *running == service.replicas { Ok(()) } else { Err(running.to_string()) }
@@ -82,7 +82,7 @@ impl Swarm {
             &format!("/bin/sleep {}", service.sleep),
             "bench",
         ]);
-        wait_for("the update to complete", PATIENCE, || {
+        wait_closely_for("the update to complete", PATIENCE, || {
             let status = &self.get("/v1.41/services/bench")?["UpdateStatus"]["State"];
             if status == "completed" { Ok(()) } else { Err(status.to_string()) }
         });
@@ -106,7 +106,7 @@ impl Orchestrator for Swarm {
     fn remove(&mut self) {
         self.docker(&["service", "rm", "bench"]);
         self.exists = false;
-        wait_for("the containers to go", PATIENCE, || {
+        wait_closely_for("the containers to go", PATIENCE, || {
             let left = [self.get("/v1.41/tasks")?, self.get("/v1.41/containers/json?all=true")?];
             let left: usize = left.iter().filter_map(Value::as_array).map(Vec::len).sum();
             if left == 0 { Ok(()) } else { Err(format!("{left} tasks and containers")) }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use tests::{
     Cluster,
     leftovers::{Process, processes},
-    wait_for,
+    wait_closely_for,
 };
 
 use crate::{
@@ -54,10 +54,14 @@ impl Orchestrator for Wharf {
 
     fn remove(&mut self) {
         self.cluster.ok(&["delete", "bench"]);
-        wait_for("the keepers to end", Duration::from_secs(30), || match &self.of_agent()["keepers"] {
-            none if none.is_empty() => Ok(()),
-            some => Err(some.clone()),
-        });
+        wait_closely_for(
+            "the keepers to end",
+            Duration::from_secs(30),
+            || match &self.of_agent()["keepers"] {
+                none if none.is_empty() => Ok(()),
+                some => Err(some.clone()),
+            },
+        );
     }
 
     fn parts(&self) -> BTreeMap<&'static str, Vec<i32>> {
@@ -70,7 +74,7 @@ impl Orchestrator for Wharf {
 fn manifest(service: &Service) -> String {
     let Service { replicas, sleep, policy } = service;
     let update = match policy {
-        Policy::Quick => "  update: {order: start-first, maxSurge: 1}\n",
+        Policy::Quick => "  update: {order: start-first, maxSurge: 1, minReady: 0s}\n",
         Policy::Default => "",
     };
     format!(

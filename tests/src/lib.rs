@@ -36,16 +36,44 @@ pub use process_cluster::ProcessCluster;
 pub use registry::Registry;
 
 /// Calls `look` until it succeeds. At the deadline, fails with its last error.
+///
+/// The pauses grow with the time waited and with the duration of a call. Many calls start a program, and would otherwise
+/// take the processors from the cluster for which they wait.
 #[track_caller]
-pub fn wait_for<T, E: Debug>(what: &str, deadline: Duration, mut look: impl FnMut() -> Result<T, E>) -> T {
-    let until = Instant::now() + deadline;
+pub fn wait_for<T, E: Debug>(what: &str, deadline: Duration, look: impl FnMut() -> Result<T, E>) -> T {
+    poll(what, deadline, Duration::from_secs(1), look)
+}
+
+/// Calls `look` every 10 ms until it succeeds, for measurements. At the deadline, fails with its last error.
+#[track_caller]
+pub fn wait_closely_for<T, E: Debug>(
+    what: &str,
+    deadline: Duration,
+    look: impl FnMut() -> Result<T, E>,
+) -> T {
+    poll(what, deadline, MIN_PAUSE, look)
+}
+
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+
+#[track_caller]
+fn poll<T, E: Debug>(
+    what: &str,
+    deadline: Duration,
+    max_pause: Duration,
+    mut look: impl FnMut() -> Result<T, E>,
+) -> T {
+    let began = Instant::now();
     loop {
-        match look() {
+        let call_began = Instant::now();
+        let seen = match look() {
             Ok(found) => return found,
-            Err(seen) => {
-                assert!(Instant::now() < until, "waited {deadline:?} for {what}; last seen: {seen:?}")
-            }
-        }
-        std::thread::sleep(Duration::from_millis(10));
+            Err(seen) => seen,
+        };
+        let waited = began.elapsed();
+        assert!(waited < deadline, "waited {deadline:?} for {what}; last seen: {seen:?}");
+        let pause = (2 * call_began.elapsed()).max(waited / 10).clamp(MIN_PAUSE, max_pause);
+        // The last call is at the deadline, not after it.
+        std::thread::sleep(pause.min(deadline - waited));
     }
 }
