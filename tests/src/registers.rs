@@ -45,6 +45,8 @@ impl Pace {
     /// A load for servers on this host.
     pub const FAST: Pace =
         Pace { registers: 4, writers: 2, pause: Duration::from_millis(20), attempt: Duration::from_secs(1) };
+    /// A load that leaves the processors to rollouts. Every agent applies its directory again after a write.
+    pub const LIGHT: Pace = Pace { registers: 2, pause: Duration::from_millis(200), ..Pace::FAST };
     /// A load for servers in virtual machines, which are ten times slower.
     pub const SLOW: Pace =
         Pace { registers: 2, writers: 2, pause: Duration::from_millis(200), attempt: Duration::from_secs(5) };

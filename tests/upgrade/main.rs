@@ -5,6 +5,7 @@
 mod rolling;
 mod runbook;
 mod state;
+mod stored;
 
 use std::{
     collections::BTreeMap,

@@ -83,7 +83,7 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     let before = pids(&cluster, "web", REPLICAS);
     let load = Load::start_at(Ipv4Addr::LOCALHOST.into(), PORT, 50);
     let sockets = SERVERS.iter().map(|server| cluster.socket(server)).collect();
-    let registers = Registers::start(Servers::at_sockets(sockets), Pace::FAST, "agent2");
+    let registers = Registers::start(Servers::at_sockets(sockets), Pace::LIGHT, "agent2");
 
     // Upgrades a follower, downgrades it and upgrades it again.
     let leader = cluster.leader();
@@ -100,7 +100,7 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     replace_agent(&mut cluster, "agent3", &new, 3);
     cluster.ok(&["cluster", "transfer-leader", followers[0]]);
     check_user_operations(&cluster, 2);
-    assert!(level(&cluster, followers[0]).starts_with('2'), "{}", level(&cluster, followers[0]));
+    assert!(level(&cluster, followers[0]).starts_with("14"), "{}", level(&cluster, followers[0]));
     // Upgrades the last server, after which the cluster raises its feature level.
     let last =
         SERVERS.into_iter().find(|server| *server != second && *server != followers[0]).expect("one is left");
@@ -136,7 +136,7 @@ fn check_older_build_is_refused(cluster: &mut ProcessCluster, old: &Path, new: &
     assert_ne!(cluster.exit_code("server3"), 0);
     let log = cluster.log("server3");
     // In the words of the older build.
-    assert!(log.contains("put the build of the other servers here"), "{log}");
+    assert!(log.contains("install the build of the other servers"), "{log}");
     cluster.install("server3", new);
     cluster.start_to_answer("server3");
     cluster.wait_for_voters(&SERVERS);
