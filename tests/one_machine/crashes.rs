@@ -23,6 +23,21 @@ fn restarted_agent_adopts_all_containers() {
     cluster.end();
 }
 
+/// The agent's own bridge is then the only link with an address, and must not count as the link to other hosts.
+#[test]
+fn restarted_agent_keeps_its_address_on_a_host_without_a_network() {
+    // The link of `tests/private-host`.
+    crate::images::run("ip", &["link", "delete", "test0"]);
+    let cluster = Cluster::start();
+    assert_eq!(cluster.apply("web", &hello(1, ONE, "", "")).code, 0);
+    cluster.kill("agent");
+    assert_eq!(cluster.apply("web", &hello(2, ONE, "", "")).code, 0);
+    let nodes = cluster.ok(&["get", "nodes", "-o", "json"]);
+    let nodes: serde_json::Value = serde_json::from_str(&nodes).expect("JSON of nodes");
+    assert_eq!(nodes[0]["address"], "127.0.0.1");
+    cluster.end();
+}
+
 #[test]
 fn container_exit_without_an_agent_is_reported_later() {
     let cluster = Cluster::start();

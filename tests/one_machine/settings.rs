@@ -195,14 +195,14 @@ spec:
 #[test]
 fn debian_system_from_debootstrap_runs() {
     let cluster = Cluster::start();
-    let root = cluster.folder().join("debian");
-    run("debootstrap", &["--variant=minbase", "bookworm", root.to_str().expect("UTF-8")]);
+    // The result of `tests/prepare debian`.
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian");
     let layout = cluster.folder().join("debian-layout");
     let layout = layout.to_str().expect("UTF-8");
     let image = format!("{layout}:latest");
     run("umoci", &["init", "--layout", layout]);
     run("umoci", &["new", "--image", &image]);
-    run("umoci", &["insert", "--image", &image, root.to_str().expect("UTF-8"), "/"]);
+    run("umoci", &["insert", "--image", &image, root, "/"]);
     run("umoci", &["config", "--image", &image, "--config.cmd", "sleep", "--config.cmd", "1000"]);
     cluster.ok(&["image", "load", layout, "--name", "debian:test"]);
     let manifest = "\

@@ -35,7 +35,7 @@ fn are(hosts: &Hosts, expected: &str) -> Result<(), Result<String, String>> {
 }
 
 #[test]
-#[ignore = "its packages and images take three minutes: tests/applications/run"]
+#[ignore = "its packages and images take three minutes: tests/run long"]
 fn application_of_six_services_runs_on_three_hosts() {
     let (hosts, _application) = start();
     let ask = |host: u8, port: u16, path: &str| get_at(hosts.address(host), port, path);
@@ -70,7 +70,7 @@ fn application_of_six_services_runs_on_three_hosts() {
 }
 
 #[test]
-#[ignore = "its packages and images take three minutes: tests/applications/run"]
+#[ignore = "its packages and images take three minutes: tests/run long"]
 fn no_acknowledged_payment_is_lost() {
     let (mut hosts, application) = start();
     let payments = Payments::start(SocketAddr::new(hosts.address(1), application::PORT), Pace::FAST);

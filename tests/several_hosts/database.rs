@@ -67,7 +67,7 @@ struct Run {
 }
 
 #[test]
-#[ignore = "takes twenty minutes: tests/applications/run database"]
+#[ignore = "takes a quarter of an hour: tests/run long"]
 fn postgresql_survives_backups_and_moves_with_faults() {
     let setting = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let rounds = setting("WHARF_ROUNDS").unwrap_or(30);

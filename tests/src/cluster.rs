@@ -14,7 +14,8 @@ use tempfile::TempDir;
 
 use crate::{leftovers, wait_for};
 
-/// Held by the running cluster. A host has only one bridge, one firewall table and one set of ports.
+/// Held by the running cluster, because a host has only one bridge, one firewall table and one set of ports. Only
+/// `cargo test` waits for it: under `tests/run`, each test is a process on a private host.
 static HOST: Mutex<()> = Mutex::new(());
 
 pub(crate) fn take_host() -> MutexGuard<'static, ()> {
@@ -54,7 +55,7 @@ pub struct CommandOutput {
 /// Returns the program under test: `WHARF_BIN`, which `tests/run` sets, or the last build with the profile of the
 /// tests.
 pub fn program() -> PathBuf {
-    let profile = if cfg!(debug_assertions) { "debug" } else { "release" };
+    let profile = if cfg!(debug_assertions) { "debug" } else { "packaged" };
     match std::env::var_os("WHARF_BIN") {
         Some(path) => path.into(),
         None => Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(profile).join("wharf"),

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Pace::SLOW.timeout;
 const PROPAGATION: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "three emulated machines need an optimized program: tests/vm/fleet"]
+#[ignore = "three emulated machines need an optimized program: tests/run long"]
 fn application_loses_no_acknowledged_payment_when_its_hosts_reboot() {
     let began = Instant::now();
     let hosts = Packaged::start_with(HOSTS, |machine| {

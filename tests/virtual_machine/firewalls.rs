@@ -10,20 +10,20 @@ const SOON: Duration = Duration::from_secs(120);
 const SLOW: Duration = Duration::from_secs(400);
 
 #[test]
-#[ignore = "takes minutes: tests/vm/fleet runs it"]
+#[ignore = "takes minutes: tests/run long"]
 fn published_ports_work_next_to_ufw() {
     // The port of the servers must be opened explicitly, or no host could join.
     check("ufw", "ufw allow 7400/tcp && ufw --force enable", "ufw reload");
 }
 
 #[test]
-#[ignore = "takes minutes: tests/vm/fleet runs it"]
+#[ignore = "takes minutes: tests/run long"]
 fn published_ports_work_next_to_docker() {
     check("docker", "systemctl start docker", "systemctl restart docker");
 }
 
 #[test]
-#[ignore = "takes minutes: tests/vm/fleet runs it"]
+#[ignore = "takes minutes: tests/run long"]
 fn published_ports_work_next_to_firewalld() {
     let start =
         "systemctl start firewalld && firewall-cmd --permanent --add-port=7400/tcp && firewall-cmd --reload";
@@ -31,7 +31,7 @@ fn published_ports_work_next_to_firewalld() {
 }
 
 #[test]
-#[ignore = "takes minutes: tests/vm/fleet runs it"]
+#[ignore = "takes minutes: tests/run long"]
 fn published_ports_work_next_to_kube_proxy() {
     // kube-proxy writes its chains again with each change of a service.
     let load = "iptables-restore --noflush /root/kube-proxy.rules";

@@ -32,7 +32,7 @@ fn nodes(service: &Value) -> Vec<String> {
 
 /// All checks use the same machines, because starting them takes most of the time.
 #[test]
-#[ignore = "three emulated machines need an optimized program: tests/vm/fleet"]
+#[ignore = "three emulated machines need an optimized program: tests/run long"]
 fn cluster_survives_the_loss_of_machines() {
     let began = Instant::now();
     let fleet = Fleet::start(3);

@@ -91,7 +91,7 @@ fn containers_survive_their_agent_and_stop_before_the_network_at_shutdown() {
 }
 
 #[test]
-#[ignore = "takes minutes: tests/vm/fleet runs it"]
+#[ignore = "takes minutes: tests/run long"]
 fn runbooks_work_on_a_packaged_host_and_purging_leaves_nothing() {
     let hosts = Packaged::start(1);
     let host = hosts.machine(1);
@@ -159,7 +159,7 @@ fn wait_for_three(host: &Machine, when: &str) {
 
 /// Maintains each host in turn, while a client on another one sends ten requests per second.
 #[test]
-#[ignore = "three emulated machines need an optimized program: tests/vm/fleet"]
+#[ignore = "three emulated machines need an optimized program: tests/run long"]
 fn application_stays_available_while_each_host_is_maintained() {
     let hosts = Packaged::start(3);
     hosts.form_cluster();

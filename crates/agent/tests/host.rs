@@ -20,6 +20,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// `cargo test` calls every test program with `--list` first.
 fn main() -> ExitCode {
+    // The options of Rust's test harness that cargo-nextest uses. The test is not ignored.
+    if std::env::args().any(|arg| arg == "--ignored") {
+        return ExitCode::SUCCESS;
+    }
     if std::env::args().any(|arg| arg == "--list") {
         println!("the_agent_on_this_host: test");
         return ExitCode::SUCCESS;

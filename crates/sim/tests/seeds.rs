@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! RUSTFLAGS='-C debug-assertions -C overflow-checks' WHARF_SIM_HOURS=8 WHARF_SIM_FIRST=1000000 \
-//!     cargo test --release -p sim --test seeds -- --nocapture
+//!     cargo test --profile packaged -p sim --test seeds -- --nocapture
 //! ```
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
@@ -117,6 +117,6 @@ fn explain(seed: u64) -> String {
     writeln!(text, "and ends with").unwrap();
     let shown = outcome.trace.len().saturating_sub(40);
     outcome.trace[shown..].iter().for_each(|line| writeln!(text, "  {line}").unwrap());
-    writeln!(text, "replay: WHARF_SIM_SEED={seed} cargo test -p sim --test seeds -- --nocapture").unwrap();
+    writeln!(text, "replay: WHARF_SIM_SEED={seed} tests/run no_seed_violates --no-capture").unwrap();
     text
 }

@@ -5,7 +5,7 @@
 //! data.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -71,22 +71,14 @@ pub fn archive(path: &Path, edition: Edition) {
     write(path, &packages(edition), edition).expect("the archive is written");
 }
 
-/// Returns the archive of the layer with Debian's packages. Needs Debian's package servers, unless `target` has it from
-/// an earlier run.
+/// Returns the archive of the layer with Debian's packages.
 pub fn packages(edition: Edition) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/applications");
     let root = folder.join(match edition {
         Edition::Full => "root.tar",
         Edition::Small => "small.tar.gz",
     });
-    if !root.exists() {
-        let new = folder.with_extension("new");
-        let _ = fs::remove_dir_all(&new);
-        fs::create_dir_all(&new).expect("a folder");
-        self::root(&new, &[]);
-        let _ = fs::remove_dir_all(&folder);
-        fs::rename(&new, &folder).expect("the packages are complete");
-    }
+    assert!(root.exists(), "{} is missing: `tests/prepare applications` makes it", root.display());
     root
 }
 

@@ -54,8 +54,10 @@ pub struct Process {
 
 /// The kernel arguments. With `panic=-1` and QEMU's `-no-reboot`, a kernel panic ends the process, which the test
 /// notices immediately. `oops=panic` does the same for less severe kernel errors, after which results would be
-/// unreliable.
-const ARGUMENTS: &str = "console=ttyS0 quiet loglevel=5 oops=panic panic=-1 mitigations=off nowatchdog";
+/// unreliable. With `norandmaps`, a program has the same addresses in every process, so QEMU translates it only once:
+/// a command of wharf then takes a fifth of the time.
+const ARGUMENTS: &str =
+    "console=ttyS0 quiet loglevel=5 oops=panic panic=-1 mitigations=off nowatchdog norandmaps";
 
 /// The execution of the machine's instructions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Tests with containers on the real host.
 //!
-//! Run them as root. `cargo test -p runtime --test host NAME` runs the tests whose name contains NAME.
+//! Run them as root. `tests/run NAME` runs the tests whose name contains NAME.
 //!
 //! All tests run three times: with all features of this kernel, without those that Linux 6.1 lacks, and without
 //! everything newer than 5.10. With `WHARF_WITHOUT` in the environment, they run once, without the features that it
@@ -41,10 +41,12 @@ fn main() -> ExitCode {
         return unified::run(&order);
     }
     let filter = std::env::args().skip(1).find(|argument| !argument.starts_with('-')).unwrap_or_default();
-    if std::env::args().any(|argument| argument == "--list") {
+    let has_flag = |flag| std::env::args().any(|argument| argument == flag);
+    // The options of Rust's test harness that cargo-nextest uses. No test is ignored.
+    if has_flag("--ignored") {
         return ExitCode::SUCCESS;
     }
-    let host = Host::new();
+    let is_selected = |name: &str| if has_flag("--exact") { name == filter } else { name.contains(&filter) };
     let suites: [&[Test]; 14] = [
         isolation::TESTS,
         limits::TESTS,
@@ -64,8 +66,14 @@ fn main() -> ExitCode {
         #[cfg(not(target_arch = "x86_64"))]
         &[],
     ];
+    let tests = suites.into_iter().flatten();
+    if has_flag("--list") {
+        tests.for_each(|(name, _)| println!("{name}: test"));
+        return ExitCode::SUCCESS;
+    }
+    let host = Host::new();
     let mut failed = Vec::new();
-    for (name, test) in suites.into_iter().flatten().filter(|(name, _)| name.contains(&filter)) {
+    for (name, test) in tests.filter(|(name, _)| is_selected(name)) {
         let begun = Instant::now();
         let outcome = catch_unwind(AssertUnwindSafe(|| test(&host)));
         println!(
