@@ -290,13 +290,16 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 fn documents_are_wrapped_at_100_characters() {
     let root = crates().join("..");
     let mut long = Vec::new();
-    for file in ["README.md", "crates/README.md", "manifests/README.md", "deploy/ci/README.md"]
-        .map(|file| root.join(file))
-        .into_iter()
-        .chain(
-            fs::read_dir(root.join("deploy")).expect("the manual").map(|entry| entry.expect("a page").path()),
-        )
-        .filter(|file| file.extension().is_some_and(|extension| extension == "md"))
+    for file in
+        ["README.md", "crates/README.md", "tests/README.md", "manifests/README.md", "deploy/ci/README.md"]
+            .map(|file| root.join(file))
+            .into_iter()
+            .chain(
+                fs::read_dir(root.join("deploy"))
+                    .expect("the manual")
+                    .map(|entry| entry.expect("a page").path()),
+            )
+            .filter(|file| file.extension().is_some_and(|extension| extension == "md"))
     {
         let text = fs::read_to_string(&file).expect("a document");
         let mut is_code = false;

@@ -1,28 +1,9 @@
 //! Benchmarks of wharf and comparable programs, on the same host in the same run.
 //!
-//! ```text
-//! cargo build --release --bin wharf && cargo run --release -p tests --bin bench [-- MODE] [--rounds N]
-//! ```
-//!
-//! | mode | measures |
-//! |---|---|
-//! | `services` (default) | time and memory for running a service, compared with Docker Swarm |
-//! | `writes` | durable writes with one and three servers, compared with etcd |
-//! | `agents` | a thousand agents with one server (`--agents N`) |
-//! | `images` | fetching and unpacking an image from a registry, compared with containerd and umoci |
-//! | `network` | traffic between hosts, compared with Docker's overlay network |
-//! | `readiness` | the time until clients notice that a replica becomes ready or unready |
-//! | `moves` | the interruption of a database of 10 GB that moves to another host; needs 40 GB in `TMPDIR` |
+//! `tests/README.md` has the modes, what they need, and their results.
 //!
 //! Start reading at [`cases`], which measures services independently of the orchestrator; `wharf.rs` and `swarm.rs`
 //! implement the orchestrators. The kernel reports when processes run (`execs.rs`). Writes are measured in [`writes`].
-//!
-//! Docker Swarm is measured if `docker.io` is installed. `writes` needs `etcd-server`; `images` needs `containerd` and
-//! the packages that `tests/run` installs. `network` uses virtual machines with a package of the optimized program:
-//!
-//! ```text
-//! tests/vm/root && COMPRESSION=none VERSION=0.1.0 deploy/package target/release/wharf
-//! ```
 //!
 //! Run it as root on an idle host. Errors cause a panic, after which all started processes are stopped.
 
