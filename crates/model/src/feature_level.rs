@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 15] = [
+    pub const FEATURES: [&str; 16] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -35,6 +35,7 @@ impl FeatureLevel {
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
         "stored virtual addresses, `dualStack`",
         "copies of volumes that nodes report, moves of unused volumes, backups without a stop",
+        "`preferLocal`",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
