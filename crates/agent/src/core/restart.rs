@@ -1,8 +1,13 @@
 //! The backoff between restarts of a container.
 //!
-//! Before a replica has served for the first time, its program often exits because a dependency such as a database is
-//! still starting. Restarts are then only seconds apart, so that a deployment succeeds soon after the dependency is
-//! available. The backoff of the manifest applies afterwards. If the manifest sets it explicitly, it always applies.
+//! Programs often exit because a dependency such as a database is unavailable, and should run again soon after it is
+//! back. So the default backoff is shorter than its numbers say, which are part of the hash of every revision:
+//!
+//! - Before a replica has served for the first time, restarts are only seconds apart.
+//! - Later, pauses begin at a second and grow by a quarter. The wait after an outage is then at most a quarter of its
+//!   length plus a second.
+//!
+//! Any other backoff in a manifest applies as it is written.
 
 use model::{Backoff, Millis, RestartPolicy, Timestamp};
 
@@ -23,6 +28,40 @@ pub(super) fn pause(record: &Record, streak: u32, now: Timestamp) -> Millis {
     let backoff = record.assignment.template.restart.backoff;
     let is_recent = record.timeline.started.is_none_or(|started| now.since(started) < STARTING);
     let has_served = record.longest_ready(now).is_none_or(|longest| longest >= SERVED);
-    let is_starting = backoff == RestartPolicy::default().backoff && is_recent && !has_served;
-    if is_starting { STARTUP.delay(streak) } else { backoff.delay(streak) }
+    if backoff != RestartPolicy::default().backoff {
+        backoff.delay(streak)
+    } else if is_recent && !has_served {
+        STARTUP.delay(streak)
+    } else {
+        gradual(streak, backoff.max)
+    }
+}
+
+/// The default backoff of a replica that has served: 0, 1, 1.25, 1.56 seconds and so on.
+fn gradual(streak: u32, max: Millis) -> Millis {
+    let mut pauses = std::iter::successors(Some(1_000), |ms| Some(ms + ms / 4).filter(|ms| *ms < max.0));
+    match streak.checked_sub(2) {
+        None => Millis::ZERO,
+        Some(index) => pauses.nth(index as usize).map_or(max, Millis),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_at_most_a_quarter_of_an_outage_and_reaches_the_limit() {
+        let max = RestartPolicy::default().backoff.max;
+        let mut outage = 0;
+        for streak in 1..=30 {
+            let pause = gradual(streak, max).0;
+            assert!(pause <= outage / 4 + 1_000, "{pause} ms after {outage} ms");
+            outage += pause;
+        }
+        assert_eq!(
+            [1, 2, 30, u32::MAX].map(|streak| gradual(streak, max)),
+            [Millis(0), Millis(1_000), max, max]
+        );
+    }
 }
