@@ -1,13 +1,18 @@
-# GitLab CI. Store the token as the masked variable WHARF_TOKEN. The runner needs Docker and the wharf program in its PATH.
+# GitLab CI. Store the token as the masked variable WHARF_TOKEN. The runner needs Git, Docker and the wharf program in its PATH.
 deploy:
   stage: deploy
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
-  # Of several pushes, the newest is deployed.
+  # One job runs at a time.
   resource_group: production
   variables:
+    # The namespace of the token.
     WHARF_NAMESPACE: shop
   script:
-    - docker build --tag "web:$CI_COMMIT_SHA" .
-    - wharf image push "web:$CI_COMMIT_SHA"
-    - sed "s/VERSION/$CI_COMMIT_SHA/" service.yaml | wharf apply --wait --file -
+    - |
+      # Jobs can start in any order, and an older commit must not replace a newer one.
+      newest=$(git ls-remote --exit-code "$CI_REPOSITORY_URL" "refs/heads/$CI_COMMIT_BRANCH")
+      case $newest in "$CI_COMMIT_SHA"*) ;; *) echo "skipped: the branch has a newer commit"; exit 0 ;; esac
+      docker build --tag "web:$CI_COMMIT_SHA" .
+      wharf image push "web:$CI_COMMIT_SHA"
+      wharf apply --wait --file service.yaml --set "VERSION=$CI_COMMIT_SHA"

@@ -227,7 +227,8 @@ fn ci_recipe_builds_pushes_and_rolls_out() {
     let write = |name: &str, text: &str| fs::write(folder.join(name), text).expect("a file of the job");
     fs::copy("/bin/busybox", folder.join("busybox")).expect("busybox-static is installed");
     write("Containerfile", "FROM scratch\nCOPY busybox /bin/sleep\nCMD [\"/bin/sleep\", \"100000\"]\n");
-    let manifest = "apiVersion: wharf/v1\nkind: Service\nmetadata: {name: web}\nspec: {image: 'web:VERSION', update: {minReady: 0s}}\n";
+    let manifest = "apiVersion: wharf/v1\nkind: Service\nvariables: {VERSION: }\nmetadata: {name: web}\n\
+                    spec: {image: 'web:${VERSION}', env: {API_VERSION: '2'}, update: {minReady: 0s}}\n";
     write("service.yaml", manifest);
     std::os::unix::fs::symlink(program(), folder.join("wharf")).expect("the program");
     let token = hosts.cluster.ok(&["token", "create", "ci", "--role", "deployer", "-n", "shop"]);
@@ -244,6 +245,8 @@ fn ci_recipe_builds_pushes_and_rolls_out() {
     };
     let deployed = deploy("v1", "service.yaml");
     assert_eq!(deployed.0, Some(0), "{}", deployed.1);
+    let variables = hosts.cluster.ok(&["set", "env", "shop/web", "--list"]);
+    assert_eq!(variables, "API_VERSION=2\n");
     write("failing.yaml", &manifest.replace("update: {minReady: 0s}", "command: [/bin/sleep, nonsense]"));
     let failed = deploy("v2", "failing.yaml");
     assert_eq!(failed.0, Some(3), "{}", failed.1);

@@ -5,6 +5,7 @@ mod familiar;
 mod logs;
 mod manifests;
 mod output;
+mod recipes;
 mod rollbacks;
 mod server;
 mod terminal;
