@@ -5,6 +5,7 @@
 
 use std::{error::Error, path::Path, process::ExitCode};
 
+use client::text::one_line;
 use owo_colors::OwoColorize;
 use proto::v1::Reason;
 
@@ -93,9 +94,11 @@ impl Failure {
         if message.is_empty() {
             return String::new();
         }
-        let mut text = format!("{} {message}\n", "error:".red().bold());
+        // Further lines are indented, so that a quoted text cannot look like other output.
+        let indented = |text: &str| text.lines().map(one_line).collect::<Vec<_>>().join("\n  ");
+        let mut text = format!("{} {}\n", "error:".red().bold(), indented(message));
         for cause in causes {
-            text.push_str(&format!("  {} {cause}\n", "because:".dimmed()));
+            text.push_str(&format!("  {} {}\n", "because:".dimmed(), indented(cause)));
         }
         if let Some(help) = help {
             text.push_str(&format!("{} {help}\n", "help:".cyan()));

@@ -2,15 +2,32 @@
 
 use std::cmp::Ordering;
 
-/// Puts each item on a line.
+/// Puts each item on [`one_line`].
 pub fn lines(items: impl IntoIterator<Item = String>) -> String {
-    items.into_iter().map(|item| item + "\n").collect()
+    items.into_iter().map(|item| one_line(&item) + "\n").collect()
 }
 
-/// Makes untrusted text safe for a terminal, on one line. Colours are removed. Other control characters and those that
+/// Whether a character controls a terminal, or changes the lines or the writing direction.
+fn steers(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Replaces line breaks and other control characters with the escapes of JSON, such as `\n` and `\u001b`.
+pub fn one_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '\n' | '\r' | '\t' => line.extend(c.escape_default()),
+            c if steers(c) => line.push_str(&format!("\\u{:04x}", u32::from(c))),
+            c => line.push(c),
+        }
+    }
+    line
+}
+
+/// Makes the output of a program safe for a terminal, on one line. Colours are removed. Other control characters and those that
 /// change the writing direction become dots.
 pub fn printable(text: &str) -> String {
-    let steers = |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let plain = anstream::adapter::strip_str(text).to_string().replace('\t', "    ");
     plain.chars().map(|c| if steers(c) { '·' } else { c }).collect()
 }

@@ -74,9 +74,7 @@ fn write_item(out: &mut String, item: &Json, indent: usize) {
 /// start of the text or at the end of a line, and at most one newline at the end.
 fn is_block(text: &str) -> bool {
     let body = text.strip_suffix('\n').unwrap_or(text);
-    let printable = |line: &str| {
-        line.chars().all(|c| !c.is_control() && !matches!(c, '\u{feff}' | '\u{2028}' | '\u{2029}' | '\u{85}'))
-    };
+    let printable = |line: &str| !line.contains(needs_escape);
     let plain = |line: &str| printable(line) && !line.ends_with(' ');
     body.contains('\n')
         && !body.ends_with('\n')
@@ -142,6 +140,12 @@ fn is_plain(text: &str) -> bool {
     (is_word || number_and_unit()) && !special && text.len() <= 200
 }
 
+/// Whether a character is not printable in YAML, or changes the lines or the writing direction on a terminal.
+fn needs_escape(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+}
+
 /// Formats a text in double quotes, with the escape sequences of YAML 1.2, section 5.7.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
@@ -152,9 +156,7 @@ fn quoted(text: &str) -> String {
             '\n' => out.push_str("\\n"),
             '\t' => out.push_str("\\t"),
             '\r' => out.push_str("\\r"),
-            c if (c.is_control()
-                || matches!(c, '\u{feff}' | '\u{2028}' | '\u{2029}' | '\u{fffe}' | '\u{ffff}')) =>
-            {
+            c if needs_escape(c) => {
                 let _ = write!(out, "\\u{:04x}", u32::from(c));
             }
             c => out.push(c),

@@ -54,7 +54,7 @@ pub(super) fn listed(comparisons: &[Comparison], result: &v1::ApplyResult) -> St
         );
     }
     if let Some(reason) = &result.earlier_failure {
-        let (note, revision) = ("note:".yellow(), result.revision);
+        let (note, revision, reason) = ("note:".yellow(), result.revision, client::text::one_line(reason));
         text.push_str(&format!(
             "  {note} revision {revision} has failed before, and will be retried: {reason}\n"
         ));

@@ -8,6 +8,7 @@ use client::{
     namespaces::NamespaceView,
     policy,
     status::{EventView, NodeView, ReplicaView, ServiceView},
+    text::one_line,
     views,
 };
 use model::{ContainerObserved, ContainerState, Observed, Revision, Scheduling, Service, ValueSet};
@@ -25,16 +26,21 @@ struct Page(String);
 
 impl Page {
     fn line(&mut self, text: impl std::fmt::Display) {
-        let _ = writeln!(self.0, "{text}");
+        let _ = writeln!(self.0, "{}", one_line(&text.to_string()));
+    }
+
+    fn title(&mut self, text: &str) {
+        let _ = writeln!(self.0, "{}", one_line(text).bold());
     }
 
     fn heading(&mut self, text: &str) {
         self.line("");
-        self.line(text.bold());
+        self.title(text);
     }
 
+    /// Adds lines that are formatted already.
     fn indented(&mut self, text: &str) {
-        text.lines().for_each(|line| self.line(format_args!("  {line}")));
+        self.0.extend(text.lines().map(|line| format!("  {line}\n")));
     }
 
     /// Adds a name and its value, in two columns.
@@ -46,7 +52,7 @@ impl Page {
 pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> String {
     let service = &found.service;
     let mut page = Page::default();
-    page.line(format!("service {}", service.key).bold());
+    page.title(&format!("service {}", service.key));
     page.indented(&manifest::to_yaml(service, manifest::Form::Short));
     page.heading("Status");
     page.fact("created", format_args!("{} ago", clock.age(service.created_at)));
@@ -90,7 +96,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
 /// Describes a config with its values, or a secret with their sizes.
 pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> String {
     let mut page = Page::default();
-    page.line(set.key.to_string().bold());
+    page.title(&set.key.to_string());
     page.indented(&manifest::yaml(&views::value_set(set, found).manifest));
     page.heading("Values");
     for (key, bytes) in &found.sizes {
@@ -107,7 +113,7 @@ pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> S
 /// Describes the settings of a namespace and the services to which its rules apply.
 pub fn namespace(found: &NamespaceView, clock: &Clock) -> String {
     let mut page = Page::default();
-    page.line(format!("namespace {}", found.name).bold());
+    page.title(&format!("namespace {}", found.name));
     if found.declared.is_some() {
         page.indented(&manifest::yaml(&views::namespace(found).manifest));
     }
@@ -134,7 +140,7 @@ pub fn namespace(found: &NamespaceView, clock: &Clock) -> String {
 /// Describes one slot: its events and its replicas, which can be two while one replaces the other.
 pub fn slot(found: &ServiceView, slot: u32, events: &[EventView], clock: &Clock) -> String {
     let mut page = Page::default();
-    page.line(format!("slot {slot} of service {}", found.service.key).bold());
+    page.title(&format!("slot {slot} of service {}", found.service.key));
     let in_slot = found.replicas.iter().filter(|found| found.replica.slot.get() == slot);
     in_slot.for_each(|found| replica(&mut page, found, clock));
     let begins = format!("slot {slot}: ");
@@ -189,7 +195,7 @@ fn node_conditions(page: &mut Page, found: &NodeView, clock: &Clock) {
 pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> String {
     let info = &found.node.info;
     let mut page = Page::default();
-    page.line(format!("node {}", info.name).bold());
+    page.title(&format!("node {}", info.name));
     node_conditions(&mut page, found, clock);
     page.fact("id", info.id);
     page.fact("registered", format_args!("{} ago", clock.age(found.node.registered_at)));
@@ -238,12 +244,7 @@ fn replica(page: &mut Page, found: &ReplicaView, clock: &Clock) {
     let state = display::state(replica, seen);
     let name = display::slot_name(replica);
     let node = node.as_ref().map_or_else(|| "not scheduled".to_owned(), |node| format!("on {node}"));
-    page.line(format_args!(
-        "  {} revision {} {node}: {state} ({})",
-        name.bold(),
-        replica.revision,
-        replica.id
-    ));
+    page.indented(&format!("{} revision {} {node}: {state} ({})", name.bold(), replica.revision, replica.id));
     let timeline = seen.map(|seen| seen.timeline).unwrap_or_default();
     let steps = [
         ("placed", display::elapsed(Some(replica.created_at), replica.placed_at)),

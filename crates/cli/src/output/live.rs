@@ -5,6 +5,7 @@
 
 use std::io::{IsTerminal, Write};
 
+use client::text::one_line;
 use rustix::termios::tcgetwinsize;
 use unicode_width::UnicodeWidthChar;
 
@@ -26,7 +27,8 @@ impl Live {
         let size = tcgetwinsize(std::io::stdout()).ok().filter(|size| size.ws_row > 0 && size.ws_col > 0);
         let (rows, columns) =
             size.map_or((24, 80), |size| (usize::from(size.ws_row), usize::from(size.ws_col)));
-        let lines = fit(lines, rows, columns);
+        let lines: Vec<String> = lines.iter().map(|line| one_line(line)).collect();
+        let lines = fit(&lines, rows, columns);
         let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
         self.write(&text);
         self.height = lines.len();

@@ -5,6 +5,7 @@
 
 use std::{error::Error, fmt};
 
+use client::text::one_line;
 use owo_colors::{AnsiColors, OwoColorize};
 use serde_json::{Map, Value};
 use tracing::{
@@ -91,14 +92,14 @@ fn text(head: Option<(String, Level, Option<AnsiColors>)>, target: &str, fields:
             format!("{} {} ", time.dimmed(), format_args!("{level:>5}").color(colour))
         }
     };
-    line.push_str(&format!("{target}: {}", escape_control(&fields.message)));
+    line.push_str(&format!("{target}: {}", one_line(&fields.message)));
     for (name, value) in &fields.others {
         let value = match value {
             Value::String(text) if is_word(text) => text.clone(),
             // JSON escapes quotes and line breaks.
             other => other.to_string(),
         };
-        line.push_str(&format!(" {name}={value}"));
+        line.push_str(&format!(" {name}={}", one_line(&value)));
     }
     line
 }
@@ -116,18 +117,12 @@ fn json(time: Option<String>, level: Level, target: &str, fields: Fields) -> Str
     for (name, value) in fields.others {
         line.entry(name).or_insert(value);
     }
-    Value::Object(line).to_string()
+    one_line(&Value::Object(line).to_string())
 }
 
 fn is_word(text: &str) -> bool {
     !text.is_empty()
         && text.chars().all(|char| !char.is_whitespace() && !char.is_control() && !"\"=".contains(char))
-}
-
-fn escape_control(text: &str) -> String {
-    let escaped =
-        |char: char| if char.is_control() { char.escape_default().to_string() } else { char.into() };
-    text.chars().map(escaped).collect()
 }
 
 /// The message and the fields of an event.
@@ -198,6 +193,17 @@ mod tests {
         let expected = r#"2026-12-21T10:00:00Z  INFO agent: two\nlines replicas=3 node=host-1 error="no \"route\"\nto host" level="of another""#;
         assert_eq!(text(head, "agent", &fields()), expected);
         assert!(text(None, "agent", &fields()).starts_with("agent: two"));
+    }
+
+    #[test]
+    fn escapes_control_characters_that_json_allows() {
+        let odd = "\x1b\x7f\u{9b}\u{202e}";
+        let fields = || Fields { message: odd.to_owned(), others: vec![("user".to_owned(), odd.into())] };
+        let json = json(None, Level::WARN, "agent", fields());
+        assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON")["user"], odd);
+        for line in [text(None, "agent", &fields()), json] {
+            assert_eq!(line.matches(r"\u001b\u007f\u009b\u202e").count(), 2, "{line}");
+        }
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! Output for users and programs: tables, JSON, YAML, progress and logs.
 //!
 //! Pure functions in the submodules create the text, with colours. The functions in this file write it. They remove the
-//! colours in pipes, on dumb terminals, and as `NO_COLOR`, `CLICOLOR` and `CLICOLOR_FORCE` specify.
+//! colours in pipes, on dumb terminals, and as `NO_COLOR`, `CLICOLOR` and `CLICOLOR_FORCE` specify. They
+//! escape other control characters: see [`terminal`].
 //!
 //! Start at [`print`], [`say`] and [`eprint`], through which all output goes, and at `format` for the option `-o`.
 
@@ -22,6 +23,7 @@ pub mod progress;
 pub mod table;
 pub mod tables;
 pub mod template;
+pub mod terminal;
 pub mod transfer;
 
 use std::{
@@ -32,6 +34,7 @@ use std::{
 use anstream::AutoStream;
 
 use crate::exit::Failure;
+use terminal::harmless;
 
 /// Set by `--quiet`, once at the start.
 static QUIET: AtomicBool = AtomicBool::new(false);
@@ -47,10 +50,10 @@ pub fn is_quiet() -> bool {
 
 /// Prints the result of a command. If the reader has closed the pipe, the command ends.
 pub fn print(text: &str) -> Result<(), Failure> {
-    write_raw(anstream::stdout().lock(), text.as_bytes())
+    write_raw(anstream::stdout().lock(), harmless(text).as_bytes())
 }
 
-/// Prints bytes without removing colours, such as log lines of containers.
+/// Prints bytes unchanged, such as log lines of containers.
 pub fn print_raw(bytes: &[u8]) -> Result<(), Failure> {
     write_raw(std::io::stdout().lock(), bytes)
 }
@@ -69,7 +72,7 @@ pub fn say(line: impl std::fmt::Display) {
         return;
     }
     let mut out = anstream::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    let _ = writeln!(out, "{}", harmless(&line.to_string())).and_then(|()| out.flush());
 }
 
 /// Prints a note on standard error. The text contains its own line breaks.
@@ -82,7 +85,7 @@ pub fn eprint(text: &str) {
 /// Prints an error, a warning or a prompt on standard error, also with `--quiet`.
 pub fn report(text: &str) {
     let mut out = anstream::stderr().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    let _ = out.write_all(harmless(text).as_bytes()).and_then(|()| out.flush());
 }
 
 /// Whether colours are printed on standard output.

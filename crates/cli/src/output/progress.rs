@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use client::text::one_line;
 use model::{Millis, waiting::roughly};
 use owo_colors::OwoColorize;
 
@@ -64,7 +65,7 @@ impl Progress {
         if self.live.is_some() {
             self.draw();
         } else if self.printed.entry(name.to_owned()).or_default().should_print(step, Instant::now()) {
-            say(format_args!("{name}: {}", step.text()));
+            say(one_line(&format!("{name}: {}", step.text())));
         }
     }
 
@@ -100,7 +101,7 @@ impl Progress {
             live.clear();
         }
         let mark = if good { "✓".green().to_string() } else { "✗".red().to_string() };
-        let line = format!("{mark} {name} {text}");
+        let line = format!("{mark} {name} {}", one_line(text));
         // Failures are errors, which are never omitted.
         if is_quiet() && !good {
             report(&format!("{line}\n"))

@@ -73,9 +73,9 @@ impl fmt::Display for Table {
     }
 }
 
-/// Replaces line breaks, so that each row remains a line.
+/// Replaces line breaks, so that each row remains a line. Escapes are added before the widths are measured.
 fn on_one_line(cell: &str) -> String {
-    cell.replace(['\n', '\r', '\t'], " ")
+    client::text::one_line(&cell.replace(['\n', '\r', '\t'], " "))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use client::{
     display::or_dash,
     query::{self, StatusQuery},
     status::EventView,
+    text::lines,
     views::{self, to_json},
     watch::StatusWatch,
 };
@@ -73,7 +74,8 @@ fn unseen<'a>(shown: &[EventView], newest: &'a [EventView]) -> &'a [EventView] {
 
 /// Formats an event as a line. While watching there are no table columns, because the width of later events is unknown.
 fn line(event: &EventView, clock: &Clock, output: &Output) -> String {
-    let text = || format!("{}  {}  {}\n", clock.time(event.at), or_dash(event.service.as_ref()), event.what);
+    let text =
+        || lines([format!("{}  {}  {}", clock.time(event.at), or_dash(event.service.as_ref()), event.what)]);
     output.stream_item(&views::event(event)).unwrap_or_else(text)
 }
 

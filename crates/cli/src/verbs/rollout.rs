@@ -119,7 +119,7 @@ async fn status(
         Some((Code::Done, _)) if !wait::surplus(&found, &answer.nodes).is_empty() => {
             (Code::Unfinished, String::new())
         }
-        Some((code, text)) => (code, format!("{key} {text}\n")),
+        Some((code, text)) => (code, lines([format!("{key} {text}")])),
         None => (Code::Unfinished, String::new()),
     };
     let now = format!("{key}: {}\n", wait::current_step(&found).headline);

@@ -133,7 +133,7 @@ fn warnings(answer: &ClusterStatus) -> String {
         messages
             .extend(ready.filter_map(|observed| Some((&service.service.key, observed.message.as_ref()?))));
     }
-    messages.into_iter().map(|(service, message)| format!("warning: {service}: {message}\n")).collect()
+    lines(messages.into_iter().map(|(service, message)| format!("warning: {service}: {message}")))
 }
 
 struct Follower {

@@ -1,4 +1,4 @@
-//! Hidden input on a terminal.
+//! Terminals: hidden input, and control characters in the output.
 
 use std::{
     fs::File,
@@ -9,9 +9,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use model::{Event, EventKind, RolloutPhase, Service, Timestamp};
 use rustix::termios::{LocalModes, tcgetattr};
 
-use crate::command;
+use crate::{
+    command, ended,
+    server::{Fake, Script, service},
+};
 
 const SOON: Duration = Duration::from_secs(30);
 const TOKEN: &str = "wharf_access_0000000000001_0000000000003_\
@@ -99,4 +103,38 @@ fn ctrl_c_at_a_hidden_input_restores_the_terminal() {
     let (status, shown) = Prompt::open().answer("wharf_acc\x03");
     assert_eq!(status.signal(), Some(rustix::process::Signal::INT.as_raw()), "{shown}");
     assert!(!shown.contains("wharf_acc") && !shown.contains("error"), "{shown}");
+}
+
+#[test]
+fn control_characters_from_the_cluster_are_shown_as_text_and_kept_in_json() {
+    const TEXT: &str = "\x1b]0;title\x07\x1b[31;8m\u{9b}2J\u{202e}\r\nforged";
+    let reason = TEXT.to_owned();
+    let found = service("default", RolloutPhase::Paused { reason: reason.clone(), at: Timestamp(95_000) });
+    let key = Service::try_from(found.service.clone().expect("a service")).expect("a service").key;
+    let event =
+        Event { at: Timestamp(95_000), service: Some(key), kind: EventKind::Applied { change: reason } };
+    let server =
+        Fake::start(Script { services: vec![found], events: vec![(&event).into()], ..Script::default() });
+    let run = |line: &str| {
+        let args: Vec<&str> = line.split(' ').collect();
+        let ended =
+            ended(command(&server.socket(), &args).env("CLICOLOR_FORCE", "1").output().expect("it runs"));
+        ended.stdout + &ended.stderr
+    };
+    for line in [
+        "events",
+        "events -o name",
+        "events -o yaml",
+        "describe web",
+        "rollout status web",
+        "rollout status web --wait",
+    ] {
+        let shown = run(line);
+        assert!(shown.contains(r"\u001b]0;title\u0007\u001b[31;8m\u009b2J\u202e"), "{line}: {shown:?}");
+        assert!(!shown.contains(['\x07', '\r']) && !shown.contains("\nforged"), "{line}: {shown:?}");
+    }
+    let json = run("events -o json");
+    let events: serde_json::Value = serde_json::from_str(&json).expect("JSON");
+    let kept = events[0].as_object().expect("an event").values().any(|value| value == TEXT);
+    assert!(kept && json.is_ascii(), "{json:?}");
 }

@@ -58,8 +58,9 @@ pub async fn run(
     if listing.kind == Kind::Nodes && !listing.options.output().is_data() {
         let isolated =
             listing.nodes(&answer).into_iter().filter_map(|node| Some((node, node.isolated.as_ref()?)));
-        isolated
-            .for_each(|(node, reason)| eprint(&format!("{} has a network problem: {reason}\n", node.name())));
+        isolated.for_each(|(node, reason)| {
+            eprint(&client::text::lines([format!("{} has a network problem: {reason}", node.name())]))
+        });
     }
     if matches!(listing.kind, Kind::All | Kind::Services) && listing.options.prints_tables() {
         listing.services(&answer).for_each(|found| eprint(&notices::failed_revision(found)));
