@@ -1,5 +1,9 @@
 //! Hints for fields and words of Kubernetes, Compose, Swarm and Nomad: how to write the same in a manifest of wharf.
+//!
+//! A hint about a restriction names its equivalent, or says that it is lost.
 
+use crate::compose::ONE_ADDRESS;
+use crate::path::Path;
 use crate::suggest;
 
 /// Returns the hint for a field that the record does not have.
@@ -15,6 +19,25 @@ pub(crate) fn for_unknown(record: &str, key: &str, known: &[&str]) -> String {
     }
     let known: Vec<String> = known.iter().map(|name| format!("`{name}`")).collect();
     format!("it can have {}", known.join(", "))
+}
+
+/// Corrects general advice that would allow more callers if it were followed in `allowFrom`.
+pub(crate) fn with_consequence(path: &Path, help: String) -> String {
+    let path = path.to_string();
+    let Some(inside) = path.strip_prefix("spec.allowFrom") else { return help };
+    match help.strip_suffix(", or remove the line") {
+        Some(_) if inside.is_empty() => {
+            "write a list of rules, or `[]` for nobody; without the line, everybody may be allowed".to_owned()
+        }
+        Some(fix) if inside.ends_with(".ports") => {
+            format!("{fix}; without the line, the rule allows all ports")
+        }
+        None if inside.is_empty() && help == "write `[none]`" => "write `[]` to allow nobody".to_owned(),
+        None if help.starts_with("keep only one of") => {
+            format!("{help}; a service of another namespace is `service: shop/web`")
+        }
+        Some(_) | None => help,
+    }
 }
 
 /// Returns the hint for a record that is written as a single value or a list.
@@ -41,7 +64,7 @@ const WORDS: [(&str, &str); 8] = [
 
 const NOT_A_MAP: [(&str, &str); 19] = [
     ("Restart", "write `restart: { policy: always }`"),
-    ("Port", "write `- { name: http, port: 8080, publish: 80 }`"),
+    ("Port", "write `- { name: http, port: 8080 }`, with `publish: 80` to open it on every node"),
     ("Mount", "write `- { target: /data, hostPath: { path: /srv/data } }`"),
     ("Tmpfs", "write `tmpfs: { size: 64Mi }`"),
     ("HostPath", "write `hostPath: { path: /srv/data }`"),
@@ -61,6 +84,9 @@ const NOT_A_MAP: [(&str, &str); 19] = [
     ("Capabilities", "write `capabilities: { add: [NET_RAW], drop: [ALL] }`"),
 ];
 
+const ENV_FILE: &str =
+    "declare a secret with `envFile: .env`, and use its values in `env`: `NAME: { secret: app, key: NAME }`";
+
 /// The records that a hint applies to (all if empty), the name of the field, and the hint.
 const HINTS: &[(&str, &str, &str)] = &[
     // Documents of other systems.
@@ -76,7 +102,11 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Config Secret", "spec", "the values stand in `data`, or a single one in `value`"),
     ("Config Secret", "stringData", "write it as `data`: values are text as it is"),
     ("Config Secret", "binaryData", "write `data: { name: { base64: ... } }`"),
-    ("Config Secret", "immutable", "remove it: each change creates a new version, and revisions keep theirs"),
+    (
+        "Config Secret",
+        "immutable",
+        "wharf cannot forbid changes; each one creates a new version, and revisions keep theirs",
+    ),
     ("Config Secret", "type", "remove it: all secrets are of one type"),
     ("Config Secret", "file", "write `value: { file: ... }`"),
     // Fields of the replica in the wrong place.
@@ -125,6 +155,11 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Port", "targetPort", "it is called `port`; the node's port is `publish`"),
     ("Port", "hostPort", "it is called `publish`, and is balanced over all ready replicas"),
     ("Port", "nodePort", "it is called `publish`"),
+    ("Port", "hostIP", ONE_ADDRESS),
+    ("Port", "host_ip", ONE_ADDRESS),
+    ("Port", "address", ONE_ADDRESS),
+    ("Service", "externalIPs", ONE_ADDRESS),
+    ("Service", "loadBalancerSourceRanges", "write `allowFrom: [{ addresses: 192.168.7.0/24 }]`"),
     ("Resources", "limits", "`cpu`, `memory` and `pids` stand in `resources` itself; they limit and reserve"),
     (
         "Resources",
@@ -132,7 +167,16 @@ const HINTS: &[(&str, &str, &str)] = &[
         "`cpu`, `memory` and `pids` stand in `resources` itself; they limit and reserve",
     ),
     ("Resources", "ephemeral-storage", "it is called `ephemeralStorage`"),
-    ("", "securityContext", "its parts are called `user`, `capabilities` and `readOnlyRootfs`"),
+    (
+        "",
+        "securityContext",
+        "its parts are called `user`, `capabilities`, `readOnlyRootfs` and `noNewPrivileges`; wharf has no profiles for seccomp, AppArmor or SELinux but its own filter",
+    ),
+    (
+        "",
+        "security_opt",
+        "`noNewPrivileges` and a seccomp filter are the default; wharf has no other profiles",
+    ),
     ("", "volumeMounts", "mounts are said whole in `mounts`: a `target` and a `hostPath` or `tmpfs`"),
     ("", "imagePullPolicy", "remove it: an image is resolved to its digest when the manifest is applied"),
     ("", "envFrom", "name each variable in `env`: `NAME: { config: settings, key: name }`"),
@@ -141,6 +185,11 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("EnvSource", "configMapKeyRef", "write `NAME: { config: settings, key: name }`"),
     ("EnvSource Mount", "name", "write `secret: db` or `config: settings`"),
     ("Mount", "configMap", "write `config: settings`"),
+    (
+        "Mount",
+        "subPath",
+        "write `key: NAME` for one value of a config or secret; a volume is always mounted whole",
+    ),
     ("Mount", "defaultMode", "it is called `mode`"),
     ("", "lifecycle", "there are no hooks: handle the stop signal in the program, within `stopGrace`"),
     ("", "nodeSelector", "write `placement: { nodes: { disk: ssd } }`"),
@@ -163,19 +212,31 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Service", "constraint", "write `placement: { nodes: { disk: ssd } }`"),
     ("Service", "spread", "it belongs to `placement`: `placement: { spread: zone }`"),
     ("", "environment", "it is called `env`, and is a map: `env: { NAME: value }`"),
-    ("", "env_file", "write the variables out in `env`"),
+    ("Config Secret", "env_file", "it is called `envFile`"),
+    ("", "env_file", ENV_FILE),
+    ("", "envFile", ENV_FILE),
     ("", "volumes", "it is called `mounts`: `- { target: /data, hostPath: { path: /srv/data } }`"),
     ("", "entrypoint", "it is called `command`, and is a list; what Compose calls `command` is `args`"),
-    ("", "deploy", "`replicas`, `update`, `restart` and `resources` stand in `spec` itself"),
+    ("", "deploy", "`replicas`, `update`, `restart`, `resources` and `placement` stand in `spec` itself"),
     ("", "healthcheck", "it is called `health`, with `startup`, `readiness` and `liveness` probes"),
     ("", "working_dir", "it is called `workingDir`"),
+    ("Mount HostPath Nfs", "read_only", "it is called `readOnly`"),
     ("", "read_only", "it is called `readOnlyRootfs`"),
     ("", "cap_add", "write `capabilities: { add: [...] }`"),
     ("", "cap_drop", "write `capabilities: { drop: [...] }`"),
     ("", "stop_grace_period", "it is called `stopGrace`"),
     ("", "build", "wharf runs images and does not build them; load one with `wharf image load`"),
     ("", "depends_on", "it is called `dependsOn`, a list in `spec`: `dependsOn: [db]`"),
-    ("", "networks", "remove it: every replica has an address of its own"),
+    (
+        "",
+        "networks",
+        "all services are in one network; to keep others out, list the callers: `allowFrom: [{ service: web }]`",
+    ),
+    (
+        "",
+        "network_mode",
+        "every replica has a network of its own; `allowFrom: []` refuses callers, and wharf cannot forbid outgoing connections",
+    ),
     ("", "container_name", "remove it: replicas are named after the service and their slot"),
     ("", "privileged", "no container has all rights; add what it needs to `capabilities`"),
     ("", "logging", "remove it: logs are kept on the node; see `wharf logs`"),
@@ -205,7 +266,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Mount", "mountPath", "it is called `target`"),
     ("Nfs", "addr", "it is called `server`"),
     ("Nfs", "device", "it is called `path`"),
-    ("Nfs", "o", "remove it: nodes choose the mount options"),
-    ("Nfs", "options", "remove it: nodes choose the mount options"),
-    ("Nfs", "mountOptions", "remove it: nodes choose the mount options"),
+    ("Nfs", "o", "nodes choose the mount options; `ro` is `readOnly: true`"),
+    ("Nfs", "options", "nodes choose the mount options; `ro` is `readOnly: true`"),
+    ("Nfs", "mountOptions", "nodes choose the mount options; `ro` is `readOnly: true`"),
 ];

@@ -20,7 +20,7 @@ use crate::manual::Manual;
 use crate::reader::Reader;
 use crate::shape::{Defs, Form, Shape, SizeBudget, wrong_kind};
 use crate::tree::{Kind, Node, Scalar, Value};
-use crate::{hints, suggest};
+use crate::{compose, hints, suggest};
 use fix::{kind_fix, look_alike_fix};
 
 /// Why a scalar is not a valid value of a leaf.
@@ -183,6 +183,7 @@ where
     type Value = N;
 
     fn read(&self, node: &Node, reader: &mut Reader) -> Option<N> {
+        let path = reader.path().clone();
         read_scalar(node, &self.expected(), reader, |scalar| match scalar.kind() {
             Kind::Int => {
                 let value = number(&scalar.text).and_then(|value| N::try_from(value).ok());
@@ -194,13 +195,7 @@ where
                 }
                 _ => Invalid::Value,
             }),
-            // A port with its address or protocol.
-            Kind::Text => Err(match in_notation(&scalar.text).and_then(|value| N::try_from(value).ok()) {
-                Some(value) if (self.min..=self.max).contains(&value) => {
-                    Invalid::Fix(format!("write `{value}`"))
-                }
-                _ => Invalid::Kind,
-            }),
+            Kind::Text => Err(compose::port_number(&path, &scalar.text).map_or(Invalid::Kind, Invalid::Fix)),
             Kind::Null | Kind::Bool(_) => Err(Invalid::Kind),
         })
     }
@@ -221,12 +216,6 @@ where
     fn describe(&self, _manual: &mut Manual) -> String {
         self.expected()
     }
-}
-
-/// Returns the port in a text such as `127.0.0.1:80` or `80/tcp`.
-fn in_notation(text: &str) -> Option<u64> {
-    let number = text.rsplit(':').next()?.split('/').next()?;
-    number.parse().ok().filter(|_| number.len() < text.len())
 }
 
 impl<N: fmt::Display> Int<N> {

@@ -106,7 +106,7 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
             ));
         }
         Written { read_only: Some(_), host_path: Some(_), .. } => {
-            let fix = "write `hostPath: { path: /srv/data, readOnly: false }`";
+            let fix = "write `hostPath: { path: /srv/data, readOnly: true }`, or `false` to allow writes";
             return Some(("has `readOnly`, which belongs to `hostPath`".to_owned(), fix));
         }
         Written { read_only: Some(_), nfs: Some(_), .. } => {
