@@ -16,10 +16,14 @@ pub(crate) fn look_alike(c: char) -> Option<LookAlike> {
         '\u{a0}' | '\u{202f}' | '\u{2007}' => ("no-break space", Some(' ')),
         '\u{1680}' | '\u{2000}'..='\u{200a}' | '\u{205f}' => ("typographic space", Some(' ')),
         '\u{3000}' => ("full-width space", Some(' ')),
+        '\u{85}' | '\u{2028}' | '\u{2029}' => ("line separator", Some(' ')),
+        '\u{2800}' | '\u{3164}' | '\u{ffa0}' => ("blank character", Some(' ')),
         '\u{feff}' => ("byte-order mark", None),
-        '\u{200b}'..='\u{200d}' | '\u{2060}' => ("zero-width character", None),
+        '\u{200b}'..='\u{200d}' | '\u{2060}'..='\u{2064}' | '\u{34f}' | '\u{180e}' => {
+            ("zero-width character", None)
+        }
         '\u{ad}' => ("soft hyphen", None),
-        '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
             ("mark of the writing direction", None)
         }
         '“' | '”' | '„' | '‟' | '«' | '»' | '″' => ("typographic quote", Some('"')),

@@ -118,6 +118,7 @@ pub fn parse_all_in(sources: &[Source<'_>], inputs: Inputs<'_>) -> Result<Manife
     for source in sources {
         let lines = Lines::of(source);
         let mut faults = read_source(source, &lines, &inputs, &mut all, &mut problems);
+        tree::hidden::explain(&lines.text, &mut faults);
         faults.sort_by_key(|fault| (fault.at.line, fault.at.column));
         // A text instead of a list or map often has many lines. The fault about its meaning names the fix.
         faults.dedup_by(|later, first| {

@@ -8,6 +8,7 @@
 //! [`MAX_NODES`] nodes after the expansion of aliases, and all aliases of a text add at most [`MAX_BYTES`] of text.
 //! Start reading at [`Builder::event`].
 
+pub(crate) mod hidden;
 mod input;
 mod node;
 pub(crate) mod pasted;
