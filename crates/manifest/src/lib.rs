@@ -34,6 +34,9 @@ mod reader;
 mod tree;
 mod variables;
 
+pub mod env_file;
+pub mod interpolation;
+
 mod declared;
 mod diff;
 mod manual;

@@ -24,6 +24,8 @@ pub(crate) struct ValueSetDocument {
     pub(crate) metadata: Metadata,
     pub(crate) value: Option<WrittenBytes>,
     pub(crate) data: Option<BTreeMap<String, WrittenBytes>>,
+    /// A path, relative to the manifest.
+    pub(crate) env_file: Option<String>,
 }
 
 /// A value in a manifest, or the file that contains it.
@@ -41,7 +43,7 @@ impl ValueSetDocument {
         let named = values.filter(|_| value.is_none());
         let data =
             named.map(|values| values.iter().map(|(key, value)| (key.clone(), bytes(value))).collect());
-        ValueSetDocument { api_version: ApiVersion::V1, kind, metadata, value, data }
+        ValueSetDocument { api_version: ApiVersion::V1, kind, metadata, value, data, env_file: None }
     }
 }
 
@@ -51,7 +53,7 @@ pub(crate) fn document(kind: ValueSetKind) -> &'static Record<ValueSetDocument> 
         make("Config", about, ValueSetKind::Config, OneOf(&[("Config", ValueSetKind::Config)]))
     });
     static SECRET: LazyLock<Record<ValueSetDocument>> = LazyLock::new(|| {
-        let about = "Like a config, but only `wharf secret get` shows its values, and only to administrators. Without `value` and `data`, the secret keeps the values that `wharf secret set` has stored.";
+        let about = "Like a config, but only `wharf secret get` shows its values, and only to administrators. Without `value`, `data` and `envFile`, the secret keeps the values that `wharf secret set` has stored.";
         make("Secret", about, ValueSetKind::Secret, OneOf(&[("Secret", ValueSetKind::Secret)]))
     });
     match kind {
@@ -80,6 +82,12 @@ fn make(
                 value: value(),
             },
             lens!(data),
+        )
+        .optional(
+            "envFile",
+            "A file such as `.env`, relative to the manifest. Each of its variables is a value, unless `data` has the same key.",
+            ENV_FILE,
+            lens!(env_file),
         );
     let base = ValueSetDocument { data: None, ..ValueSetDocument::new(kind, Metadata::base(), None) };
     Record::new(name, about, base, with_common(lens!(api_version), fields))
@@ -121,6 +129,8 @@ fn value() -> impl Shape<Value = WrittenBytes> {
 }
 
 const FILE: Leaf<String> = Leaf { expected: "the path of a file such as `nginx.conf`", ..TEXT };
+
+const ENV_FILE: Leaf<String> = Leaf { expected: "the path of a file such as `.env`", ..TEXT };
 
 const BASE64: Leaf<Vec<u8>> = Leaf {
     expected: "base64",

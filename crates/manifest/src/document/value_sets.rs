@@ -1,5 +1,7 @@
 //! Reading of configs and secrets.
 
+use std::collections::BTreeMap;
+
 use model::{
     Declaration, SecretBytes, ValueSetDeclaration, ValueSetKey, ValueSetKind, Values,
     value_set::{MAX_SET_BYTES, UNNAMED, is_key},
@@ -10,6 +12,7 @@ use crate::characters::corrected;
 use crate::check;
 use crate::describe::Metadata;
 use crate::describe::value_set::{ValueSetDocument, WrittenBytes, document};
+use crate::env_file::{self, EnvFile};
 use crate::leaf::SHOWN;
 use crate::path::Path;
 use crate::reader::{Fault, Reader};
@@ -26,12 +29,15 @@ pub(super) fn read(
 ) -> Option<Declaration> {
     let mut document = document(kind).read(tree, reader)?;
     resolve_namespace(tree, inputs.namespace, &mut document.metadata.namespace, reader);
-    let ValueSetDocument { metadata, value, data, .. } = document;
+    let ValueSetDocument { metadata, value, data, env_file, .. } = document;
+    let field = if data.is_some() { "data" } else { "envFile" };
+    let of_file = env_file.map(|file| read_env_file(&file, tree, inputs, reader, lines).unwrap_or_default());
+    let data = data.or_else(|| of_file.as_ref().map(|_| BTreeMap::new()));
     let values = match (value, data) {
         (Some(_), Some(_)) => {
-            let help = "give the single value a key in `data`, or remove `data`".to_owned();
-            let at = tree.at(&["data"]).unwrap_or(tree).key_place();
-            reader.fault_at(Path::of("data"), at, "there are both `value` and `data`".to_owned(), Some(help));
+            let help = format!("give the single value a key in `data`, or remove `{field}`");
+            let at = tree.at(&[field]).unwrap_or(tree).key_place();
+            reader.fault_at(Path::of(field), at, format!("there are both `value` and `{field}`"), Some(help));
             None
         }
         (Some(value), None) => {
@@ -44,7 +50,7 @@ pub(super) fn read(
                 let value = read_value(value, &format!("data.{key}"), node, inputs, reader, lines)?;
                 Some((key, value))
             };
-            Some(data.into_iter().filter_map(read).collect())
+            Some(of_file.into_iter().flatten().chain(data.into_iter().filter_map(read)).collect())
         }
         (None, None) => {
             if kind == ValueSetKind::Config && reader.faults.is_empty() {
@@ -55,12 +61,32 @@ pub(super) fn read(
         }
     };
     if let Some(Err(reason)) = values.as_ref().filter(|_| reader.faults.is_empty()).map(check::values) {
-        let at = tree.at(&["data"]).or(tree.at(&["value"])).unwrap_or(tree).key_place();
+        let at = tree.at(&[field]).or(tree.at(&["value"])).unwrap_or(tree).key_place();
         reader.fault(at, format!("the {} {reason}", kind.as_str()), None);
     }
     let Metadata { name, namespace, labels, annotations } = metadata;
     let key = ValueSetKey { kind, namespace, name };
     Some(Declaration::ValueSet(ValueSetDeclaration { key, labels, annotations, values, merge: false }))
+}
+
+/// Returns the variables of the file that `envFile` names.
+fn read_env_file(
+    file: &str,
+    tree: &Node,
+    inputs: &Inputs<'_>,
+    reader: &mut Reader,
+    lines: &Lines<'_>,
+) -> Option<Values> {
+    let (reason, help) = match (inputs.read_file)(lines.source_name, file) {
+        Ok(bytes) => match env_file::parse(bytes, inputs.variable).and_then(EnvFile::into_values) {
+            Ok(values) => return Some(values),
+            Err(error) => (error.to_string(), Some(error.help().to_owned())),
+        },
+        Err(reason) => (reason, None),
+    };
+    let message = format!("`envFile`: the file {file:?} cannot be read: {reason}");
+    reader.fault(tree.get("envFile").unwrap_or(tree).place(), message, help);
+    None
 }
 
 /// Returns the bytes of a value, which can be in another file.

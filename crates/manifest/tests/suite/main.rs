@@ -18,6 +18,7 @@ mod fuzz;
 mod generated;
 mod properties;
 
+mod env_files;
 mod manual;
 mod namespaces;
 mod schema;

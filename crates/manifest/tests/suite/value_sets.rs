@@ -4,10 +4,11 @@ use manifest::{DeclaredValues, Inputs, Source, TargetNamespace};
 use model::{Declaration, Name, SecretBytes, ValueSetDeclaration, ValueSetKind, value_set::MAX_SET_BYTES};
 use proptest::prelude::*;
 
-/// Parses a text. The only file that it can name is `nginx.conf`.
+/// Parses a text. It can name the files below.
 fn parse(text: &str) -> Result<Vec<ValueSetDeclaration>, String> {
     let read_file = |source: &str, path: &str| match (source, path) {
         ("shop/web.yaml", "nginx.conf") => Ok(b"worker_processes 1;\n".to_vec()),
+        ("shop/web.yaml", ".env") => Ok(b"A=1\r\nB=2\r\n".to_vec()),
         ("shop/web.yaml", "large") => Ok(vec![b'x'; MAX_SET_BYTES]),
         ("shop/web.yaml", "huge") => Ok(vec![b'x'; MAX_SET_BYTES + 1]),
         _ => Err("no such file".to_owned()),
@@ -38,6 +39,21 @@ fn values_are_text_bytes_or_the_content_of_a_file() {
     let expected: [(&str, &[u8]); 3] =
         [("logo", &[0, 255]), ("mode", b"on"), ("nginx.conf", b"worker_processes 1;\n")];
     assert_eq!(values, expected);
+}
+
+#[test]
+fn variables_of_an_env_file_are_values_that_data_overrides() {
+    let sets = parse(&document("Secret", "envFile: .env\ndata: { B: other }")).unwrap();
+    let expected = [("A".to_owned(), "1".into()), ("B".to_owned(), "other".into())];
+    assert_eq!(sets[0].values, Some(expected.into()));
+    for (content, expected) in [
+        ("envFile: none", "the file \"none\" cannot be read: no such file"),
+        ("envFile: nginx.conf", "cannot be read: line 1 is not `NAME=value`"),
+        ("envFile: .env\nvalue: x", "there are both `value` and `envFile`"),
+    ] {
+        let error = parse(&document("Config", content)).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
 }
 
 #[test]
