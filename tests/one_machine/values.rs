@@ -41,6 +41,7 @@ spec:
     GREETING: {config: app, key: greeting}
     PASSWORD: {secret: db}
     URL: {template: 'db://shop:${secret.db}@db/shop$$'}
+    ESCAPED: {template: '${config.app.app.conf | url}'}
   mounts:
     - {target: /etc/app, config: app}
     - {target: /run/secrets/db, secret: db}
@@ -137,12 +138,18 @@ fn services_follow_changes_of_their_configs_and_secrets() {
         sh(&cluster, "cat /etc/app/app.conf /etc/app/greeting /run/secrets/db"),
         format!("workers = 2\nhello{PASSWORD}")
     );
+    assert_eq!(sh(&cluster, "echo $ESCAPED"), "workers%20%3D%202%0A");
+    let warning = "the variable ESCAPED uses config app, key app.conf, which ends with a line break";
+    assert!(applied.stderr.contains(warning), "{applied:#?}");
     let modes = sh(&cluster, "busybox stat -c '%a %u %g' /run/secrets/db /run/greeting /etc/app/greeting");
     assert_eq!(modes, "400 1234 5678\n640 0 0\n444 1234 5678");
     assert_eq!(sh(&cluster, "echo x 2>/dev/null >/run/secrets/db || echo refused"), "refused");
 
     // A change is a rollout, and a rollback restores the earlier value.
-    let changed = cluster.wharf(&["config", "set", "app", "greeting=bye", "--wait"]);
+    let variables = cluster.folder().join(".env");
+    fs::write(&variables, "\u{feff}export greeting='bye'\r\n").expect("a file");
+    let changed =
+        cluster.wharf(&["config", "set", "app", "--env-file", variables.to_str().expect("UTF-8"), "--wait"]);
     assert_eq!(changed.code, 0, "{changed:#?}");
     assert!(changed.stdout.contains("config app changed\nservice box changed (revision 2)"), "{changed:#?}");
     assert_eq!(sh(&cluster, "echo $GREETING; cat /etc/app/app.conf"), "bye\nworkers = 2");

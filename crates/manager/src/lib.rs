@@ -26,6 +26,7 @@ mod own_ports;
 mod requests;
 mod running;
 mod value_sets;
+mod value_warnings;
 
 mod log;
 mod proposals;
@@ -69,6 +70,7 @@ pub use event::{
 use versioned::Versioned;
 
 pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
+pub use value_warnings::ValueWarning;
 pub use view::View;
 pub use volumes::explain_conflict;
 

@@ -20,6 +20,7 @@ use crate::{
     reads::LeaderReply,
     running,
     value_sets::{DeclaredSets, Scope, exceeded_limit},
+    value_warnings,
 };
 
 impl<C: Codec> Manager<C> {
@@ -317,6 +318,8 @@ fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
     let is_rolled_out = previous.as_ref().is_some_and(|known| running::replaces_replicas(known, &outcome));
     let target = current.as_ref().and_then(|current| before.revision(&service, current.revision));
     let earlier_failure = target.filter(|_| is_rolled_out).and_then(|known| running::failure(known)).cloned();
+    let value_warnings =
+        current.iter().flat_map(|current| value_warnings::of(&command.after, current)).collect();
     Applied::Service(AppliedService {
         service,
         outcome,
@@ -326,5 +329,6 @@ fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
         earlier_failure,
         current,
         namespace_rules,
+        value_warnings,
     })
 }

@@ -12,7 +12,7 @@ use std::{
 use model::{
     Content, ContentId, EnvValue, Mount, MountedValues, ObjectKey, ReplicaTemplate, ServiceKey, TextPart,
     TextTemplate, Timestamp, ValueRef, ValueSet, ValueSetDeclaration, ValueSetKey, ValueSetKind, Values,
-    value_set::{MAX_SET_BYTES, UNNAMED, size_of},
+    value_set::{MAX_SET_BYTES, UNNAMED, size_of, url_encoded},
 };
 use store::{Command, PutValueSet, State, ValueSets};
 
@@ -139,7 +139,7 @@ pub(crate) fn exceeded_limit(before: &ValueSets, after: &ValueSets) -> Option<Va
         let total = sizes.values().sum::<usize>();
         let is_full = total > ValueSets::MAX_BYTES_PER_KIND && total > bytes_of(before).values().sum();
         let (largest, bytes) = sizes.into_iter().filter(|_| is_full).max_by_key(|(_, bytes)| *bytes)?;
-        Some(ValueError::Full { largest, bytes })
+        Some(ValueError::Full { kind, largest: Some((largest, bytes)) })
     })
 }
 
@@ -159,6 +159,8 @@ enum Expected {
     /// One text, for an environment variable.
     Text,
     OneValue,
+    /// One value, which is inserted with escapes.
+    UrlEncoded,
     /// One value or all values, for a mount.
     Any,
 }
@@ -226,6 +228,7 @@ impl Resolver<'_> {
         let sizes = template.0.iter_mut().map(|part| match part {
             TextPart::Text(text) => text.len(),
             TextPart::Value(used) => self.resolve(used, expected),
+            TextPart::UrlEncoded(used) => self.resolve(used, Expected::UrlEncoded),
         });
         let bytes = sizes.sum::<usize>();
         if bytes > limit {
@@ -280,6 +283,10 @@ fn used_bytes(
         (Some(value), _) => {
             let is_text = std::str::from_utf8(&value.0).is_ok_and(|text| !text.contains('\0'));
             match expected {
+                Expected::Text | Expected::UrlEncoded if !is_text && value.0.starts_with(&[0xff, 0xfe]) => {
+                    Err(ValueError::Utf16 { service, set })
+                }
+                Expected::UrlEncoded => Ok(url_encoded(&value.0).len()),
                 Expected::Text if !is_text => Err(ValueError::NotText { service, set }),
                 Expected::Text | Expected::OneValue | Expected::Any => Ok(value.0.len()),
             }
@@ -326,7 +333,10 @@ mod tests {
             assert_eq!(error_of(PutValueSet { content, ..put(kind, name, half) }), None);
         }
         let more = PutValueSet { content: ContentId(3), ..put(ValueSetKind::Config, "c", 1) };
-        let error = error_of(more).expect("too many bytes").to_string();
+        let mut refusal = RequestError::Values(vec![error_of(more).expect("too many bytes")]);
+        let error = refusal.to_string();
+        refusal.hide_names(|namespace| namespace.as_str() != "shop");
+        assert!(refusal.to_string().ends_with("one of another namespace has most"), "{refusal}");
         assert!(error.starts_with("all configs together would exceed 64 MiB"), "{error}");
         assert!(error.ends_with("config shop/b has most, with 32768 KiB"), "{error}");
         let less = PutValueSet { content: ContentId(4), ..put(ValueSetKind::Config, "a", half - 1) };

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Bytes, Digest, EnvValue, FeatureLevel, Health, MilliCpu, MountedValues, Name, ValueRef};
+use crate::{
+    Bytes, Digest, EnvValue, FeatureLevel, Health, MilliCpu, MountedValues, Name, TextPart, ValueRef,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerSpec {
@@ -81,6 +83,7 @@ impl ContainerSpec {
             (!no_new_privileges, FeatureLevel::NO_NEW_PRIVILEGES),
             (health.ignore_image, FeatureLevel::HEALTH_NONE),
             (has_values, FeatureLevel::VALUE_SETS),
+            (self.has_url_encoding(), FeatureLevel::URL_ENCODING),
             (self.volumes().next().is_some(), FeatureLevel::VOLUMES),
             (self.has_nfs(), FeatureLevel::NFS),
         ];
@@ -97,6 +100,20 @@ impl ContainerSpec {
 
     pub fn has_nfs(&self) -> bool {
         self.mounts.iter().any(|mount| matches!(mount, Mount::Nfs { .. }))
+    }
+
+    fn has_url_encoding(&self) -> bool {
+        let env = self.env.values().filter_map(|value| match value {
+            EnvValue::Template(template) => Some(template),
+            EnvValue::Text(_) => None,
+        });
+        let mounted = self.mounts.iter().filter_map(|mount| match mount.values()? {
+            MountedValues::Template(template) => Some(template),
+            MountedValues::Set(_) => None,
+        });
+        env.chain(mounted)
+            .flat_map(|template| &template.0)
+            .any(|part| matches!(part, TextPart::UrlEncoded(_)))
     }
 
     /// Iterates over the configs and secrets that the container uses. One can occur several times.

@@ -35,7 +35,7 @@ impl FeatureLevel {
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
         "stored virtual addresses, `dualStack`",
         "copies of volumes that nodes report, moves of unused volumes, backups without a stop",
-        "`preferLocal`",
+        "`preferLocal`, `| url` in templates",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -74,6 +74,7 @@ impl FeatureLevel {
     pub const COPY_REPORTS: FeatureLevel = FeatureLevel(15);
     /// Only agents need this level. They freeze a replica for a backup instead of stopping it.
     pub const FROZEN_BACKUPS: FeatureLevel = FeatureLevel(15);
+    pub const URL_ENCODING: FeatureLevel = FeatureLevel(16);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
 use crate::{ContentId, Name, Timestamp, Version, id::qualified, quantity::debug_as_display};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -137,6 +139,14 @@ pub struct TextTemplate(pub Vec<TextPart>);
 pub enum TextPart {
     Text(String),
     Value(ValueRef),
+    /// A value that is inserted as [`url_encoded`] returns it.
+    UrlEncoded(ValueRef),
+}
+
+/// Escapes a value for any part of a URL. Only the unreserved characters of RFC 3986, section 2.3, remain.
+pub fn url_encoded(value: &[u8]) -> String {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    percent_encode(value, RESERVED).to_string()
 }
 
 impl TextTemplate {
@@ -147,14 +157,14 @@ impl TextTemplate {
 
 fn value_refs(parts: &[TextPart]) -> impl Iterator<Item = &ValueRef> {
     parts.iter().filter_map(|part| match part {
-        TextPart::Value(value) => Some(value),
+        TextPart::Value(value) | TextPart::UrlEncoded(value) => Some(value),
         TextPart::Text(_) => None,
     })
 }
 
 fn value_refs_mut(parts: &mut [TextPart]) -> impl Iterator<Item = &mut ValueRef> {
     parts.iter_mut().filter_map(|part| match part {
-        TextPart::Value(value) => Some(value),
+        TextPart::Value(value) | TextPart::UrlEncoded(value) => Some(value),
         TextPart::Text(_) => None,
     })
 }
@@ -227,6 +237,11 @@ mod tests {
         for bad in ["", ".", "..", "a/b", "a b", "ü", "a\n", &"x".repeat(254)] {
             assert!(!is_key(bad), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn url_encoding_keeps_only_unreserved_characters() {
+        assert_eq!(url_encoded("aZ9-._~@:/ +%ü".as_bytes()), "aZ9-._~%40%3A%2F%20%2B%25%C3%BC");
     }
 
     #[test]

@@ -77,9 +77,12 @@ impl From<&TextTemplate> for v1::TextTemplate {
     fn from(template: &TextTemplate) -> Self {
         let part = |part: &TextPart| match part {
             TextPart::Text(text) => part::Part::Text(text.clone()),
-            TextPart::Value(value) => part::Part::Value(value.into()),
+            TextPart::Value(value) | TextPart::UrlEncoded(value) => part::Part::Value(value.into()),
         };
-        let parts = template.0.iter().map(|of| v1::text_template::Part { part: Some(part(of)) });
+        let parts = template.0.iter().map(|of| v1::text_template::Part {
+            part: Some(part(of)),
+            url_encoded: matches!(of, TextPart::UrlEncoded(_)),
+        });
         v1::TextTemplate { parts: parts.collect() }
     }
 }
@@ -89,6 +92,7 @@ impl TryFrom<v1::text_template::Part> for TextPart {
     fn try_from(wire: v1::text_template::Part) -> Result<Self, DecodeError> {
         Ok(match field::kind(wire.part, "part")? {
             part::Part::Text(text) => TextPart::Text(text),
+            part::Part::Value(value) if wire.url_encoded => TextPart::UrlEncoded(value.try_into()?),
             part::Part::Value(value) => TextPart::Value(value.try_into()?),
         })
     }

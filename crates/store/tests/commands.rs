@@ -193,7 +193,7 @@ fn rejects_ports_that_another_service_publishes() {
     let mut state = State::default();
     let taken = |port, by| {
         let (service, protocol) = (key(if by == "web" { "api" } else { "web" }), Protocol::Tcp);
-        Err(Rejected::PortTaken { service, protocol, port, by: key(by) })
+        Err(Rejected::PortTaken { service, protocol, port, by: Some(key(by)) })
     };
     state.apply_spec("web", spec(1, 1, &[80, 443])).unwrap();
     assert_eq!(state.apply_spec("api", spec(1, 1, &[443])), taken(443, "web"));

@@ -12,7 +12,8 @@ use std::{
 use image::{Prepared, User};
 use model::{
     Assignment, ContainerSpec, EnvValue, Mount, MountedValues, ReplicaId, TextPart, TextTemplate, ValueRef,
-    ValueSetKind, Values, value_set::UNNAMED,
+    ValueSetKind, Values,
+    value_set::{UNNAMED, url_encoded},
 };
 
 use super::{
@@ -102,16 +103,21 @@ impl Host {
         for part in &template.0 {
             match part {
                 TextPart::Text(literal) => text.extend_from_slice(literal.as_bytes()),
-                TextPart::Value(used) => match self.values_of(used)? {
-                    SetValues::One(value) => text.extend_from_slice(&value),
-                    SetValues::All(all) => match all.into_values().collect::<Vec<_>>().as_slice() {
-                        [only] => text.extend_from_slice(&only.0),
-                        _ => return Err(missing(used)),
-                    },
-                },
+                TextPart::Value(used) => text.extend(self.only_value(used)?),
+                TextPart::UrlEncoded(used) => text.extend(url_encoded(&self.only_value(used)?).bytes()),
             }
         }
         Ok(text)
+    }
+
+    fn only_value(&self, used: &ValueRef) -> Result<Vec<u8>, ValueError> {
+        match self.values_of(used)? {
+            SetValues::One(value) => Ok(value),
+            SetValues::All(all) => match all.into_values().collect::<Vec<_>>().as_slice() {
+                [only] => Ok(only.0.to_vec()),
+                _ => Err(missing(used)),
+            },
+        }
     }
 
     fn values_of(&self, used: &ValueRef) -> Result<SetValues, ValueError> {

@@ -46,6 +46,7 @@ single line is removed. Other values of an existing config or secret remain.
 Examples:
   wharf secret set db-password < password.txt
   wharf secret set db --key password        ask for the value on the terminal
+  wharf secret set app --env-file .env      a value for each variable
   wharf config set nginx --file nginx.conf  the key is the name of the file
   wharf config set app MODE=fast TZ=UTC --wait"
 )]
@@ -59,8 +60,11 @@ pub struct SetValues {
     /// Read a value from a file. By default, the key is the name of the file
     #[arg(short, long = "file", value_name = "[KEY=]FILE", value_parser = read_file)]
     pub files: Vec<(String, PathBuf)>,
+    /// Read a value from each line NAME=VALUE of a file, by the rules of Docker Compose
+    #[arg(long = "env-file", alias = "from-env-file", value_name = "FILE")]
+    pub env_files: Vec<PathBuf>,
     /// Key of the value on standard input
-    #[arg(short, long, value_name = "KEY", conflicts_with_all = ["texts", "files"], value_parser = read_key)]
+    #[arg(short, long, value_name = "KEY", conflicts_with_all = ["texts", "files", "env_files"], value_parser = read_key)]
     pub key: Option<String>,
     #[command(flatten)]
     pub waiting: Waiting,

@@ -4,7 +4,7 @@ mod plan;
 
 use std::fmt::Display;
 
-use client::{Client, query, status::decoded};
+use client::{Client, query, status::decoded, text::one_line};
 use manifest::Manifests;
 use model::{
     Amendment, Declaration, Generation, RevisionNumber, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
@@ -32,7 +32,7 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     if args.dry_run {
         let plan = plan(client, manifests, &mut None).await?;
         say(plan.describe(Detail::Fields)?.trim_end());
-        plan.warn_of_port_obstacles()?;
+        plan.print_warnings()?;
         say("dry run: nothing was changed".dimmed());
         return Ok(Code::Done);
     }
@@ -83,13 +83,13 @@ pub async fn apply(
     if !text.is_empty() {
         say(text.trim_end());
     }
-    plan.warn_of_port_obstacles()?;
+    plan.print_warnings()?;
     declare(client, plan.into_declarations(), Mode::Apply, expected).await?.report_done()
 }
 
 pub fn warn_of<T: Display>(obstacles: &[T]) {
     for obstacle in obstacles {
-        report(&format!("{} {obstacle}\n", "warning:".yellow().bold()));
+        report(&format!("{} {}\n", "warning:".yellow().bold(), one_line(&obstacle.to_string())));
     }
 }
 

@@ -21,6 +21,6 @@ pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
         plan.describe(Detail::Fields)?
     };
     print(&text)?;
-    plan.warn_of_port_obstacles()?;
+    plan.print_warnings()?;
     Ok(if args.exit_code && plan.has_changes()? { Code::Differs } else { Code::Done })
 }

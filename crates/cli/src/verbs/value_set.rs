@@ -1,10 +1,11 @@
 //! `wharf config` and `wharf secret`: set, print, list and delete values.
 
-use std::{collections::BTreeMap, io::IsTerminal as _};
+use std::{collections::BTreeMap, io::IsTerminal as _, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
 use client::{Client, value_sets};
+use manifest::env_file::{self, EnvFile};
 use model::{
     ValueSetKey, ValueSetKind,
     value_set::{MAX_SET_BYTES, UNNAMED},
@@ -38,7 +39,11 @@ pub async fn run(global: &Global, kind: ValueSetKind, verb: ValueSet) -> Result<
                 print(&format.output.render(&to_json(&name, &values), String::new)?)?;
                 return Ok(Code::Done);
             }
-            print_raw(&selected(&name, values, value)?)?;
+            let value = selected(&name, values, value)?;
+            match std::io::stdout().is_terminal() {
+                true => print(&String::from_utf8_lossy(&value))?,
+                false => print_raw(&value)?,
+            }
         }
         ValueSet::Ls { all_namespaces, list } => {
             let namespace = (!all_namespaces).then_some(&global.namespace);
@@ -92,6 +97,7 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     let mut targets = Vec::new();
     for result in response.affected {
         say(plan::done(&result)?);
+        apply::warn_of(&result.value_warnings);
         let (paused, target) = (result.paused_revision, apply::target(result)?);
         eprint(&notices::pause_ended(target.service(), paused));
         targets.push(target);
@@ -109,6 +115,9 @@ fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, By
         )));
     }
     let mut values = BTreeMap::new();
+    for path in &args.env_files {
+        values.extend(read_env_file(path)?);
+    }
     for (key, text) in args.pairs().map_err(Failure::new)? {
         values.insert(key, Bytes::from(text));
     }
@@ -121,6 +130,19 @@ fn new_values(set: &ValueSetKey, args: &SetValues) -> Result<BTreeMap<String, By
         values.insert(key, read_standard_input(set)?);
     }
     Ok(values)
+}
+
+fn read_env_file(path: &Path) -> Result<BTreeMap<String, Bytes>, Failure> {
+    let file = std::fs::File::open(path).or_cannot("read", path)?;
+    let bytes = read_limited(file, MAX_SET_BYTES).or_cannot("read", path)?;
+    let values = env_file::parse(bytes, &|name| std::env::var(name).ok()).and_then(EnvFile::into_values);
+    let values = values.map_err(|error| {
+        Failure::new(format!("cannot read {}", path.display())).because(error.to_string()).help(error.help())
+    })?;
+    if values.is_empty() {
+        return Err(Failure::new(format!("{} has no variables; nothing was changed", path.display())));
+    }
+    Ok(proto::values_to_wire(&values))
 }
 
 fn read_standard_input(set: &ValueSetKey) -> Result<Bytes, Failure> {

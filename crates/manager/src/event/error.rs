@@ -1,7 +1,7 @@
 //! The reasons why a user's request is refused or has an unknown outcome.
 
 use model::{
-    CopyId, Digest, FeatureLevel, Name, NodeId, ServiceKey, Slot, ValueSetKey, VolumeKey,
+    CopyId, Digest, FeatureLevel, Name, NodeId, ServiceKey, Slot, ValueSetKey, ValueSetKind, VolumeKey,
     value_set::MAX_SET_BYTES,
 };
 use store::{Observations, Rejected, State, ValueSets};
@@ -87,6 +87,23 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// Removes the names of objects in namespaces that the caller may not read.
+    pub fn hide_names(&mut self, may_read: impl Fn(&Name) -> bool) {
+        if let RequestError::Rejected(all) = self {
+            for rejected in all {
+                if let Rejected::PortTaken { by, .. } = rejected {
+                    by.take_if(|by| !may_read(&by.namespace));
+                }
+            }
+        } else if let RequestError::Values(all) = self {
+            for error in all {
+                if let ValueError::Full { largest, .. } = error {
+                    largest.take_if(|(set, _)| !may_read(&set.namespace));
+                }
+            }
+        }
+    }
+
     /// Whether the refusal follows from the state, so that a newer leader could decide differently.
     pub(crate) fn depends_on_state(&self) -> bool {
         match self {
@@ -238,6 +255,11 @@ pub enum ValueError {
         "service {service} uses a value of {set} in a variable, but the value is not text: mount it as a file"
     )]
     NotText { service: ServiceKey, set: ValueSetKey },
+    #[error(
+        "service {service} uses a value of {set} as text, but the value is UTF-16, as PowerShell's `>` writes it: save \
+         its file as UTF-8 without BOM"
+    )]
+    Utf16 { service: ServiceKey, set: ValueSetKey },
     #[error("{_0} does not exist yet, and the manifest has no values: create it with {}", create(_0))]
     NoValues(ValueSetKey),
     #[error("{set} has {}, so {}; to change this, delete it first", described(.keys), same_form(.keys))]
@@ -248,17 +270,23 @@ pub enum ValueError {
     TooLarge { set: ValueSetKey, bytes: usize },
     #[error("there are too many configs and secrets: a cluster takes {}; delete some", ValueSets::MAX)]
     TooMany,
-    /// `largest` is the set with the largest contents.
+    /// `largest` is the set with the largest contents, and their bytes. `None` if the caller may not see it.
     #[error(
-        "all {}s together would exceed {} MiB, with the versions that earlier revisions use: delete some; {largest} \
-         has most, with {} KiB",
-        .largest.kind.as_str(), ValueSets::MAX_BYTES_PER_KIND >> 20, .bytes >> 10
+        "all {}s together would exceed {} MiB, with the versions that earlier revisions use: delete some; {}",
+        .kind.as_str(), ValueSets::MAX_BYTES_PER_KIND >> 20, has_most(.largest)
     )]
-    Full { largest: ValueSetKey, bytes: usize },
+    Full { kind: ValueSetKind, largest: Option<(ValueSetKey, usize)> },
     #[error(
         "{place} of service {service} would have {bytes} bytes with its values, and at most {limit} are possible"
     )]
     TextTooLarge { service: ServiceKey, place: String, bytes: usize, limit: usize },
+}
+
+fn has_most(largest: &Option<(ValueSetKey, usize)>) -> String {
+    match largest {
+        Some((set, bytes)) => format!("{set} has most, with {} KiB", bytes >> 10),
+        None => "one of another namespace has most".to_owned(),
+    }
 }
 
 /// Returns the command that creates a set.

@@ -12,6 +12,8 @@ use model::{
 };
 use store::{Outcome, PushChange, TrustChange};
 
+use crate::ValueWarning;
+
 /// A request of a user or a CI job.
 #[derive(Clone, Debug)]
 pub enum Request {
@@ -161,4 +163,5 @@ pub struct AppliedService {
     pub current: Option<Arc<Service>>,
     /// The rules of the namespace after the request, if they apply to the service.
     pub namespace_rules: Option<Vec<AllowRule>>,
+    pub value_warnings: Vec<ValueWarning>,
 }

@@ -178,7 +178,7 @@ fn backoff() -> Record<Backoff> {
             span(),
             lens!(reset_after),
         );
-    let about = "The pause before a restart: none before the first, then `base`, doubling up to `max`.";
+    let about = "The pause before a restart: none before the first, then `base`, doubling up to `max`. While all three fields have their defaults, pauses are shorter: they begin at 1s and grow by a quarter.";
     Record::new("Backoff", about, RestartPolicy::default().backoff, fields)
 }
 

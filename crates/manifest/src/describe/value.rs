@@ -38,7 +38,7 @@ pub(crate) fn fields() -> Fields<WrittenValue> {
         )
         .optional(
             "template",
-            "A text with values: `${secret.NAME}`, `${config.NAME.KEY}`. `$$` is a dollar sign.",
+            "A text with values: `${secret.NAME}`, `${config.NAME.KEY}`. `${secret.NAME | url}` escapes a value for a URL. `$$` is a dollar sign.",
             TEMPLATE,
             lens!(template),
         )

@@ -1,6 +1,7 @@
 //! Texts with values of configs and secrets: `postgres://shop:${secret.db.password}@db/shop`.
 //!
 //! `${config.NAME}` and `${secret.NAME}` stand for the only value of a set, `${secret.NAME.KEY}` for one of several.
+//! `${secret.NAME | url}` is the value with the escapes of URLs.
 //! `$$` stands for a dollar sign. A dollar sign before any other character is literal, so most texts need no escapes.
 
 use model::{Name, TextPart, TextTemplate, ValueRef, ValueSetKind, value_set::is_key};
@@ -28,7 +29,7 @@ fn parse(text: &str) -> Result<TextTemplate, Invalid> {
                 if !literal.is_empty() {
                     parts.push(TextPart::Text(std::mem::take(&mut literal)));
                 }
-                parts.push(TextPart::Value(parse_reference(reference)?));
+                parts.push(parse_value(reference)?);
                 behind
             }
             None => {
@@ -42,6 +43,17 @@ fn parse(text: &str) -> Result<TextTemplate, Invalid> {
         parts.push(TextPart::Text(literal));
     }
     Ok(TextTemplate(parts))
+}
+
+fn parse_value(text: &str) -> Result<TextPart, Invalid> {
+    match text.split_once('|').map(|(reference, filter)| (reference.trim_end(), filter.trim())) {
+        None => parse_reference(text).map(TextPart::Value),
+        Some((reference, "url")) => parse_reference(reference).map(TextPart::UrlEncoded),
+        Some((_, filter)) => {
+            let help = "the only one is `| url`, which escapes the value for a URL".to_owned();
+            Err(Invalid::Message(format!("has the unknown filter `{filter}`"), Some(help)))
+        }
+    }
 }
 
 fn parse_reference(text: &str) -> Result<ValueRef, Invalid> {
@@ -83,9 +95,11 @@ fn write(template: &TextTemplate) -> String {
                     }
                 }
             }
-            TextPart::Value(ValueRef { kind, name, key, .. }) => {
+            TextPart::Value(ValueRef { kind, name, key, .. })
+            | TextPart::UrlEncoded(ValueRef { kind, name, key, .. }) => {
                 let key = key.as_ref().map(|key| format!(".{key}")).unwrap_or_default();
-                text.push_str(&format!("${{{}.{name}{key}}}", kind.as_str()));
+                let filter = if matches!(part, TextPart::UrlEncoded(_)) { " | url" } else { "" };
+                text.push_str(&format!("${{{}.{name}{key}{filter}}}", kind.as_str()));
             }
         }
     }
@@ -109,6 +123,7 @@ mod tests {
     fn shown_part(part: &TextPart) -> String {
         match part {
             TextPart::Text(text) => text.clone(),
+            TextPart::UrlEncoded(value) => format!("url {}", shown_part(&TextPart::Value(value.clone()))),
             TextPart::Value(value) => {
                 format!("{} {} {}", value.kind.as_str(), value.name, value.key.as_deref().unwrap_or("-"))
             }
@@ -122,6 +137,8 @@ mod tests {
             ("plain", "[plain]"),
             ("a:${secret.db}@b", "[a:][secret db -][@b]"),
             ("${config.nginx.mime.types}", "[config nginx mime.types]"),
+            ("${secret.db|url}${secret.db.a | url }", "[url secret db -][url secret db a]"),
+            ("${secret.db | base64}", "has the unknown filter `base64`"),
             ("$HOME costs 5$ and $$", "[$HOME costs 5$ and $]"),
             ("$${secret.db}", "[${secret.db}]"),
             ("$$${secret.db}", "[$][secret db -]"),
@@ -136,7 +153,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parses_the_texts_it_writes(text in "([a$ {}]|\\$\\{secret\\.db\\}){0,8}") {
+        fn parses_the_texts_it_writes(text in "([a$ {}]|\\$\\{secret\\.db(\\|url)?\\}){0,8}") {
             if let Ok(template) = parse(&text) {
                 prop_assert_eq!(parse(&write(&template)).ok(), Some(template));
             }

@@ -330,10 +330,11 @@ fn value_ref() -> impl Strategy<Value = ValueRef> {
 /// Generates templates as the parser creates them: without empty texts, and without two texts in a row.
 fn text_template() -> impl Strategy<Value = TextTemplate> {
     let literal = || option::of("[^\\x00]{1,6}|[$a{}]{1,5}");
-    (vec((literal(), value_ref()), 0..3), literal()).prop_map(|(pairs, last)| {
-        let pair = |(text, value): (Option<String>, ValueRef)| {
-            text.map(TextPart::Text).into_iter().chain([TextPart::Value(value)])
-        };
+    let value =
+        prop_oneof![value_ref().prop_map(TextPart::Value), value_ref().prop_map(TextPart::UrlEncoded)];
+    (vec((literal(), value), 0..3), literal()).prop_map(|(pairs, last)| {
+        let pair =
+            |(text, value): (Option<String>, TextPart)| text.map(TextPart::Text).into_iter().chain([value]);
         TextTemplate(pairs.into_iter().flat_map(pair).chain(last.map(TextPart::Text)).collect())
     })
 }

@@ -259,6 +259,9 @@ pub struct TextTemplate {
 pub mod text_template {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Part {
+        /// Whether `value` is inserted with percent-encoding (RFC 3986).
+        #[prost(bool, tag = "12")]
+        pub url_encoded: bool,
         #[prost(oneof = "part::Part", tags = "1, 2")]
         pub part: ::core::option::Option<part::Part>,
     }
@@ -3671,6 +3674,10 @@ pub struct ApplyResult {
     /// The target of a paused rollout, if the change ends the pause.
     #[prost(uint64, optional, tag = "14")]
     pub paused_revision: ::core::option::Option<u64>,
+    /// Messages about values of configs and secrets that are probably wrong for their use, such as a password with a line
+    /// end. Those about secrets are only for callers who may change them.
+    #[prost(string, repeated, tag = "24")]
+    pub value_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {

@@ -164,7 +164,11 @@ fn env() -> impl Strategy<Value = BTreeMap<String, EnvValue>> {
 }
 
 fn text_template() -> impl Strategy<Value = TextTemplate> {
-    let part = prop_oneof![text().prop_map(TextPart::Text), value_ref().prop_map(TextPart::Value)];
+    let part = prop_oneof![
+        text().prop_map(TextPart::Text),
+        value_ref().prop_map(TextPart::Value),
+        value_ref().prop_map(TextPart::UrlEncoded)
+    ];
     vec(part, 0..3).prop_map(TextTemplate)
 }
 

@@ -64,6 +64,10 @@ impl<M> Authorized<M> {
         }
     }
 
+    pub(crate) fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
     /// Returns whether the caller allows a stale read.
     pub(crate) fn allows_stale(&self) -> bool {
         self.allows_stale

@@ -67,7 +67,7 @@ impl Control {
         check_namespaces(&self.event_loop.local_view().state, &declarations, may_read)?;
         // The error names the service of the declaration above, which the user did not write.
         let of_service = format!(" of {}, container main,", declarations[0].key());
-        let reply = self.apply_declarations(declarations, true).await.map_err(|refusal| {
+        let reply = self.apply_declarations(declarations, true, may_read).await.map_err(|refusal| {
             let message = refusal.message().replace(&of_service, "");
             Status::with_metadata(refusal.code(), message, refusal.metadata().clone())
         })?;

@@ -49,7 +49,7 @@ impl ImageServices {
     pub(super) fn name(
         &self,
         state: &State,
-        image: v1::Image,
+        mut image: v1::Image,
         may_read: Option<&BTreeSet<Name>>,
     ) -> Vec<v1::Image> {
         if !image.reference.is_empty() && image.pulled_for.is_empty() {
@@ -60,6 +60,9 @@ impl ImageServices {
             return Vec::new();
         }
         let is_seen = may_read.is_none_or(|names| names.iter().any(|name| name.as_str() == image.pulled_for));
+        if !is_seen {
+            image.pulled_for.clear();
+        }
         let pulled = (!image.reference.is_empty() && is_seen).then_some(&image.reference);
         let in_manifests = digests.iter().filter_map(|digest| self.names.get(digest)).flatten();
         let names: BTreeSet<&String> = in_manifests.chain(pulled).collect();

@@ -2,11 +2,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use manager::{Applied, AppliedService, Reply, Request, RequestError};
-use model::{Declaration, ObjectKey, Revision, RevisionNumber, RolloutPhase, Service, ServiceKey};
+use manager::{Applied, AppliedService, Reply, Request, RequestError, ValueWarning};
+use model::{
+    Declaration, Grant, Name, ObjectKey, Revision, RevisionNumber, RolloutPhase, Service, ServiceKey,
+    ValueSetKind,
+};
 use proto::{ObjectResult, allow_from_to_wire, v1};
 use store::Outcome;
 use tonic::Status;
+use trust::permissions::{Permission, RequestScope, authorize};
 
 use super::{Control, namespaces, ports, pushed, value_sets};
 use crate::{
@@ -22,7 +26,7 @@ impl Control {
         &self,
         asked: Authorized<v1::ApplyRequest>,
     ) -> Result<v1::ApplyResponse, Status> {
-        let may_read = asked.visible_namespaces();
+        let (may_read, grant) = (asked.visible_namespaces(), asked.grant().clone());
         let request = asked.into_inner();
         let dry_run = request.dry_run;
         let answer = if request.brief { Answer::Brief } else { Answer::Full };
@@ -37,12 +41,12 @@ impl Control {
         }
         pushed::check_namespaces(&self.event_loop.local_view().state, &declarations, may_read.as_ref())?;
         let published = ports::published(&declarations);
-        let reply = self.apply_declarations(declarations, dry_run).await?;
+        let reply = self.apply_declarations(declarations, dry_run, may_read.as_ref()).await?;
         let result = |applied: &Applied| match applied {
             Applied::Service(service) => {
                 match declared.contains(&ObjectKey::Service(service.service.clone())) {
-                    true => ObjectResult::Service(apply_result(service, answer)),
-                    false => ObjectResult::Affected(apply_result(service, answer)),
+                    true => ObjectResult::Service(apply_result(service, answer, &grant)),
+                    false => ObjectResult::Affected(apply_result(service, answer, &grant)),
                 }
             }
             Applied::ValueSet(set) => {
@@ -62,15 +66,16 @@ impl Control {
         &self,
         mut declarations: Vec<Declaration>,
         dry_run: bool,
+        may_read: Option<&BTreeSet<Name>>,
     ) -> Result<Reply, Status> {
         let request = Request::Apply { declarations: declarations.clone(), dry_run };
         match self.event_loop.request(request).await.map_err(stopped)? {
             Err(RequestError::Images(errors))
                 if self.look_up_images(&mut declarations, &errors, dry_run).await? =>
             {
-                self.request(Request::Apply { declarations, dry_run }).await
+                self.request_as(Request::Apply { declarations, dry_run }, may_read).await
             }
-            reply => reply.map_err(request_error),
+            reply => reply.map_err(|error| refusal(error, may_read)),
         }
     }
 
@@ -87,6 +92,7 @@ impl Control {
         &self,
         asked: Authorized<v1::ScaleRequest>,
     ) -> Result<v1::ScaleResponse, Status> {
+        let may_read = asked.visible_namespaces();
         let request = asked.into_inner();
         let service = read_key(request.service)?;
         let replicas = request.replicas;
@@ -94,7 +100,7 @@ impl Control {
             let message = format!("service {service}: {replicas} replicas are more than {MAX_REPLICAS}");
             return Err(invalid(message));
         }
-        let applied = self.request_one(Request::Scale { service, replicas }).await?;
+        let applied = self.request_one(Request::Scale { service, replicas }, may_read).await?;
         Ok(v1::ScaleResponse {
             generation: applied.generation.0,
             revision: revision(&applied),
@@ -107,10 +113,11 @@ impl Control {
         &self,
         asked: Authorized<v1::UndoRequest>,
     ) -> Result<v1::UndoResponse, Status> {
+        let may_read = asked.visible_namespaces();
         let request = asked.into_inner();
         let service = read_key(request.service)?;
         let to = request.to_revision.map(RevisionNumber);
-        let applied = self.request_one(Request::Undo { service, to }).await?;
+        let applied = self.request_one(Request::Undo { service, to }, may_read).await?;
         Ok(v1::UndoResponse { generation: applied.generation.0, revision: revision(&applied) })
     }
 
@@ -118,8 +125,9 @@ impl Control {
         &self,
         asked: Authorized<v1::RestartRequest>,
     ) -> Result<v1::RestartResponse, Status> {
+        let may_read = asked.visible_namespaces();
         let service = read_key(asked.into_inner().service)?;
-        let applied = self.request_one(Request::Restart { service }).await?;
+        let applied = self.request_one(Request::Restart { service }, may_read).await?;
         Ok(v1::RestartResponse {
             generation: applied.generation.0,
             revision: revision(&applied),
@@ -131,19 +139,35 @@ impl Control {
         &self,
         asked: Authorized<v1::PauseRequest>,
     ) -> Result<v1::PauseResponse, Status> {
+        let may_read = asked.visible_namespaces();
         let service = read_key(asked.into_inner().service)?;
-        let applied = self.request_one(Request::Pause { service }).await?;
+        let applied = self.request_one(Request::Pause { service }, may_read).await?;
         Ok(v1::PauseResponse { revision: revision(&applied) })
     }
 
     pub(super) async fn request(&self, request: Request) -> Result<Reply, Status> {
-        self.event_loop.request(request).await.map_err(stopped)?.map_err(request_error)
+        self.request_as(request, None).await
     }
 
-    async fn request_one(&self, request: Request) -> Result<AppliedService, Status> {
-        let reply = self.request(request).await?;
+    /// Sends a request whose refusal can concern other namespaces. `may_read` are those that the refusal may name;
+    /// `None` for all.
+    async fn request_as(&self, request: Request, may_read: Option<&BTreeSet<Name>>) -> Result<Reply, Status> {
+        self.event_loop.request(request).await.map_err(stopped)?.map_err(|error| refusal(error, may_read))
+    }
+
+    async fn request_one(
+        &self,
+        request: Request,
+        may_read: Option<BTreeSet<Name>>,
+    ) -> Result<AppliedService, Status> {
+        let reply = self.request_as(request, may_read.as_ref()).await?;
         reply.services().next().cloned().ok_or_else(|| Status::internal("the answer to the request is empty"))
     }
+}
+
+fn refusal(mut error: RequestError, may_read: Option<&BTreeSet<Name>>) -> Status {
+    error.hide_names(|namespace| may_read.is_none_or(|names| names.contains(namespace)));
+    request_error(error)
 }
 
 pub(super) fn read_key(key: Option<v1::ServiceKey>) -> Result<ServiceKey, Status> {
@@ -158,7 +182,7 @@ enum Answer {
     Brief,
 }
 
-fn apply_result(applied: &AppliedService, answer: Answer) -> v1::ApplyResult {
+fn apply_result(applied: &AppliedService, answer: Answer, grant: &Grant) -> v1::ApplyResult {
     use v1::apply_result::Outcome as Wire;
     let (outcome, rollout) = match applied.outcome {
         Outcome::Created { .. } => (Wire::Created, true),
@@ -172,7 +196,13 @@ fn apply_result(applied: &AppliedService, answer: Answer) -> v1::ApplyResult {
     };
     let is_omitted = answer == Answer::Brief || applied.running.iter().all(is_declared);
     let running = if is_omitted { &[] } else { applied.running.as_slice() };
+    // A viewer's dry run must tell nothing about the characters of a secret.
+    let may_know = |ValueWarning { set, .. }: &&ValueWarning| {
+        set.kind == ValueSetKind::Config
+            || authorize(grant, Permission::WriteSecrets, RequestScope::Namespace(&set.namespace)).is_ok()
+    };
     v1::ApplyResult {
+        value_warnings: applied.value_warnings.iter().filter(may_know).map(ToString::to_string).collect(),
         running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
         earlier_failure: applied.earlier_failure.clone(),
         paused_revision: paused_revision(applied),

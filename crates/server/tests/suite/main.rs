@@ -10,6 +10,7 @@ mod founded;
 
 mod access;
 mod apply;
+mod namespaces;
 mod refusals;
 mod sizes;
 mod strangers;

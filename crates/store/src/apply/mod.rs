@@ -51,11 +51,9 @@ pub enum Rejected {
         "service {service} has no revision {revision}; `wharf rollout history {service}` lists those that are kept"
     )]
     NoRevision { service: ServiceKey, revision: RevisionNumber },
-    #[error(
-        "service {service} cannot publish port {port}/{}: service {by} does; choose another port or delete that service",
-        .protocol.as_str()
-    )]
-    PortTaken { service: ServiceKey, protocol: Protocol, port: u16, by: ServiceKey },
+    /// `by` is `None` for a caller who may not see that service.
+    #[error("service {service} cannot publish port {port}/{}: {}", .protocol.as_str(), publisher(.by))]
+    PortTaken { service: ServiceKey, protocol: Protocol, port: u16, by: Option<ServiceKey> },
     #[error(
         "service {service} was changed meanwhile (version {is}, expected {expected}); look at it and try again"
     )]
@@ -96,7 +94,7 @@ pub enum Rejected {
     NoNamespace(Name),
     #[error(
         "namespace {namespace} still has {}: delete everything together, or keep the namespace and remove `allowFrom` from \
-         its manifest",
+         its manifest, which lets everybody connect to them",
         services(.remaining)
     )]
     NamespaceInUse { namespace: Name, remaining: Vec<ServiceKey> },
@@ -117,6 +115,13 @@ pub enum Rejected {
         "volume {0} is being copied already; `wharf volume ls` shows the progress, and `wharf volume cancel {0}` ends it"
     )]
     VolumesTransferring(VolumeKey),
+}
+
+fn publisher(by: &Option<ServiceKey>) -> String {
+    match by {
+        Some(by) => format!("service {by} does; choose another port or delete that service"),
+        None => "a service of another namespace does; choose another port".to_owned(),
+    }
 }
 
 fn services(keys: &[ServiceKey]) -> String {

@@ -84,7 +84,7 @@ impl State {
                         service: key.clone(),
                         protocol: port.protocol,
                         port: publish,
-                        by: by.clone(),
+                        by: Some(by.clone()),
                     });
                 }
                 Some(_) | None => {}

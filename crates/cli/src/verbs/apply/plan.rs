@@ -101,13 +101,18 @@ impl Plan {
         })
     }
 
-    pub fn warn_of_port_obstacles(&self) -> Result<(), Failure> {
+    pub fn print_warnings(&self) -> Result<(), Failure> {
         let result = |planned: &Planned| {
             if let Planned::Service(_, result) = planned { Some(result.clone()) } else { None }
         };
         let results: Vec<v1::ApplyResult> = self.0.iter().filter_map(result).collect();
         warn_of(&ports::node_conflicts(&results)?);
         warn_of(&ports::blocking_firewalls(&results));
+        for planned in &self.0 {
+            if let Planned::Service(_, result) | Planned::Affected(result) = planned {
+                warn_of(&result.value_warnings);
+            }
+        }
         Ok(())
     }
 
