@@ -71,6 +71,8 @@ const OVERLAY: u32 = 7_480;
 
 // Services must not publish these ports.
 const _: () = assert!(network::Overlay::PORT == model::reserved_ports::OVERLAY);
+const _: () =
+    assert!(network::Overlay::VXLAN_PORT_BESIDE_WIREGUARD == model::reserved_ports::UNENCRYPTED_OVERLAY);
 const _: () = assert!(network::RESOLVER_PORT == model::reserved_ports::RESOLVER);
 
 /// Shared by all tasks. Cheap to clone.

@@ -4,9 +4,9 @@
 //!
 //! The leader checks this before it proposes a command. The store does not, because servers with older builds must get
 //! the same state from the same log. Services that were stored before this check stay valid, and agents do not publish
-//! such ports.
+//! ports that would take packets away from wharf.
 
-use model::{MemberPart, ReplicaTemplate, ServiceKey, reserved_ports};
+use model::{MemberPart, Protocol, ReplicaTemplate, ServiceKey, reserved_ports};
 
 use crate::{Codec, Manager, RequestError};
 
@@ -16,18 +16,18 @@ impl<C: Codec> Manager<C> {
         service: &ServiceKey,
         template: &ReplicaTemplate,
     ) -> Result<(), RequestError> {
-        let published = template.ports.iter().filter_map(|port| port.publish);
-        match published.into_iter().find(|port| self.is_own_port(*port)) {
-            Some(port) => Err(RequestError::OwnPort { service: service.clone(), port }),
+        let published = template.ports.iter().filter_map(|port| Some((port.publish?, port.protocol)));
+        match published.into_iter().find(|(port, protocol)| self.is_own_port(*port, *protocol)) {
+            Some((port, _)) => Err(RequestError::OwnPort { service: service.clone(), port }),
             None => Ok(()),
         }
     }
 
     /// Whether wharf uses the port by default, or a server of this cluster listens on it.
-    fn is_own_port(&self, port: u16) -> bool {
+    fn is_own_port(&self, port: u16, protocol: Protocol) -> bool {
         let state = self.proposed_state();
         let mut members = state.members().filter(|member| member.part != MemberPart::Removed);
-        reserved_ports::is_reserved(port)
+        !reserved_ports::may_publish(port, protocol)
             || members.any(|member| reserved_ports::of_address(&member.address) == Some(port))
     }
 }

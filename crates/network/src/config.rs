@@ -43,7 +43,7 @@ impl Overlay {
     pub const PORT: u16 = 7_480;
     /// The UDP port on which the kernel expects VXLAN packets while WireGuard has the other one. Nobody sends to it:
     /// the firewall changes the port of packets that have arrived (`firewall/tunnel.rs`).
-    pub(crate) const VXLAN_PORT_BESIDE_WIREGUARD: u16 = 7_481;
+    pub const VXLAN_PORT_BESIDE_WIREGUARD: u16 = 7_481;
 }
 
 /// Another host of the overlay.
