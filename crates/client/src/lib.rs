@@ -6,6 +6,7 @@
 mod connect;
 mod error;
 mod metadata;
+mod methods;
 mod retry;
 mod server_pool;
 

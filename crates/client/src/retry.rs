@@ -2,9 +2,10 @@
 //!
 //! The channel sits below the gRPC clients, so that no caller has to retry by itself:
 //!
-//! - A request that a server did not execute for lack of a leader is retried for up to [`RETRY_TIMEOUT`]. If no server
-//!   is reachable, the request fails at once.
-//! - A request with an unknown outcome is retried only if it is idempotent.
+//! - A request that a server did not execute for lack of a leader is retried for up to [`RETRY_TIMEOUT`], with the next
+//!   server: the first may be partitioned. If no server is reachable, the request fails at once.
+//! - A request with an unknown outcome is retried only if it is idempotent. A response of one message is read to its
+//!   end here, because the server or its leader may be lost after the response has begun.
 //! - An idempotent request is *hedged*: it is also sent to a second server if the first is silent for [`HEDGE_DELAY`].
 //!   The first server may be partitioned or switched off, which its connection does not show for a long time.
 //! - A request that streams its messages is sent once.
@@ -21,10 +22,13 @@ use std::{
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use proto::{reason::reason_of, v1::Reason};
+use proto::{
+    reason::{reason_of, refuse},
+    v1::Reason,
+};
 use tokio::time::{sleep, timeout};
 use tonic::{
-    Status,
+    Code, Status,
     body::Body,
     codegen::{
         Service,
@@ -33,8 +37,13 @@ use tonic::{
 };
 use tower::ServiceExt as _;
 
-use self::Idempotency::{Idempotent, NotIdempotent};
-use crate::server_pool::{ServerPool, Unreachable};
+use crate::{
+    methods::{
+        Idempotency::{self, Idempotent},
+        Method,
+    },
+    server_pool::{ServerPool, Unreachable},
+};
 
 /// Enough for several elections, also on slow hosts.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,62 +54,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const REPORT_WAITS_AFTER: Duration = Duration::from_secs(1);
 /// How long a server may take to answer before another one is asked as well.
 const HEDGE_DELAY: Duration = Duration::from_secs(1);
-
-/// The methods with a single request message.
-const SINGLE_REQUEST_METHODS: [(&str, Idempotency); 44] = [
-    ("/wharf.v1.Control/Apply", Idempotent),
-    ("/wharf.v1.Control/Delete", NotIdempotent),
-    ("/wharf.v1.Control/Scale", Idempotent),
-    ("/wharf.v1.Control/Undo", NotIdempotent),
-    ("/wharf.v1.Control/Restart", NotIdempotent),
-    ("/wharf.v1.Control/Pause", NotIdempotent),
-    ("/wharf.v1.Control/ListNamespaces", Idempotent),
-    ("/wharf.v1.Control/ListValueSets", Idempotent),
-    ("/wharf.v1.Control/ChangeNode", Idempotent),
-    ("/wharf.v1.Control/Status", Idempotent),
-    ("/wharf.v1.Control/Watch", Idempotent),
-    ("/wharf.v1.Control/Logs", Idempotent),
-    ("/wharf.v1.Control/ListImages", Idempotent),
-    ("/wharf.v1.Control/RemoveImage", NotIdempotent),
-    ("/wharf.v1.Control/PullImage", Idempotent),
-    ("/wharf.v1.Control/Measure", Idempotent),
-    ("/wharf.v1.Control/ListVolumes", Idempotent),
-    ("/wharf.v1.Control/MoveVolume", NotIdempotent),
-    ("/wharf.v1.Control/ChangeVolume", NotIdempotent),
-    ("/wharf.v1.Control/RemoveVolume", NotIdempotent),
-    ("/wharf.v1.Control/BackupVolume", NotIdempotent),
-    ("/wharf.v1.Control/GetVersion", Idempotent),
-    ("/wharf.v1.Cluster/GetCluster", Idempotent),
-    ("/wharf.v1.Cluster/AddMember", Idempotent),
-    ("/wharf.v1.Cluster/SetMemberPart", Idempotent),
-    ("/wharf.v1.Cluster/TransferLeader", NotIdempotent),
-    ("/wharf.v1.Cluster/GetSettings", Idempotent),
-    ("/wharf.v1.Cluster/ChangeSettings", Idempotent),
-    ("/wharf.v1.Cluster/GetAuthority", Idempotent),
-    ("/wharf.v1.Cluster/RotateAuthority", NotIdempotent),
-    ("/wharf.v1.Cluster/AbandonRotation", NotIdempotent),
-    ("/wharf.v1.Cluster/CreateJoinToken", NotIdempotent),
-    ("/wharf.v1.Cluster/ListJoinTokens", Idempotent),
-    ("/wharf.v1.Cluster/RevokeJoinToken", NotIdempotent),
-    ("/wharf.v1.Cluster/CreateAccessToken", NotIdempotent),
-    ("/wharf.v1.Cluster/ListAccessTokens", Idempotent),
-    ("/wharf.v1.Cluster/RevokeAccessToken", NotIdempotent),
-    ("/wharf.v1.Cluster/PutRegistryLogin", Idempotent),
-    ("/wharf.v1.Cluster/ListRegistryLogins", Idempotent),
-    ("/wharf.v1.Cluster/RemoveRegistryLogin", NotIdempotent),
-    ("/wharf.v1.Cluster/Backup", Idempotent),
-    ("/wharf.v1.ImageRegistry/FindPart", Idempotent),
-    ("/wharf.v1.ImageRegistry/PushImage", Idempotent),
-    ("/wharf.v1.Join/Join", NotIdempotent),
-];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Idempotency {
-    /// Executing the request twice has the same effect and answer as executing it once.
-    Idempotent,
-    /// A second execution has a further effect, or is refused because of the first.
-    NotIdempotent,
-}
 
 /// Receives a line for users when a wait takes more than a moment, such as `waiting up to 15 s: no leader`.
 pub type OnWait = fn(&str);
@@ -137,23 +90,45 @@ impl Service<http::Request<Body>> for RetryChannel {
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let (pool, on_wait) = (self.pool.clone(), self.on_wait);
         request.headers_mut().extend(self.headers.clone());
-        let method = SINGLE_REQUEST_METHODS.iter().find(|(path, _)| *path == request.uri().path());
-        let idempotency = method.map(|(_, idempotency)| *idempotency);
         Box::pin(async move {
-            match idempotency {
-                Some(idempotency) => send_with_retries(&pool, request, idempotency, on_wait).await,
-                None => send_once(&pool, request).await,
+            match Method::at(request.uri().path()) {
+                Some(Method::Unary(idempotency) | Method::ServerStream(idempotency)) => {
+                    send_with_retries(&pool, request, idempotency, on_wait).await
+                }
+                Some(Method::ClientStream) | None => send_once(&pool, request).await,
             }
         })
     }
 }
 
 async fn send_once(pool: &ServerPool, request: http::Request<Body>) -> Answer {
-    let answer = pool.channel().await?.oneshot(request).await;
-    if answer.is_err() {
-        pool.discard_channel();
+    let is_unary = matches!(Method::at(request.uri().path()), Some(Method::Unary(_)));
+    let response = pool.channel().await?.oneshot(request).await.inspect_err(|_| pool.discard_channel())?;
+    if !is_unary {
+        return Ok(response);
     }
-    Ok(answer?)
+    Ok(read_to_end(response).await.unwrap_or_else(|broken| {
+        pool.discard_channel();
+        let message = format!(
+            "the connection to the server was lost, so the request may have been executed or not: {}",
+            broken.message()
+        );
+        refuse(Reason::OutcomeUnknown, message).into_http()
+    }))
+}
+
+/// Reads a whole response. An error at its end moves to the headers, as if the server had sent nothing else.
+async fn read_to_end(response: http::Response<Body>) -> Result<http::Response<Body>, Status> {
+    let (mut head, body) = response.into_parts();
+    let body = body.collect().await?;
+    let is_error = |trailers: &&HeaderMap| {
+        Status::from_header_map(trailers).is_some_and(|status| status.code() != Code::Ok)
+    };
+    if let Some(trailers) = body.trailers().filter(is_error) {
+        head.headers.extend(trailers.clone());
+        return Ok(http::Response::from_parts(head, Body::empty()));
+    }
+    Ok(http::Response::from_parts(head, Body::new(body)))
 }
 
 async fn send_with_retries(
@@ -181,6 +156,11 @@ async fn send_with_retries(
         if let Some(message) = refusal_message(&answer).filter(is_news) {
             on_wait(&format!("waiting up to {} s: {message}", RETRY_TIMEOUT.as_secs()));
             reported = message;
+        }
+        if pool.has_several()
+            && answer.is_ok_and(|answer| reason_of(answer.headers()) == Some(Reason::NoLeader))
+        {
+            pool.discard_channel();
         }
         sleep(backoff).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -239,106 +219,4 @@ fn refusal_message(answer: &Answer) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{
-        path::Path,
-        sync::{
-            Arc,
-            atomic::{AtomicUsize, Ordering},
-        },
-    };
-
-    use dial::ServerEndpoint;
-    use proto::{
-        reason::refuse,
-        v1::{self, join_server},
-    };
-    use tokio::net::UnixListener;
-    use tokio_stream::wrappers::UnixListenerStream;
-    use tonic::{Request, Response};
-
-    use super::*;
-
-    /// Generous, because the machine may be loaded.
-    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
-
-    /// A server that counts its requests.
-    #[derive(Clone, Default)]
-    struct CountingServer(Arc<AtomicUsize>);
-
-    #[tonic::async_trait]
-    impl join_server::Join for CountingServer {
-        async fn join(&self, _: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-            Err(Status::unimplemented("not for this test"))
-        }
-
-        async fn renew(&self, _: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
-            Err(Status::unimplemented("not for this test"))
-        }
-
-        async fn announce(
-            &self,
-            _: Request<v1::AnnounceRequest>,
-        ) -> Result<Response<v1::AnnounceResponse>, Status> {
-            self.0.fetch_add(1, Ordering::Relaxed);
-            Ok(Response::new(v1::AnnounceResponse {}))
-        }
-    }
-
-    impl CountingServer {
-        fn requests(&self) -> usize {
-            self.0.load(Ordering::Relaxed)
-        }
-
-        fn serve(&self, socket: &Path) {
-            let incoming = UnixListenerStream::new(UnixListener::bind(socket).unwrap());
-            let service = join_server::JoinServer::new(self.clone());
-            let server = tonic::transport::Server::builder().add_service(service);
-            tokio::spawn(server.serve_with_incoming(incoming));
-        }
-    }
-
-    fn request() -> http::Request<Body> {
-        let message = Bytes::from_static(&[0; 5]);
-        let request = http::Request::post("http://wharf.internal/wharf.v1.Join/Announce");
-        let request = request.header("content-type", "application/grpc").header("te", "trailers");
-        request.body(Body::new(Full::new(message))).unwrap()
-    }
-
-    #[tokio::test]
-    async fn hedges_to_a_second_server_if_the_first_is_silent_and_switches_to_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let (silent, healthy) = (folder.path().join("silent"), folder.path().join("healthy"));
-        // The kernel accepts connections for this listener, as for a stopped process.
-        let _listener = UnixListener::bind(&silent).unwrap();
-        let server = CountingServer::default();
-        server.serve(&healthy);
-        let pool = ServerPool::new(vec![ServerEndpoint::Socket(silent), ServerEndpoint::Socket(healthy)]);
-        assert!(timeout(2 * HEDGE_DELAY, send_once(&pool, request())).await.is_err());
-        assert_eq!(server.requests(), 0, "requests that are not hedged go to one server");
-        timeout(TEST_TIMEOUT, send_hedged(&pool, request)).await.unwrap().unwrap();
-        // The pool has switched servers: the silent one never answers.
-        timeout(TEST_TIMEOUT, send_once(&pool, request())).await.unwrap().unwrap();
-        assert_eq!(server.requests(), 2);
-    }
-
-    #[test]
-    fn retries_ambiguous_requests_only_if_idempotent() {
-        let refused = |reason| Ok(refuse(reason, "for this test").into_http());
-        let check = |reason, idempotent, not_idempotent| {
-            assert_eq!(is_retryable(&refused(reason), Idempotent, false), idempotent, "{reason:?}");
-            assert_eq!(is_retryable(&refused(reason), NotIdempotent, true), not_idempotent, "{reason:?}");
-        };
-        check(Reason::NoLeader, true, true);
-        check(Reason::OutcomeUnknown, true, false);
-        check(Reason::NodeSilent, true, false);
-        check(Reason::Conflict, false, false);
-    }
-
-    #[test]
-    fn reports_waits_with_the_message_of_the_server() {
-        let refused = Ok(refuse(Reason::NodeSilent, "no node: \"join\" one").into_http());
-        assert_eq!(refusal_message(&refused), Some("no node: \"join\" one".to_owned()));
-        assert_eq!(refusal_message(&Ok(http::Response::new(Body::empty()))), None);
-    }
-}
+mod tests;

@@ -77,6 +77,11 @@ impl ServerPool {
         self.endpoints.len() > 1
     }
 
+    /// Returns the position of the server that requests go to.
+    pub fn current_server(&self) -> usize {
+        self.active().first
+    }
+
     /// Returns the current connection, or makes one.
     pub async fn channel(&self) -> Result<Channel, Unreachable> {
         let first = {

@@ -10,7 +10,7 @@ use proto::{
     v1::{self, Reason},
 };
 use tokio::{sync::mpsc, task::JoinHandle};
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 
 use crate::{connect::Client, error::Error, query::StatusQuery, status::ClusterStatus};
 
@@ -19,6 +19,8 @@ pub const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Shorter interruptions are not reported to the user.
 const REPORT_WAITS_AFTER: Duration = Duration::from_secs(2);
+/// The pause of a stream after which its server is probed.
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Ends the watch when it is dropped.
 #[derive(Debug)]
@@ -121,11 +123,32 @@ impl Subscriber {
             if self.send.send(Ok(answer)).await.is_err() {
                 return Ok(());
             }
-            let next = answers.message().await;
+            let next = next_message(&self.client, &mut answers).await;
             // The connection was alive until now, even if nothing has changed for a long time.
             self.last_answer_at = Some(Instant::now());
             answer = next?.ok_or_else(ended)?;
         }
+    }
+}
+
+/// Returns the next message of a stream that can be opened again. Fails with a transient error if its server is silent
+/// while another one answers, which the connection would show only after half a minute.
+///
+/// Cancel safe.
+pub async fn next_message<T>(client: &Client, stream: &mut Streaming<T>) -> Result<Option<T>, Status> {
+    let pool = &client.channel.pool;
+    let server = pool.current_server();
+    let switched = async {
+        while pool.current_server() == server {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            // The request is hedged, so the pool switches to a server that answers. The answer does not matter.
+            let _ = client.clone().get_version(v1::GetVersionRequest {}).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        message = stream.message() => message,
+        () = switched, if pool.has_several() => Err(Status::unavailable("the server does not answer")),
     }
 }
 

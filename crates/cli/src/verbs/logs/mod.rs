@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use client::{
     Client, query,
-    watch::{RECONNECT_TIMEOUT, is_transient},
+    watch::{RECONNECT_TIMEOUT, is_transient, next_message},
 };
 use model::ServiceKey;
 use proto::{position::LogPosition, v1};
@@ -107,8 +107,8 @@ async fn follow(
     loop {
         let next = match assembler.due() {
             // Cancel safe: no part of a message is lost.
-            Some(due) => tokio::time::timeout_at(due.into(), lines.message()).await,
-            None => Ok(lines.message().await),
+            Some(due) => tokio::time::timeout_at(due.into(), next_message(client, &mut lines)).await,
+            None => Ok(next_message(client, &mut lines).await),
         };
         match next {
             Ok(Ok(Some(line))) => {
