@@ -65,7 +65,7 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
     }
 }
 
-/// The longest duration of an election. If there is no leader for longer, the cluster has lost its quorum.
+/// The longest duration of an election. A server that has no leader for longer cannot reach a quorum.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the leader's view of the members.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);

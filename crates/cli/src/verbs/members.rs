@@ -26,8 +26,9 @@ pub(super) fn status(seen: &v1::GetClusterResponse) -> String {
             "cluster  {cluster}\nservers  only this host; create a cluster that others can join with `wharf cluster init`\n"
         );
     }
-    let leader = view.leader.as_deref().unwrap_or("none");
-    let (voters, level) = (voters(&view), level(&view, (seen.leader != seen.server).then_some(leader)));
+    let leader = view.leader.as_deref().unwrap_or("none that this server can reach");
+    let (voters, level) =
+        (voters(&view), level(&view, view.leader.as_deref().filter(|_| seen.leader != seen.server)));
     let members = Table::new(&HEADINGS, view.members.iter().map(row).collect());
     format!("cluster  {cluster}\nleader   {leader}\nvoters   {voters}\nlevel    {level}\n\n{members}")
 }
@@ -36,7 +37,9 @@ fn voters(cluster: &Cluster) -> String {
     let Voters { total, majority, unreachable, can_fail } = &cluster.voters;
     let can_fail = can_fail.unwrap_or_default();
     match unreachable.as_deref() {
-        None if cluster.leader.is_none() => format!("{total}; no quorum: {majority} must be reachable"),
+        None if cluster.leader.is_none() => {
+            format!("{total}; no quorum here: this server is cut off, or fewer than {majority} work")
+        }
         None => format!("{total}; quorum is {majority}; the leader did not report which are reachable"),
         Some([]) => format!("{total}, all reachable; {can_fail} can fail"),
         Some(silent) => format!("{total}, unreachable: {}; {can_fail} more can fail", silent.join(", ")),
@@ -118,6 +121,13 @@ mod tests {
             [("host-1", "no"), ("host-2", "yes"), ("host-10", "no")]
         );
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+
+    #[test]
+    fn a_server_without_a_leader_speaks_only_for_itself() {
+        let text = status(&v1::GetClusterResponse { leader: None, ..cluster() });
+        assert!(text.contains("leader   none that this server can reach\n"), "{text}");
+        assert!(text.contains("this server is cut off, or fewer than 2 work\n"), "{text}");
     }
 
     #[test]

@@ -12,9 +12,6 @@ use std::{
 
 use consensus::MemberId;
 use dial::{ServerEndpoint, Timeouts, dial};
-use futures_util::StreamExt as _;
-use http_body_util::{BodyStream, StreamBody};
-use hyper::body::Body as _;
 use manager::View;
 use model::MemberId as Id;
 use proto::{LEADER_HEADER, reason::refuse, v1::Reason};
@@ -23,8 +20,9 @@ use tonic::{Status, body::Body, codegen::http, transport::Channel};
 use tower::ServiceExt as _;
 
 use crate::{
-    access::{Caller, ForwardedCaller, allows_stale, final_frame, requires_leader},
+    access::{Caller, ForwardedCaller, allows_stale, requires_leader},
     connections::{
+        forwarded_response::{self, Source},
         identity::ConnectionInfo,
         middleware::{Inner, Middleware},
     },
@@ -144,9 +142,10 @@ impl LeaderClient {
     ) -> Result<http::Response<Body>, Status> {
         let caller = request.extensions().get::<Caller>().cloned();
         ForwardedCaller::set_headers(request.headers_mut(), caller.as_ref());
+        let source = Source { leader, channel: channel.clone(), event_loop: self.event_loop.clone() };
         let reason = tokio::select! {
             answered = channel.oneshot(request) => match answered {
-                Ok(response) => return Ok(with_final_status(response)),
+                Ok(response) => return Ok(forwarded_response::end_with_leader(response, source)),
                 Err(error) => {
                     *self.channel.lock().await = None;
                     error.to_string()
@@ -168,22 +167,6 @@ impl LeaderClient {
         self.event_loop.wait_for_other_leader(leader).await;
         tokio::time::sleep(REPLACED_LEADER_GRACE).await;
     }
-}
-
-/// Adds a final status if the connection to the leader breaks in the middle of a response, so that the user's
-/// connection stays open and a watch can be repeated.
-fn with_final_status(response: http::Response<Body>) -> http::Response<Body> {
-    if response.body().is_end_stream() {
-        return response;
-    }
-    let broken = |error: Status| {
-        let message = format!("the connection to the leader failed: {}", error.message());
-        final_frame(&refuse(Reason::OutcomeUnknown, message))
-    };
-    response.map(|body| {
-        let frames = BodyStream::new(body);
-        Body::new(StreamBody::new(frames.map(move |frame| Ok::<_, Status>(frame.unwrap_or_else(broken)))))
-    })
 }
 
 /// Returns whether the leader must answer this request, and it has not been forwarded yet.

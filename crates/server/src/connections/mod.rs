@@ -7,13 +7,15 @@
 //! 2. [`unauthenticated`] limits the number and the lifetime of connections without a certificate or a valid token.
 //! 3. [`services`] builds the gRPC servers and wraps each service in its [`middleware`]: `access::authentication` for
 //!    users, [`host_authorization`] for hosts.
-//! 4. [`forwarding`] sends requests that only the leader can answer to the leader.
+//! 4. [`forwarding`] sends requests that only the leader can answer to the leader, and [`forwarded_response`] ends
+//!    their responses if it is lost.
 //!
 //! [`client_limits`] bounds the concurrent operations of each client.
 //!
 //! Start reading at `services::Services::serve`.
 
 pub(crate) mod client_limits;
+mod forwarded_response;
 pub(crate) mod forwarding;
 pub(crate) mod host_authorization;
 pub mod identity;

@@ -82,14 +82,17 @@ pub enum LinearizableReadError {
     NoLeader(#[from] NoLeader),
 }
 
-/// The cluster has no leader, as far as this server knows.
+/// This server knows no leader. It cannot tell whether the servers that it does not reach have one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoLeader {
-    #[error("the cluster has no leader now; try again shortly")]
+    #[error(
+        "this server can reach no leader: it is cut off from the other servers, or they have none; try another \
+         server, or see `wharf cluster status`"
+    )]
     Unknown,
     /// A server with a full disk neither leads nor votes. If that is true for most voters, the cluster waits for free
     /// space.
-    #[error("the cluster has no leader now, and this server cannot help to elect one: {disk_full}")]
+    #[error("this server can reach no leader, and cannot help to elect one: {disk_full}")]
     DiskFull { disk_full: String },
 }
 
@@ -319,10 +322,19 @@ impl EventLoopHandle {
         self.published.servers.clone()
     }
 
+    /// Completes when this server does not follow `leader`, which may be at once. It may not know another one yet.
+    pub(crate) async fn wait_for_loss_of_leader(&self, leader: MemberId) {
+        self.wait_for_leader_that(|now| now != Some(leader)).await;
+    }
+
     /// Completes when this server knows of a leader other than `leader`, which may be at once.
     pub(crate) async fn wait_for_other_leader(&self, leader: MemberId) {
+        self.wait_for_leader_that(|now| now.is_some_and(|now| now != leader)).await;
+    }
+
+    async fn wait_for_leader_that(&self, matches: impl Fn(Option<MemberId>) -> bool) {
         let mut leads = self.published.leader.clone();
-        if leads.wait_for(|now| now.is_some_and(|now| now != leader)).await.is_err() {
+        if leads.wait_for(|now| matches(*now)).await.is_err() {
             // The server shuts down, so it will never learn of another leader.
             std::future::pending().await
         }
