@@ -1,12 +1,16 @@
 //! One server at a time is killed, suspended or disconnected, together with its agent. Writes continue, acknowledged
 //! writes are not lost, the history is linearizable, and no container is restarted.
 
-use std::time::{Duration, Instant};
+use std::{
+    fs::File,
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use rustix::process::Signal;
 use tests::{
     Hosts,
-    cluster::{kill_9, signal},
+    cluster::{kill_9, program, signal},
     hosts::Cut,
     registers::{Pace, Registers, Servers},
     wait_for,
@@ -16,6 +20,8 @@ use crate::{hello, pids};
 
 /// The maximum time without writes that users are promised.
 const MAX_TIME_WITHOUT_WRITES: Duration = Duration::from_secs(2);
+/// How much later than a write a watch may show it. Keep-alive pings alone would need more than 5 seconds.
+const MAX_WATCH_DELAY: Duration = Duration::from_secs(3);
 /// The duration of a fault, after which the node does not count as lost yet.
 const FAULT_DURATION: Duration = Duration::from_secs(3);
 
@@ -96,6 +102,44 @@ fn one_server_at_a_time_may_be_killed_suspended_or_disconnected() {
     wait_for_nodes(&hosts);
     println!("{:?}", registers.stop());
     assert_eq!(pids(&hosts), before);
+    hosts.end();
+}
+
+#[test]
+fn watches_leave_a_leader_whose_link_is_down_and_its_host_returns_with_the_link() {
+    let hosts = Hosts::start(3);
+    hello(&hosts);
+    let leader = hosts.leader();
+    let follower = leader % 3 + 1;
+    let [first, second] = [leader, follower].map(|host| format!("{}:7400", hosts.address(host)));
+    let create =
+        ["token", "create", "watcher", "--role", "viewer", "--address", &first, "--address", &second];
+    let token = hosts.cluster.ok(&create);
+    let (mut forwarded, mut direct) = (Command::new(program()), Command::new(program()));
+    forwarded.env("WHARF_SOCKET", hosts.socket(follower));
+    direct.env("WHARF_TOKEN", token.trim()).env_remove("WHARF_SOCKET");
+    let watches = [("forwarded", forwarded), ("direct", direct)].map(|(log, mut command)| {
+        let file = File::create(hosts.cluster.folder().join(log)).expect("a file");
+        command.args(["events", "hello", "--watch"]).stdout(file).spawn().expect("it starts")
+    });
+    let wait_until_printed = |text: &str, limit| {
+        wait_for(text, limit, || {
+            let printed = ["forwarded", "direct"].map(|log| hosts.cluster.log(log));
+            if printed.iter().all(|lines| lines.contains(text)) { Ok(()) } else { Err(printed) }
+        });
+    };
+    wait_until_printed("hello", Duration::from_secs(60));
+
+    hosts.run(leader, "ip", &["link", "set", "eth0", "down"]);
+    assert_eq!(hosts.ask(follower, &["scale", "hello", "2"]).code, 0);
+    wait_until_printed("scaled", MAX_WATCH_DELAY);
+    for mut watch in watches {
+        watch.kill().and_then(|()| watch.wait()).expect("the watch ends");
+    }
+
+    hosts.run(leader, "ip", &["link", "set", "eth0", "up"]);
+    hosts.wait_until_all_answer();
+    wait_for_nodes(&hosts);
     hosts.end();
 }
 

@@ -63,7 +63,7 @@ impl NamespaceFactory {
         self.versions
     }
 
-    fn bridge(&self) -> std::sync::MutexGuard<'_, Bridge> {
+    pub(crate) fn bridge(&self) -> std::sync::MutexGuard<'_, Bridge> {
         self.bridge.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,14 +1,18 @@
 //! Keeps the network working when other programs remove its objects or drop its packets.
 
-use std::sync::PoisonError;
+use std::{os::fd::AsFd as _, sync::PoisonError};
 
 use super::{Lifecycle, Network};
 use crate::{
+    Subnet, adopted,
+    enter::call_in_namespace,
     error::Error,
     firewall::{self, BlockingChain, OpenError},
     forwarding,
+    ip::IpVersion,
     namespace::{self, is_pinned},
-    netlink::{self, Socket},
+    netlink::{self, Socket, route},
+    pin::Pin,
 };
 
 impl Network {
@@ -45,6 +49,29 @@ impl Network {
             Some(connected) => self.update_tunnels(connected).map(drop),
             None => Ok(()),
         }
+    }
+
+    /// Restores the routes and IPv6 addresses of sandboxes whose link was down and is up again. The kernel deletes them
+    /// with the link. Enters every sandbox, so it suits networks with few of them.
+    pub fn restore_routes(&self) -> Result<(), Error> {
+        let _open = self.require_open()?;
+        let (versions, bridge) = (self.factory.versions(), *self.factory.bridge());
+        for held in self.pins().values() {
+            if self.has_lost_routes(&held.pin)? {
+                adopted::configure(versions, bridge, [(&held.pin, held.namespace.as_fd())].into_iter())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a sandbox has the route to its subnet, which the kernel adds to a link that is up, but not the route to
+    /// its gateway.
+    fn has_lost_routes(&self, pin: &Pin) -> Result<bool, Error> {
+        let list = || route::routes(&mut Socket::open(netlink::Protocol::Route)?, IpVersion::V4);
+        let routes = call_in_namespace(&pin.path(&self.config.state_dir), list).map_err(Error::Visit)??;
+        let has_route = |to: Subnet| routes.iter().any(|route| route.destination == to);
+        let subnet = self.config.subnet;
+        Ok(has_route(subnet) && !has_route(Subnet::of_one(subnet.gateway())))
     }
 
     /// Returns the chains of other firewalls that drop forwarded packets of sandboxes, or packets of other hosts for

@@ -18,6 +18,7 @@ use client::{
     query::{self, StatusQuery},
     status::ServiceView,
 };
+use futures_util::future::OptionFuture;
 use manifest::Manifests;
 use owo_colors::OwoColorize;
 use tokio::signal::unix::SignalKind;
@@ -52,16 +53,18 @@ pub async fn run(global: &Global, args: args::Dev) -> Result<Code, Failure> {
     let mut interrupts = Signals::ctrl_c_or(&[SignalKind::terminate(), SignalKind::hangup()])?;
     let hosts = make_hosts(global, &args)?;
     let mut cluster = Cluster::default();
+    let until_interrupted = async {
+        let code = tokio::select! {
+            result = bring_up(&mut cluster, hosts.as_ref(), global, &args, &manifests) => result?,
+            () = interrupts.next() => return Ok(Code::Interrupted),
+        };
+        // After a failed rollout, the cluster keeps running, so that users can examine it.
+        interrupts.next().await;
+        Ok::<_, Failure>(code)
+    };
     let result = tokio::select! {
-        result = bring_up(&mut cluster, hosts.as_ref(), global, &args, &manifests) => match result {
-            // After a failed rollout, the cluster keeps running, so that users can examine it.
-            Ok(code) => {
-                interrupts.next().await;
-                Ok(code)
-            }
-            Err(failure) => Err(failure),
-        },
-        () = interrupts.next() => Ok(Code::Interrupted),
+        result = until_interrupted => result,
+        Some(()) = OptionFuture::from(hosts.as_ref().map(Hosts::keep_routes)) => unreachable!("it never ends"),
     };
     match &result {
         Ok(_) => say(format_args!("\nstopping; the services remain stored in {}", args.data.display())),

@@ -13,6 +13,7 @@ use std::{
     fs,
     net::Ipv4Addr,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use network::Network;
@@ -23,10 +24,14 @@ use crate::{
     args::Global,
     exit::{Failure, OrFail as _},
     host::membership::trust_dir,
+    output::report,
 };
 
 /// The subfolder for the data of the hosts. The rest of the data folder belongs to clusters without `--nodes`.
 pub const FOLDER: &str = "hosts";
+
+/// How often the routes of the hosts are checked.
+const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the number of servers. Three servers tolerate the failure of one. Two tolerate none and have twice the risk,
 /// so two hosts have one server.
@@ -78,6 +83,19 @@ impl Hosts {
     pub fn lines(&self) -> Vec<String> {
         let roles = |host: &Host| if host.has_server { "server and agent" } else { "agent" };
         self.all.iter().map(|host| format!("  {}  {}  {}", host.name, host.address, roles(host))).collect()
+    }
+
+    /// Restores the routes of a host after its link was down, as the network manager of a real host does. Never ends.
+    pub async fn keep_routes(&self) {
+        let mut has_failed = false;
+        loop {
+            tokio::time::sleep(ROUTE_CHECK_INTERVAL).await;
+            let restored = self.lan.restore_routes().or_fail("cannot check the routes of the hosts");
+            if let (Err(failure), false) = (&restored, has_failed) {
+                report(&failure.render());
+            }
+            has_failed = restored.is_err();
+        }
     }
 
     /// Removes the network of the hosts, but not their data. No process may run on them.
