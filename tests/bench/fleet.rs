@@ -161,6 +161,7 @@ async fn join_one(
         role: v1::HostRole::Agent.into(),
         certificate_request: key.request()?.der().to_vec().into(),
         level: 0,
+        node_name: None,
     };
     let answer = JoinClient::new(dial(way(config), PATIENCE).await?).join(request).await?.into_inner();
     let trust = TrustBundle::from_pem(&answer.trust)?;

@@ -2,6 +2,7 @@
 
 mod access;
 mod disk;
+mod names;
 mod runbooks;
 mod status;
 mod trust;

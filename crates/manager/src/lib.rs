@@ -70,6 +70,7 @@ pub use event::{
 use versioned::Versioned;
 
 pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
+pub use sessions::admission::{AdmissionError, check_name_is_free};
 pub use value_warnings::ValueWarning;
 pub use view::View;
 pub use volumes::explain_conflict;

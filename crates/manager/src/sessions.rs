@@ -1,9 +1,10 @@
-//! Sessions of agents: how they start and end. `reports` handles the observations of agents, `dispatch` sends them
-//! their assignments, and `heartbeats` renews their leases.
+//! Sessions of agents: how they start and end. `admission` decides which agents may open one, `reports` handles their
+//! observations, `dispatch` sends them their assignments, and `heartbeats` renews their leases.
 //!
 //! A node has one session: the last one that it opened. A removed node that connects is told to remove its replicas,
 //! and then its session ends.
 
+pub(crate) mod admission;
 mod dispatch;
 mod heartbeats;
 mod reports;
@@ -19,7 +20,7 @@ use model::{
 };
 use store::{Command, NodeStatus};
 
-use crate::{Codec, Effect, Hello, Manager, RequestError, SessionId, clock::AgentClock, proposals::Origin};
+use crate::{Codec, Effect, Hello, Manager, SessionId, clock::AgentClock, proposals::Origin};
 
 const REMOVED: &str = "this node was removed from the cluster, and nothing of it runs any more; to let it join again as a \
                        new node, stop the agent and use `wharf join --again`, which keeps its volumes";
@@ -35,6 +36,8 @@ pub(crate) struct Sessions {
     dirty: BTreeSet<NodeId>,
     /// Confirmed heartbeats, by session and number. They are answered once their nodes have received their assignments.
     confirmed: Vec<(SessionId, u64)>,
+    /// The ids of agents whose refusal is recorded.
+    refused: BTreeSet<NodeId>,
 }
 
 #[derive(Debug)]
@@ -68,8 +71,8 @@ impl<C: Codec> Manager<C> {
         let is_removed = self.proposed_state().node_removed_at(node).is_some();
         if is_removed {
             tracing::warn!(%node, name = %hello.info.name, "a removed node has connected; it is told to stop its replicas");
-        } else if let Err(error) = self.register_node(now, hello.info) {
-            return self.end_session(session, error.to_string());
+        } else if let Err(reason) = self.register_node(now, hello.info) {
+            return self.end_session(session, reason);
         }
         if let Some(old) = self.sessions.by_node.insert(node, session) {
             self.sessions.open.remove(&old);
@@ -118,17 +121,20 @@ impl<C: Codec> Manager<C> {
         }
         match self.register_node(now, info) {
             Ok(()) => self.add_subnet_request(session, node),
-            Err(error) => self.end_session(session, error.to_string()),
+            Err(reason) => self.end_session(session, reason),
         }
     }
 
-    /// Proposes the registration of a node if its host has changed, or if it has no subnet: one may be free now.
-    fn register_node(&mut self, now: Timestamp, info: NodeInfo) -> Result<(), RequestError> {
+    /// Proposes the registration of a node if its host has changed, or if it has no subnet: one may be free now. Fails
+    /// with the reason for the agent.
+    fn register_node(&mut self, now: Timestamp, info: NodeInfo) -> Result<(), String> {
+        self.admit(now, &info).map_err(|error| error.to_string())?;
         let is_registered = |known: &Arc<Node>| known.info == info && known.subnet.is_some();
         if self.proposed_state().node(info.id).is_some_and(is_registered) {
             return Ok(());
         }
         self.propose_command(Command::Register { info, at: now }, Origin::Internal)
+            .map_err(|error| error.to_string())
     }
 
     /// Allows the first dispatch in a session: the applied state is at least as new as the session.

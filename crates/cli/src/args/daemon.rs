@@ -106,7 +106,7 @@ pub struct Agent {
     /// Socket of the server on this host, for a host that has not joined a cluster
     #[arg(long, value_name = "PATH", default_value = "/run/wharf/wharf.sock")]
     pub server: PathBuf,
-    /// Name of the node (default: the host name)
+    /// Name of the node (default: that of `wharf join --name`, or the host name)
     #[arg(long)]
     pub name: Option<String>,
     /// Subnet of the replicas on this node, instead of the one assigned by the cluster

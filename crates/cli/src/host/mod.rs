@@ -1,7 +1,8 @@
-//! The host on which a daemon runs: its addresses, locks, memory, ports and systemd services.
+//! The host on which a daemon runs: its name, addresses, locks, memory, ports and systemd services.
 
 pub mod membership;
 pub mod memory;
+pub mod node_name;
 pub mod ports;
 pub mod process_lock;
 pub mod services;

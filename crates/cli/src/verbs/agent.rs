@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent::{Config, KeptSockets, ServerAddress};
-use model::{Bytes, MilliCpu, Name};
+use model::{Bytes, MilliCpu};
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -15,7 +15,7 @@ use super::server::{end_with_parent, stop_signal};
 use crate::{
     args, demo,
     exit::{Code, Failure, OrFail as _},
-    host::{memory, process_lock::ProcessLock},
+    host::{memory, node_name, process_lock::ProcessLock},
 };
 
 /// How long SIGTERM waits for a SIGPWR that was sent before it.
@@ -111,9 +111,8 @@ fn import_demo_images(args: &args::Agent) -> Result<(), Failure> {
 }
 
 fn config(args: args::Agent) -> Result<Config, Failure> {
-    let name = args.name.unwrap_or_else(host_name);
     Ok(Config {
-        name: Name::new(&name).or_fail(format!("--name {name:?} is not a valid node name"))?,
+        name: node_name::choose(&args.data, args.name.as_deref())?,
         labels: Default::default(),
         server: match Config::trust_dir(&args.data).exists() {
             true => ServerAddress::Joined,
@@ -154,16 +153,6 @@ fn registries(args: args::Registries) -> Result<agent::Registries, Failure> {
         domains => Some(domains.iter().cloned().collect()),
     };
     Ok(agent::Registries { allowed, client })
-}
-
-/// Returns the host name up to its first dot, without characters that are invalid in a DNS label.
-pub(super) fn host_name() -> String {
-    let full = rustix::system::uname().nodename().to_string_lossy().to_lowercase();
-    let label = full.split('.').next().unwrap_or_default();
-    let kept: String =
-        label.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(Name::MAX_LEN).collect();
-    let kept = kept.trim_matches('-');
-    if kept.is_empty() { "node".to_owned() } else { kept.to_owned() }
 }
 
 /// Returns the address that this host uses to reach a server, because other hosts probably reach it there too. Loopback

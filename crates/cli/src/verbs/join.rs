@@ -21,10 +21,11 @@ use crate::{
     exit::{Code, Failure, OrFail as _},
     host::{
         membership::{Membership, trust_dir},
+        node_name::{self, host_name},
         services,
     },
     output::{clock, say},
-    verbs::agent::{host_address, host_name},
+    verbs::agent::host_address,
 };
 
 const PORT: u16 = model::reserved_ports::SERVERS;
@@ -117,6 +118,9 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
             }
         }));
     }
+    let node = (token.role == HostRole::Agent)
+        .then(|| node_name::choose(&data, address.name.as_deref()))
+        .transpose()?;
     let key = folder.next_key().or_cannot("use", &data)?;
     let request = key.request().or_fail("cannot create a certificate request")?;
     let request = v1::JoinRequest {
@@ -124,26 +128,30 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
         role: v1::HostRole::from(token.role).into(),
         certificate_request: request.der().to_vec().into(),
         level: FeatureLevel::NEWEST.0,
+        node_name: node.as_ref().map(Name::to_string),
     };
     let answer = request_certificate(&token, &addresses, request).await?;
     let damaged = |error: String| Failure::new("the answer of the server is invalid").because(error);
     let bundle = TrustBundle::from_pem(&answer.trust).map_err(|error| damaged(error.to_string()))?;
     let certificate =
         NodeCertificate::from_pem(&answer.certificate).map_err(|error| damaged(error.to_string()))?;
-    let name = match token.role {
-        HostRole::Server => {
+    let name = match node {
+        None => {
             let contacts = answer.servers.iter();
             let contacts = contacts.map(|server| (MemberId(server.id).to_string(), server.address.clone()));
             let membership = membership(address, false, contacts.collect())?;
             membership.write(&data)?;
             membership.name
         }
-        HostRole::Agent => {
+        Some(name) => {
             let known: Vec<String> = answer.servers.into_iter().map(|server| server.address).collect();
             let known = if known.is_empty() { addresses } else { known };
             let path = agent::Config::servers_path(&data);
             agent::write_servers(&path, &known).or_cannot("write", &path)?;
-            host_name()
+            if address.name.is_some() {
+                node_name::store(&data, &name)?;
+            }
+            name.to_string()
         }
     };
     // The certificate is written last: the host has joined once it is there.

@@ -120,12 +120,12 @@ impl<C: Codec> Manager<C> {
         self.record_events(events);
     }
 
-    fn record_events(&mut self, events: Vec<Event>) {
+    pub(super) fn record_events(&mut self, events: Vec<Event>) {
         if events.is_empty() {
             return;
         }
         if let Err(error) = self.propose_command(Command::Record { events }, Origin::Internal) {
-            tracing::warn!(%error, "events that an agent reported could not be recorded");
+            tracing::warn!(%error, "events about a node could not be recorded");
         }
     }
 }

@@ -15,6 +15,8 @@ use crate::node_volumes::NodeVolumes;
 pub(crate) struct Agent {
     pub(crate) ahead_ms: i64,
     pub(crate) node: NodeId,
+    pub(crate) name: Name,
+    pub(crate) address: Ipv4Addr,
     /// The server that the agent is connected to, and the session.
     pub(crate) session: Option<(u64, SessionId)>,
     /// The agent sends no heartbeats.
@@ -45,6 +47,8 @@ impl Agent {
     pub(crate) fn new(node: NodeId) -> Agent {
         Agent {
             node,
+            name: Name::new(&format!("n{}", node.0)).unwrap(),
+            address: Ipv4Addr::LOCALHOST,
             ahead_ms: 0,
             session: None,
             hangs: false,
@@ -79,11 +83,11 @@ impl Agent {
     pub(crate) fn info(&self) -> NodeInfo {
         NodeInfo {
             id: self.node,
-            name: Name::new(&format!("n{}", self.node.0)).unwrap(),
+            name: self.name.clone(),
             labels: BTreeMap::new(),
             cpu: MilliCpu(4_000),
             memory: self.memory,
-            address: Ipv4Addr::LOCALHOST,
+            address: self.address,
             subnet: self.subnet,
             agent_version: "0.1.0".to_owned(),
         }

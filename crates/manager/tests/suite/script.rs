@@ -4,9 +4,9 @@
 //! servers 3 [snapshots 5]   starts a new cluster with a snapshot after every 5 entries; the default is one server
 //!                           without snapshots
 //! servers 1 notes 5s        delays plans that only record progress by 5 s; the default is no delay
-//! hello n1 [memory=512Mi] [images=hello:1,web:2] [subnet=10.1.0.0/24] [level=3]
+//! hello n1 [memory=512Mi] [images=hello:1,web:2] [subnet=10.1.0.0/24] [level=3] [name=n2] [address=10.0.0.9]
 //!                           an agent opens a session with the leader
-//! introduce n1              an agent asks for a subnet
+//! introduce n1 [name=n2]    an agent asks for a subnet
 //! bye n1                    the connection of an agent ends
 //! n1 beats 7                an agent sends heartbeat 7, which is answered after the next tick
 //! n1 goes by 3              a node has applied version 3 of the directory
@@ -104,9 +104,10 @@ impl Script {
                 fields.iter().for_each(|field| set_agent(agent, field));
                 self.cluster.open_session(node, at)
             }
-            ["introduce", node] => {
+            ["introduce", node, fields @ ..] => {
                 let node = node_id(node);
-                self.cluster.agents.entry(node).or_insert_with(|| Agent::new(node));
+                let agent = self.cluster.agents.entry(node).or_insert_with(|| Agent::new(node));
+                fields.iter().for_each(|field| set_agent(agent, field));
                 self.cluster.introduce(node)
             }
             [node, "goes", "by", version] => {
@@ -392,6 +393,8 @@ fn set_agent(agent: &mut Agent, field: &str) {
         Some(("memory", amount)) => {
             agent.memory = Bytes(amount.strip_suffix("Mi").unwrap().parse::<u64>().unwrap() << 20);
         }
+        Some(("name", name)) => agent.name = name.parse().unwrap(),
+        Some(("address", address)) => agent.address = address.parse().unwrap(),
         Some(("subnet", subnet)) => agent.subnet = Some(subnet.parse().unwrap()),
         Some(("level", level)) => agent.level = FeatureLevel(level.parse().unwrap()),
         Some(("images", images)) => agent.images = read_images(images),

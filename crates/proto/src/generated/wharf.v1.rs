@@ -12078,6 +12078,10 @@ pub struct JoinRequest {
     /// The feature level of the program on the host; 0 for the first.
     #[prost(uint32, tag = "4")]
     pub level: u32,
+    /// The name that the agent will use. The request is refused if a node has it. This is only an early answer: the leader
+    /// assigns the name when the agent connects.
+    #[prost(string, optional, tag = "5")]
+    pub node_name: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinResponse {

@@ -40,7 +40,9 @@ pub struct Relays {
 
 #[derive(Debug, Default)]
 struct Inner {
-    agents: Mutex<BTreeMap<NodeId, AgentSession>>,
+    /// The open sessions of each node, oldest first. Requests use the oldest: the manager either accepts a newer one and
+    /// closes the older ones, or refuses it.
+    agents: Mutex<BTreeMap<NodeId, Vec<AgentSession>>>,
     /// The requested streams by id, with the node that must open them.
     requested: Mutex<HashMap<u64, (NodeId, oneshot::Sender<OpenedStream>)>>,
     next_stream: AtomicU64,
@@ -86,26 +88,28 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Relays {
     pub fn agent_opened(&self, node: NodeId, session: AgentSession) {
-        lock(&self.inner.agents).insert(node, session);
+        lock(&self.inner.agents).entry(node).or_default().push(session);
     }
 
-    /// Removes the session of an agent, unless the agent has opened a newer one.
     pub fn agent_closed(&self, node: NodeId, session: u64) {
         let mut agents = lock(&self.inner.agents);
-        if agents.get(&node).is_some_and(|agent| agent.number == session) {
+        let Some(sessions) = agents.get_mut(&node) else { return };
+        sessions.retain(|open| open.number != session);
+        if sessions.is_empty() {
             agents.remove(&node);
         }
     }
 
     /// Returns the number of the agent's session, if it has one.
     pub fn session_of(&self, node: NodeId) -> Option<u64> {
-        lock(&self.inner.agents).get(&node).map(|agent| agent.number)
+        lock(&self.inner.agents).get(&node)?.first().map(|agent| agent.number)
     }
 
     /// Returns the nodes with a session, by name. With `only`, fails unless that node has one.
     pub fn nodes(&self, only: Option<&str>) -> Result<Vec<(NodeId, Name)>, Status> {
         let agents = lock(&self.inner.agents);
-        let wanted = agents.iter().filter(|(_, agent)| only.is_none_or(|name| agent.name.as_str() == name));
+        let current = agents.iter().filter_map(|(id, sessions)| Some((id, sessions.first()?)));
+        let wanted = current.filter(|(_, agent)| only.is_none_or(|name| agent.name.as_str() == name));
         let nodes: Vec<_> = wanted.map(|(id, agent)| (*id, agent.name.clone())).collect();
         match (nodes.is_empty(), only) {
             (false, _) => Ok(nodes),
@@ -119,7 +123,7 @@ impl Relays {
 
     /// Requests a stream from the agent of `node`, and waits until the agent has opened it.
     pub async fn open(&self, node: NodeId, request: v1::open::Request) -> Result<Relay, Status> {
-        let agent = lock(&self.inner.agents).get(&node).cloned();
+        let agent = lock(&self.inner.agents).get(&node).and_then(|sessions| sessions.first().cloned());
         let Some(AgentSession { name, to_agent, mut health, .. }) = agent else {
             return Err(refuse(Reason::NodeSilent, format!("the agent of node {node} has no session")));
         };

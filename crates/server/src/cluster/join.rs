@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use manager::{MemberRequest, Request as Asked, RequestError};
 use model::{
-    ClusterId, ClusterTrust, FeatureLevel, HostRole, JoinToken, MemberId, MemberPart, Millis, NodeId,
+    ClusterId, ClusterTrust, FeatureLevel, HostRole, JoinToken, MemberId, MemberPart, Millis, Name, NodeId,
     Timestamp,
 };
 use proto::{
@@ -76,10 +76,13 @@ impl JoinService {
     }
 
     /// Checks the token, and counts one use of it. Returns the state in which it was valid.
+    ///
+    /// A taken `node_name` costs no use, and only the holder of a valid token learns that it is taken.
     async fn redeem(
         &self,
         presented: &JoinTokenText,
         role: HostRole,
+        node_name: Option<&Name>,
         now: Timestamp,
     ) -> Result<State, Status> {
         let _lock = self.redeeming.lock().await;
@@ -89,6 +92,10 @@ impl JoinService {
             let known = state.join_token(presented.id()).map(|token| JoinToken::clone(token));
             let redeemed = redeem(known.as_ref(), presented, role, now)
                 .map_err(|error| Status::permission_denied(error.to_string()))?;
+            if let Some(name) = node_name {
+                manager::check_name_is_free(&state, name)
+                    .map_err(|error| refuse(Reason::Conflict, error.to_string()))?;
+            }
             if known.as_ref() == Some(&redeemed) {
                 return Ok(state);
             }
@@ -107,7 +114,8 @@ impl JoinService {
 impl v1::join_server::Join for JoinService {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let role = request.get_ref().role().try_into().map_err(invalid)?;
-        let v1::JoinRequest { token, certificate_request, level, .. } = request.into_inner();
+        let v1::JoinRequest { token, certificate_request, level, node_name, .. } = request.into_inner();
+        let node_name: Option<Name> = node_name.map(|name| name.parse()).transpose().map_err(invalid)?;
         let presented = JoinTokenText::parse(&token).map_err(invalid)?;
         if presented.token.cluster != self.cluster {
             let theirs = presented.token.cluster;
@@ -119,7 +127,7 @@ impl v1::join_server::Join for JoinService {
         let asked = CertificateRequest::from_der(&certificate_request).map_err(invalid)?;
         let now = clock::wall();
         self.check_level(role, FeatureLevel::from_wire(level)).await?;
-        let state = self.redeem(&presented, role, now).await?;
+        let state = self.redeem(&presented, role, node_name.as_ref(), now).await?;
         let node = NodeId(random().map_err(|error| Status::internal(error.to_string()))? | 1);
         let identity = Identity { cluster: self.cluster, role, node };
         let trust = state.trust().ok_or_else(single_host_error)?;

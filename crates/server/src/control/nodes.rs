@@ -114,8 +114,8 @@ fn removed(view: &View, named: &str) -> Option<NodeId> {
     named.parse().ok().filter(|id| view.state.node_removed_at(*id).is_some())
 }
 
-/// Finds a node by name or id. Several nodes can have the same name, because an agent that lost its data directory
-/// joins as a new node.
+/// Finds a node by name or id. Nodes can share a name in a cluster of one host, and if an older version has registered
+/// them.
 pub(super) fn find(view: &View, named: &str) -> Result<Arc<Node>, Status> {
     let is_meant = |node: &&Arc<Node>| node.info.name.as_str() == named || node.info.id.to_string() == named;
     let found: Vec<_> = view.state.nodes().filter(is_meant).collect();

@@ -82,8 +82,6 @@ impl Monitoring {
     }
 
     async fn node_metrics(&self, name: &str) -> Result<String, Status> {
-        // Several nodes can have this name, because an agent that lost its data joins as a new node. Only the newest is
-        // connected.
         let is_known = self.event_loop.local_view().state.nodes().any(|node| node.info.name.as_str() == name);
         if !is_known {
             return Err(not_found(format!("there is no node {name}; `wharf get nodes` lists all")));

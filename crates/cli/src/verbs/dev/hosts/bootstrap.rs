@@ -9,7 +9,10 @@ use std::{
 use client::Client;
 use futures_util::future::try_join_all;
 use model::HostRole;
-use proto::v1::{self, MemberPart};
+use proto::{
+    reason::reason,
+    v1::{self, MemberPart, Reason, change_node_request::Change},
+};
 use trust::folder::IdentityFolder;
 
 use super::{Host, Hosts};
@@ -100,6 +103,16 @@ async fn token(socket: &Path, role: HostRole) -> Result<String, Failure> {
     Ok(connect::at_socket(socket).await?.cluster().create_join_token(request).await?.into_inner().token)
 }
 
+/// Frees the name of a host whose agent has lost its data folder. Does nothing for a new host.
+async fn remove_former_node(socket: &Path, name: &str) -> Result<(), Failure> {
+    let change = Change::Remove(v1::change_node_request::Remove { force: true });
+    let request = v1::ChangeNodeRequest { node: name.to_owned(), change: Some(change) };
+    match connect::at_socket(socket).await?.change_node(request).await {
+        Err(status) if reason(&status) != Some(Reason::NotFound) => Err(status.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 /// The server or the agent of a host.
 struct HostDaemon<'a> {
     host: &'a Host,
@@ -131,6 +144,9 @@ impl HostDaemon<'_> {
 
     async fn join(&self, known: &HostDaemon<'_>) -> Result<(), Failure> {
         let token = token(&known.host.socket, self.role).await?;
+        if self.role == HostRole::Agent {
+            remove_former_node(&known.host.socket, &self.host.name).await?;
+        }
         self.run_once(&["join", &known.address()], &self.address(), Some(token)).await
     }
 
