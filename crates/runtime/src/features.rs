@@ -98,12 +98,13 @@ fn try_all(dir: &Path) -> io::Result<Features> {
     let names = layers.each_ref().map(|layer| format!("/proc/self/fd/{}", layer.as_raw_fd()));
     let together = names.join(":");
     let by_name = |fs: &OwnedFd| names.iter().try_for_each(|name| set(fs, "lowerdir+", name));
+    // A detached mount ends with its descriptor, so these stay open until the overlay exists.
+    let flags =
+        OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+    let mounts = [a, b].map(|layer| rustix::mount::open_tree(layer, "", flags));
     let by_mount = |fs: &OwnedFd| {
-        [a, b].into_iter().try_for_each(|layer| {
-            let flags = OpenTreeFlags::OPEN_TREE_CLONE
-                | OpenTreeFlags::OPEN_TREE_CLOEXEC
-                | OpenTreeFlags::AT_EMPTY_PATH;
-            let mount = rustix::mount::open_tree(layer, "", flags)?;
+        mounts.iter().try_for_each(|mount| {
+            let mount = mount.as_ref().map_err(|errno| *errno)?;
             Ok(rustix::mount::fsconfig_set_fd(fs.as_fd(), "lowerdir+", mount.as_fd())?)
         })
     };
