@@ -62,7 +62,7 @@ pub(crate) fn former_subnets(
 }
 
 pub(crate) fn find_bridge(socket: &mut Socket, names: &Names) -> Result<Option<Bridge>, Error> {
-    match link::list(socket)?.into_iter().find(|link| link.name == names.bridge) {
+    match link::named(socket, &names.bridge)? {
         None => Ok(None),
         Some(link) if link.is_our_bridge() => {
             let ethernet = link.ethernet.try_into().unwrap_or_default();
@@ -111,9 +111,11 @@ fn assign_addresses(
 
 /// Returns the interface indexes of the bridge and the tunnels of this network.
 pub(crate) fn own_links(socket: &mut Socket, names: &Names) -> Result<BTreeSet<u32>, Error> {
-    let ours = [&names.bridge, &names.vxlan, &names.wireguard];
-    let is_ours = |link: &link::Link| ours.contains(&&link.name);
-    Ok(link::list(socket)?.into_iter().filter(is_ours).map(|link| link.index).collect())
+    let mut indexes = BTreeSet::new();
+    for name in [&names.bridge, &names.vxlan, &names.wireguard] {
+        indexes.extend(link::named(socket, name)?.map(|link| link.index));
+    }
+    Ok(indexes)
 }
 
 /// Refuses a subnet that the host reaches through another link: the bridge would cut off that network, or would itself

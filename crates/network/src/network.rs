@@ -43,6 +43,8 @@ pub struct Network {
     pool: Pool,
     sandboxes: Mutex<BTreeMap<String, LiveSandbox>>,
     balancer: Mutex<Balancer>,
+    /// Locked after `balancer`. The lock is separate, so that new sandboxes do not wait for a listing of flows.
+    firewall: Mutex<Firewall>,
     /// Earlier subnets that still have sandboxes.
     former: Vec<Subnet>,
     /// `None` without an overlay, or if the kernel cannot encrypt.
@@ -73,7 +75,6 @@ struct LiveSandbox {
 }
 
 struct Balancer {
-    firewall: Firewall,
     flows: Socket,
     /// Connections may exist that the policies refuse.
     has_new_rules: bool,
@@ -128,7 +129,6 @@ impl Network {
         let flows = Socket::open(netlink::Protocol::Netfilter)?;
         let sandbox_subnets = former.iter().copied().chain([config.subnet]).collect();
         let balancer = Mutex::new(Balancer {
-            firewall,
             flows,
             has_new_rules: false,
             stale_scopes: BTreeSet::new(),
@@ -145,6 +145,7 @@ impl Network {
             factory,
             sandboxes: Mutex::new(pins),
             balancer,
+            firewall: Mutex::new(firewall),
             former,
             encrypted_tunnel,
             connected: Mutex::new(None),
@@ -173,7 +174,7 @@ impl Network {
             Err(error) => return Err(error),
         }
         *self.connected() = None;
-        self.balancer().firewall.remove()?;
+        self.firewall().remove()?;
         // The directory is kept if it contains other files.
         if let Err(error) = std::fs::remove_dir(&self.config.state_dir) {
             tracing::debug!(%error, "the directory of sandboxes is not empty and is kept");
@@ -196,6 +197,10 @@ impl Network {
 
     fn connected(&self) -> MutexGuard<'_, Option<Connected>> {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn firewall(&self) -> MutexGuard<'_, Firewall> {
+        self.firewall.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn balancer(&self) -> MutexGuard<'_, Balancer> {

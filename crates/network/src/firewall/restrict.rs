@@ -54,14 +54,10 @@ impl Firewall {
                 self.of_versions(|version| policies::changes(&self.names, version, (&old, &before), after));
             match self.commit(changes) {
                 Ok(()) => {
-                    let rules = |policies: &Policies| -> Vec<_> {
-                        policies
-                            .policies
-                            .iter()
-                            .map(|(name, policy)| (name.clone(), policy.rules.clone()))
-                            .collect()
-                    };
-                    let has_new_rules = rules(&old) != rules(new);
+                    // A removed policy refuses nothing.
+                    let has_new_rules = new.policies.iter().any(|(name, policy)| {
+                        old.policies.get(name).is_none_or(|before| before.rules != policy.rules)
+                    });
                     self.policies.policies = Some(new.clone());
                     return Ok(has_new_rules);
                 }
@@ -72,7 +68,7 @@ impl Firewall {
         }
         self.policies.policies = Some(new.clone());
         self.policies.is_damaged = true;
-        self.repair_policies().map(|()| true)
+        self.repair_policies().map(|()| !new.policies.is_empty())
     }
 
     /// Writes the whole table of policies if another program may have changed it.

@@ -6,6 +6,8 @@
 
 use std::{net::Ipv4Addr, os::fd::BorrowedFd};
 
+use rustix::io::Errno;
+
 use super::{
     Error, Socket,
     message::{Attributes, Batch, find, flag, read_text, read_u32},
@@ -97,7 +99,18 @@ impl Link {
     }
 }
 
-/// Returns all links of the socket's namespace.
+/// Returns the link of this name.
+pub(crate) fn named(socket: &mut Socket, name: &str) -> Result<Option<Link>, Error> {
+    let mut batch = Batch::new();
+    batch.add("query the link", uapi::GETLINK, 0, &header(0, 0, 0), |link| link.text(uapi::IFNAME, name));
+    let mut link = None;
+    match socket.request(&mut batch, |_, body| link = link.take().or_else(|| parse(body))) {
+        Err(error) if error.refusal() == Some(Errno::NODEV) => Ok(None),
+        result => result.map(|()| link),
+    }
+}
+
+/// Returns all links of the socket's namespace. A host has one for each sandbox, so [`named`] is much cheaper.
 pub(crate) fn list(socket: &mut Socket) -> Result<Vec<Link>, Error> {
     socket.dump(
         "list the links",
@@ -254,11 +267,7 @@ fn set_up_port(batch: &mut Batch, port: &str) {
 /// Waits until a link that came up carries packets, and returns its index. The kernel notifies the bridge and the
 /// queues of a new carrier with a delay, and drops packets until then; querying the link makes it notify them at once.
 pub(crate) fn await_carrier(socket: &mut Socket, name: &str) -> Result<Option<u32>, Error> {
-    let mut batch = Batch::new();
-    batch.add("query the link", uapi::GETLINK, 0, &header(0, 0, 0), |link| link.text(uapi::IFNAME, name));
-    let mut index = None;
-    socket.request(&mut batch, |_, body| index = index.or(parse(body).map(|link| link.index)))?;
-    Ok(index)
+    Ok(named(socket, name)?.map(|link| link.index))
 }
 
 /// Adds a static entry to the bridge's forwarding table that other ports cannot take over. An address that passes to a

@@ -33,7 +33,7 @@ impl Network {
         let dropped = all.filter_map(|(host, _)| balancer.dropped.get(host)).flatten();
         let ends: Vec<ConnectionEnd> = dropped.map(|connection| connection.remaining).collect();
         // Without the resets, new connections still go elsewhere. So this must not prevent step 3.
-        if let Err(error) = balancer.firewall.reset(&ends) {
+        if let Err(error) = self.firewall().reset(&ends) {
             tracing::warn!(%error, "cannot reset the connections with an unreachable host");
         }
         let deleted = lost::delete_all(&mut balancer.flows, &found);
@@ -44,10 +44,10 @@ impl Network {
 
     /// Resets both ends of the dropped connections with hosts that answer again. Returns the number of connections.
     pub fn reset_returned(&self, hosts: &BTreeSet<Subnet>) -> Result<usize, Error> {
-        let mut balancer = self.balancer();
+        let balancer = self.balancer();
         let dropped = hosts.iter().filter_map(|host| balancer.dropped.get(host)).flatten();
         let ends: Vec<_> = dropped.flat_map(|connection| [connection.lost, connection.remaining]).collect();
-        balancer.firewall.reset(&ends)?;
+        self.firewall().reset(&ends)?;
         balancer.challenger.send(&ends);
         Ok(ends.len() / 2)
     }

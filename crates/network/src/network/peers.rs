@@ -20,7 +20,8 @@ impl Network {
     /// peers that have a key are encrypted, and other packets from them are dropped.
     ///
     /// Connections that an earlier process made are kept until the first call. A peer whose subnet is already in use is
-    /// excluded and logged. Tunnels without peers are deleted.
+    /// excluded and logged. Tunnels without peers are deleted. A call with the same arguments does nothing;
+    /// [`Network::repair`] restores damaged tunnels.
     pub fn connect(&self, peers: &[Peer], encryption: Option<&Encryption>) -> Result<(), Error> {
         let _open = self.require_open()?;
         if self.config.overlay.is_none() && !peers.is_empty() {
@@ -28,9 +29,10 @@ impl Network {
         }
         let mut known = self.connected();
         let wanted = Connected { peers: peers.to_vec(), encryption: encryption.cloned() };
-        let is_news = known.as_ref() != Some(&wanted);
-        let excluded = self.update_tunnels(&wanted)?;
-        for error in excluded.iter().filter(|_| is_news) {
+        if known.as_ref() == Some(&wanted) {
+            return Ok(());
+        }
+        for error in self.update_tunnels(&wanted)? {
             tracing::error!(%error, "a host of the overlay is excluded");
         }
         *known = Some(wanted);
@@ -45,13 +47,10 @@ impl Network {
             overlay::usable(&mut self.factory.host(), &self.names, (own, overlay), &wanted.peers)?;
         let encryption = self.encrypted_tunnel.as_ref().zip(wanted.encryption.as_ref());
         let tunnels = Tunnels::to(&usable, encryption.is_some());
-        {
-            let mut balancer = self.balancer();
-            balancer.sandbox_subnets.extend(usable.iter().map(|peer| peer.subnet));
-            let addresses = tunnels.plain.iter().map(|peer| peer.address).collect();
-            let are_moved = tunnels.vxlan_port() != Overlay::PORT;
-            balancer.firewall.set_peers(VxlanPeers { addresses, are_moved })?;
-        }
+        self.balancer().sandbox_subnets.extend(usable.iter().map(|peer| peer.subnet));
+        let addresses = tunnels.plain.iter().map(|peer| peer.address).collect();
+        let are_moved = tunnels.vxlan_port() != Overlay::PORT;
+        self.firewall().set_peers(VxlanPeers { addresses, are_moved })?;
         *self.excluded() = excluded.iter().map(ToString::to_string).collect();
         let versions = self.factory.versions();
         let end = LocalEnd { names: &self.names, own, versions, overlay, mtu: self.config.mtu };

@@ -100,6 +100,6 @@ impl Network {
     pub fn close_chains(&self) -> Result<(), Error> {
         let mut lifecycle = self.lifecycle.write().unwrap_or_else(PoisonError::into_inner);
         *lifecycle = Lifecycle::TornDown;
-        Ok(self.balancer().firewall.remove_foreign_rules()?)
+        Ok(self.firewall().remove_foreign_rules()?)
     }
 }

@@ -68,7 +68,7 @@ impl Network {
         address: Ipv4Addr,
     ) -> Result<Sandbox, Error> {
         let pin = Pin { id: id.to_string(), address, port: connected.port.clone() };
-        self.balancer().firewall.allow_port(&pin.port, address)?;
+        self.firewall().allow_port(&pin.port, address)?;
         self.factory.assign_address(&mut connected, address, self.config.subnet)?;
         connected.namespace.pin(&pin.path(&self.config.state_dir))?;
         let sandbox = self.sandbox(&pin);
@@ -108,7 +108,7 @@ impl Network {
             return Err(Error::StateDir { path, source });
         }
         let pin = held.pin;
-        Ok(self.balancer().firewall.revoke_port(&pin.port, pin.address)?)
+        Ok(self.firewall().revoke_port(&pin.port, pin.address)?)
     }
 
     /// Returns the number of sandboxes in the pool for [`Network::create_sandbox`].

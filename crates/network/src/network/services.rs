@@ -23,7 +23,7 @@ impl Network {
     pub fn restrict(&self, policies: &Policies) -> Result<(), Error> {
         let _open = self.require_open()?;
         let mut balancer = self.balancer();
-        balancer.has_new_rules |= balancer.firewall.restrict(policies)?;
+        balancer.has_new_rules |= self.firewall().restrict(policies)?;
         if balancer.has_new_rules {
             self.delete_refused_flows(&mut balancer, policies)?;
             balancer.has_new_rules = false;
@@ -41,7 +41,7 @@ impl Network {
         let _open = self.require_open()?;
         let services = published::services(published, virtual_services)?;
         let mut balancer = self.balancer();
-        let publication = balancer.firewall.publish(services.clone())?;
+        let publication = self.firewall().publish(services.clone())?;
         balancer.stale_scopes.extend(affected_flows(publication));
         if !balancer.stale_scopes.is_empty() {
             self.delete_stale_flows(&mut balancer, &services)?;

@@ -138,9 +138,8 @@ pub(crate) fn connect(
 
 /// Adds tunnels of an earlier version to the link group by which the firewall recognises them.
 pub(crate) fn adopt(socket: &mut Socket, names: &Names) -> Result<(), Error> {
-    let found = link::list(socket)?.into_iter().filter(link::Link::is_our_tunnel);
     let mut batch = Batch::new();
-    for tunnel in found.filter(|link| link.name == names.vxlan) {
+    if let Some(tunnel) = link::named(socket, &names.vxlan)?.filter(link::Link::is_our_tunnel) {
         link::set_group(&mut batch, tunnel.index, names.tunnel_group);
     }
     Ok(socket.execute(&mut batch)?)
@@ -154,7 +153,7 @@ pub(crate) fn remove(socket: &mut Socket, names: &Names) -> Result<(), Error> {
 
 /// Returns the tunnel of this name; fails if the link is not a tunnel of this crate.
 fn find(socket: &mut Socket, name: &str) -> Result<Option<link::Link>, Error> {
-    match link::list(socket)?.into_iter().find(|link| link.name == name) {
+    match link::named(socket, name)? {
         None => Ok(None),
         Some(link) if link.is_our_tunnel() => Ok(Some(link)),
         Some(link) => Err(Error::NameTaken { name: link.name }),
