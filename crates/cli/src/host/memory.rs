@@ -4,6 +4,9 @@
 //! resident memory of an idle agent. It would stay mapped until the host runs short of memory. [`release_code_pages`]
 //! drops it.
 //!
+//! The allocator keeps freed memory until further allocations make it look at its timers, which an idle process does
+//! not do. [`release_freed`] returns that memory to the kernel.
+//!
 //! With transparent huge pages, the kernel may back a few hundred KiB of data with several pages of 2 MiB.
 //! [`disable_huge_pages`] prevents that.
 
@@ -22,6 +25,15 @@ pub fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "transparent huge pages cannot be disabled");
     }
+}
+
+/// Returns the freed memory of the calling thread, and of all threads that have ended, to the kernel.
+pub fn release_freed() {
+    // SAFETY: this is the signature in mimalloc.h, and the function may be called at any time, by any thread.
+    unsafe extern "C" {
+        safe fn mi_collect(force: bool);
+    }
+    mi_collect(true);
 }
 
 /// Releases the pages with code after startup and then periodically. Code that is still in use comes back from the page
