@@ -17,7 +17,7 @@ use tokio::{
     io::Interest,
     sync::{mpsc, watch},
     task::{JoinSet, spawn_blocking},
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
         load_balancer::{self, LoadBalancerConfig},
         packet_loss, reachability, resolver,
     },
-    core::{Change, ContainerId, ContainerStatus, Core, Event, Inventory, Record, ShutdownReason},
+    core::{Action, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Record, ShutdownReason},
     error::Error,
     event::{EventSender, LoopEvent},
     host::{Host, firewalls, kept_logs},
@@ -49,6 +49,9 @@ const MAX_EVENTS_PER_TURN: usize = 256;
 
 /// Maximum delay of a save that no action waits for.
 const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(20);
+
+/// Maximum delay of events while further starts are queued.
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
 
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -286,7 +289,17 @@ impl Agent {
         let wake = self.core.next_wake().map(|at| self.clock.boot_time(at));
         tokio::select! {
             // The channel never closes, because the loop holds a sender itself.
-            Some(event) = self.events.recv() => self.handle_event(event).await?,
+            Some(event) = self.events.recv() => {
+                let is_of_start = is_result_of_start(&event);
+                if is_of_start {
+                    self.core.begin_batch();
+                }
+                self.handle_event(event).await?;
+                if is_of_start {
+                    // The results of queued starts then share one commit, one report and one change of the firewall.
+                    let _is_busy = timeout(MAX_BATCH_DELAY, self.workers.await_queued_starts()).await;
+                }
+            }
             woken = self.alarm.at(wake.unwrap_or_default()), if wake.is_some() => {
                 woken.map_err(Error::Alarm)?;
                 self.handle(Event::Wake);
@@ -361,6 +374,10 @@ impl Agent {
     fn handle(&mut self, event: Event) {
         tracing::debug!(event = event.name(), "event");
         let actions = self.core.handle(self.clock.now(), event);
+        self.queue(actions);
+    }
+
+    fn queue(&mut self, actions: Vec<Action>) {
         for action in &actions {
             tracing::debug!(%action, "action");
         }
@@ -403,6 +420,8 @@ impl Agent {
 
     /// Executes the actions that need no commit, and starts a commit if others wait for one.
     fn release_and_commit(&mut self) {
+        let postponed = self.core.end_batch(self.clock.now());
+        self.queue(postponed);
         for deferred in self.journal.take_ready() {
             self.release(deferred);
         }
@@ -418,6 +437,13 @@ impl Agent {
             });
         }
     }
+}
+
+fn is_result_of_start(event: &LoopEvent) -> bool {
+    matches!(
+        event,
+        LoopEvent::Core(Event::Prepared { .. } | Event::Started { .. } | Event::Ipv6Observed { .. })
+    )
 }
 
 /// Whether the event reports a failure that the end of the launcher can explain.

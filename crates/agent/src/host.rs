@@ -126,6 +126,7 @@ pub(crate) struct Sandbox {
     pub(crate) address: Ipv4Addr,
     pub(crate) containers: HashMap<Name, Startable>,
     pub(crate) stop_grace: Duration,
+    pub(crate) publishes_ports: bool,
     users: users::UserMapping,
     /// The copies of the replica's volumes.
     copies: BTreeSet<CopyId>,

@@ -59,6 +59,9 @@ pub fn on(ports: &BTreeSet<(Protocol, u16)>) -> Result<Vec<Listening>, network::
 /// Returns the processes that hold these sockets, as far as the permissions of this process allow it.
 pub(crate) fn owners(mut inodes: BTreeSet<u32>) -> BTreeMap<u32, Program> {
     let mut owners = BTreeMap::new();
+    if inodes.is_empty() {
+        return owners;
+    }
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         if inodes.is_empty() {
             break;

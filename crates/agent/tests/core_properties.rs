@@ -23,6 +23,8 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::CrashBeforeSave),
         3 => (0u16..8_000).prop_map(Op::Lease),
         1 => Just(Op::HostRestart),
+        2 => Just(Op::BeginBatch),
+        6 => Just(Op::EndBatch),
     ]
 }
 
@@ -35,6 +37,7 @@ proptest! {
         for op in ops {
             world.perform(op);
         }
+        world.perform(Op::EndBatch);
         world.settle();
         world.assert_converged();
         world.assert_lease_ends();

@@ -8,7 +8,7 @@ use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use error_chain::chain;
 use image::Store;
-use model::{Assignment, Digest, Name, ReplicaId};
+use model::{Assignment, ContainerSpec, Digest, Name, ReplicaId};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     task::{JoinSet, spawn_blocking},
@@ -65,6 +65,13 @@ impl ReplicaWorkers {
         let _ = worker.send(action);
     }
 
+    /// Waits until all preparations and starts that are queued now have begun, and a further one could.
+    pub(crate) fn await_queued_starts(&self) -> impl Future<Output = ()> + use<> {
+        let starts = Arc::clone(&self.context.starts);
+        // The semaphore serves its waiters in order.
+        async move { drop(starts.acquire().await) }
+    }
+
     /// Ends the worker of a removed replica, after its remaining actions.
     pub(crate) fn close(&mut self, replica: ReplicaId) {
         self.workers.remove(&replica);
@@ -109,6 +116,7 @@ impl WorkerContext {
             Action::Prepare { assignment, address } => {
                 let replica = assignment.replica;
                 let started_at = Instant::now();
+                let has_nfs = assignment.template.containers().any(ContainerSpec::has_nfs);
                 let result = match self.fetch(&assignment).await {
                     Ok(any_fetched) => {
                         if any_fetched {
@@ -118,8 +126,8 @@ impl WorkerContext {
                         let prepared = limited(&self.starts, &self.host, prepare).await;
                         let prepared = prepared.unwrap_or_else(|panic| Err(ActionError::of_node(panic)));
                         match prepared {
-                            Ok(prepared) => self.try_nfs(replica, None).await.map(|()| prepared),
-                            Err(error) => Err(error),
+                            Ok(prepared) if has_nfs => self.try_nfs(replica, None).await.map(|()| prepared),
+                            other => other,
                         }
                     }
                     Err(error) => {
@@ -140,7 +148,9 @@ impl WorkerContext {
                 {
                     return self.report(Event::Started { id, result: Err(error) });
                 }
-                if let Err(error) = self.try_nfs(id.replica, Some(id.container.clone())).await {
+                if assignment.template.containers().any(ContainerSpec::has_nfs)
+                    && let Err(error) = self.try_nfs(id.replica, Some(id.container.clone())).await
+                {
                     return self.report(Event::Started { id, result: Err(error) });
                 }
                 let main = &assignment.template.main;

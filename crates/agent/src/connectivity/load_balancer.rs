@@ -48,6 +48,7 @@ pub(crate) fn spawn(host: Host, events: EventSender) -> watch::Sender<LoadBalanc
         // A repair takes milliseconds, and replicas wait for their ports. It therefore does not run each time.
         let mut repaired_at: Option<Instant> = None;
         let mut connected: Option<Arc<Directory>> = None;
+        let mut stored: Option<Arc<Directory>> = None;
         while received.is_ok() {
             loop {
                 let LoadBalancerConfig { serial, ports, services, directory, policies } =
@@ -55,6 +56,19 @@ pub(crate) fn spawn(host: Host, events: EventSender) -> watch::Sender<LoadBalanc
                 let host = host.clone();
                 let new_directory =
                     Some(&directory).filter(|directory| connected.as_ref() != Some(directory)).cloned();
+                // Most new versions only contain changes of this node's own entry, which the directory leaves out.
+                let is_stored = |new: &Arc<Directory>| {
+                    stored
+                        .as_ref()
+                        .is_some_and(|old| old.nodes() == new.nodes() && old.services() == new.services())
+                };
+                if let Some(new) = new_directory.clone().filter(|new| !is_stored(new)) {
+                    let host = host.clone();
+                    stored = spawn_blocking(move || host.store_directory(&new).then_some(new))
+                        .await
+                        .ok()
+                        .flatten();
+                }
                 let repairs = repaired_at.is_none_or(|at| at.elapsed() >= REPAIR_INTERVAL);
                 let publish = move || {
                     // A failed repair must not keep stopped replicas in the load balancer.

@@ -19,14 +19,22 @@ use crate::{
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(60);
 
-/// Reports the state again and again, until the future is dropped.
+/// Reports the state, and repeats that for a replica with published ports until the future is dropped.
 pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
     let mut pause = FIRST_PAUSE;
     loop {
         sleep(pause).await;
         pause = (pause * 2).min(LAST_PAUSE);
         observe(host, id, events).await;
+        if without_published_ports(host, id).is_some() {
+            return std::future::pending().await;
+        }
     }
+}
+
+/// Returns the address of a replica whose ports need no observation: only published ports depend on the result.
+fn without_published_ports(host: &Host, id: &ContainerId) -> Option<Ipv4Addr> {
+    host.sandbox(id.replica).filter(|sandbox| !sandbox.publishes_ports).map(|sandbox| sandbox.address)
 }
 
 /// Reports the address of a replica that has just started, without taking the time to list its ports.
@@ -39,6 +47,9 @@ pub(crate) fn report_address(host: &Host, id: &ContainerId, address: Ipv4Addr, e
 
 /// Reports the present state, unless the host has no IPv6.
 pub(crate) async fn observe(host: &Host, id: &ContainerId, events: &EventSender) {
+    if let Some(address) = without_published_ports(host, id) {
+        return report_address(host, id, address, events);
+    }
     let (seen_host, replica) = (host.clone(), id.replica);
     match spawn_blocking(move || seen_host.ipv6(replica)).await {
         Ok(Ok(Some(ipv6))) => {

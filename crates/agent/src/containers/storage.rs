@@ -7,7 +7,7 @@ use std::{
 
 use error_chain::chain;
 use model::Bytes;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
 use crate::{
     core::{ContainerId, Event},
@@ -27,15 +27,20 @@ const PAUSE_FACTOR: u32 = 50;
 /// Smaller changes are not reported.
 const MIN_CHANGE_BYTES: u64 = 1 << 20;
 
+/// Containers that start together are measured together, and would get a thread each.
+static MEASUREMENTS: Semaphore = Semaphore::const_new(2);
+
 /// Reports changes until the future is dropped.
 pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
     let mut reported = None;
     let mut pause = FIRST_PAUSE;
     loop {
         sleep(pause).await;
+        let permit = MEASUREMENTS.acquire().await;
         let started_at = Instant::now();
         let (images, name) = (host.images.clone(), id.to_string());
         let measured = spawn_blocking(move || images.written(&name)).await;
+        drop(permit);
         let limit = host.sandbox(id.replica).and_then(|sandbox| {
             sandbox.containers.get(&id.container).and_then(|container| container.ephemeral_storage)
         });

@@ -70,6 +70,8 @@ pub struct Core {
     wakes: Wakes,
     /// The replicas that wait for another writer of their volumes.
     waiting_for_volumes: BTreeSet<ReplicaId>,
+    /// During a batch, the replicas whose changes the load balancer does not have yet.
+    batch: Option<BTreeSet<ReplicaId>>,
 }
 
 /// The lifecycle of the core.
@@ -106,16 +108,30 @@ impl Core {
                 touched.insert(id);
             }
         }
-        let rebalances =
-            self.lifecycle != Lifecycle::Recovering && (balance_changed || !self.balancer.is_current());
-        let actions = self.finish(now, &touched, rebalances, out);
-        // Some of the touched replicas may have been removed.
-        let mut others = BTreeSet::new();
-        if concerns_all || rebalances {
-            others.extend(self.replicas.keys().copied());
+        if let Some(batch) = self.batch.as_mut().filter(|_| balance_changed) {
+            batch.extend(&touched);
         }
-        touched.union(&others).for_each(|id| self.set_wake(*id));
+        let actions = self.finish(now, &touched, balance_changed, out);
+        if concerns_all {
+            self.set_all_wakes();
+        }
         actions
+    }
+
+    /// Postpones the orders for the load balancer until [`Core::end_batch`]. Each order is computed from all replicas,
+    /// so one for each event would make the cost of many starts quadratic.
+    pub fn begin_batch(&mut self) {
+        self.batch.get_or_insert_default();
+    }
+
+    /// Returns the actions that the batch has postponed; none without a batch.
+    pub fn end_batch(&mut self, now: Timestamp) -> Vec<Action> {
+        let Some(changed) = self.batch.take() else { return Vec::new() };
+        self.finish(now, &changed, !changed.is_empty(), Effects::default())
+    }
+
+    fn set_all_wakes(&mut self) {
+        self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.set_wake(id));
     }
 
     fn set_wake(&mut self, id: ReplicaId) {
@@ -325,14 +341,17 @@ impl Core {
         replica.last_balanced != Some(replica.balance_state())
     }
 
-    /// Orders the actions: the save first, then the load balancer, then the actions of the replicas.
+    /// Orders the actions: the save first, then the load balancer, then the actions of the replicas. Updates the wakes.
     fn finish(
         &mut self,
         now: Timestamp,
         touched: &BTreeSet<ReplicaId>,
-        rebalances: bool,
+        balance_changed: bool,
         out: Effects,
     ) -> Vec<Action> {
+        let rebalances = self.lifecycle != Lifecycle::Recovering
+            && self.batch.is_none()
+            && (balance_changed || !self.balancer.is_current());
         let mut actions = Vec::new();
         if rebalances {
             self.rebalance(now, &mut actions);
@@ -347,6 +366,11 @@ impl Core {
         }
         if !changes.is_empty() {
             actions.insert(0, Action::Save(changes));
+        }
+        // Some of the touched replicas may have been removed.
+        touched.iter().for_each(|id| self.set_wake(*id));
+        if rebalances {
+            self.set_all_wakes();
         }
         actions
     }

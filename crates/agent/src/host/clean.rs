@@ -29,16 +29,14 @@ impl Host {
 
     fn clean_all(&self, replica: ReplicaId, volumes: Volumes) -> Result<(), BoxError> {
         let name = replica.to_string();
-        for container in self.runtime.list()? {
-            if is_of(container.id.as_str(), replica) {
-                // A container that still runs is killed first. The next attempt removes it.
-                match self.runtime.delete(&container.id) {
-                    Err(error @ runtime::Error::Running(_)) => {
-                        self.runtime.kill(&container.id)?;
-                        return Err(error.into());
-                    }
-                    other => other?,
+        for container in self.runtime.list_where(|id| is_of(id.as_str(), replica))? {
+            // A container that still runs is killed first. The next attempt removes it.
+            match self.runtime.delete(&container.id) {
+                Err(error @ runtime::Error::Running(_)) => {
+                    self.runtime.kill(&container.id)?;
+                    return Err(error.into());
                 }
+                other => other?,
             }
         }
         if volumes == Volumes::Kept {
@@ -87,7 +85,7 @@ impl Host {
 }
 
 /// Whether a container or snapshot with this name belongs to the replica.
-fn is_of(name: &str, replica: ReplicaId) -> bool {
+pub(super) fn is_of(name: &str, replica: ReplicaId) -> bool {
     name.parse::<ContainerId>().is_ok_and(|id| id.replica == replica)
 }
 

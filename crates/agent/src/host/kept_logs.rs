@@ -8,7 +8,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io,
     path::{Path, PathBuf},
@@ -127,12 +127,12 @@ impl Host {
         }
         // This must follow the listing of the directories, or a new replica could be mistaken for a removed one. An
         // agent without a ledger knows its replicas only by their containers.
-        let containers = self.runtime.list()?;
-        let running = |replica: ReplicaId| {
-            let ids = containers.iter().filter_map(|found| found.id.as_str().parse::<ContainerId>().ok());
-            ids.into_iter().any(|id| id.replica == replica)
-        };
-        removed.retain(|log| !self.state().present.contains(&log.replica) && !running(log.replica));
+        removed.retain(|log| !self.state().present.contains(&log.replica));
+        let candidates: BTreeSet<ReplicaId> = removed.iter().map(|log| log.replica).collect();
+        let replica_of = |id: &runtime::ContainerId| Some(id.as_str().parse::<ContainerId>().ok()?.replica);
+        let containers =
+            self.runtime.list_where(|id| replica_of(id).is_some_and(|of| candidates.contains(&of)))?;
+        removed.retain(|log| !containers.iter().any(|found| replica_of(&found.id) == Some(log.replica)));
         for log in expired(removed, self.settled_time.now()) {
             remove_dir(&self.log_dir(&log.service, log.replica))?;
         }

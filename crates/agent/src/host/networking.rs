@@ -13,15 +13,21 @@ use crate::{
 };
 
 impl Host {
-    /// Stores the directory and connects the overlay network with its nodes. Without an overlay, published ports still
-    /// lead to the replicas of this host.
-    pub(crate) fn connect(&self, directory: &Directory) -> Result<(), network::Error> {
-        if let Err(error) = directory_file::write(&self.config.directory_path(), directory) {
+    /// Stores the directory. Returns whether that succeeded.
+    pub(crate) fn store_directory(&self, directory: &Directory) -> bool {
+        let written = directory_file::write(&self.config.directory_path(), directory);
+        if let Err(error) = &written {
             tracing::warn!(
-                error = chain(&error),
+                error = chain(error),
                 "cannot store the directory of nodes; a restarted agent needs a server to reach other hosts"
             );
         }
+        written.is_ok()
+    }
+
+    /// Connects the overlay network with the nodes of the directory. Without an overlay, published ports still lead to
+    /// the replicas of this host.
+    pub(crate) fn connect(&self, directory: &Directory) -> Result<(), network::Error> {
         let peer = |listing: &Arc<DirectoryEntry>| {
             let subnet = listing.subnet?;
             let key = listing.encryption.key().map(|key| network::PublicKey::new(key.0));

@@ -97,7 +97,18 @@ impl Host {
         let (service, slot) = (assignment.service.clone(), assignment.slot);
         let stop_grace = Duration::from_millis(assignment.template.stop_grace.0);
         let copies = assignment.volumes.values().copied().collect();
-        let sandbox = Sandbox { service, slot, address, containers, stop_grace, users, copies, volume_notes };
+        let publishes_ports = assignment.template.ports.iter().any(|port| port.publish.is_some());
+        let sandbox = Sandbox {
+            service,
+            slot,
+            address,
+            containers,
+            stop_grace,
+            publishes_ports,
+            users,
+            copies,
+            volume_notes,
+        };
         let sandbox = Arc::new(sandbox);
         let mut state = self.state();
         state.present.insert(replica);

@@ -6,7 +6,7 @@ use error_chain::chain;
 use model::{Assignment, Name, OnPartition, ReplicaId};
 use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
 
-use super::{Host, Sandbox, Startable, make_dir, runtime_id};
+use super::{Host, Sandbox, Startable, clean::is_of, make_dir, runtime_id};
 use crate::{
     compile::SIGTERM,
     core::{ActionError, ContainerId, StopSignal},
@@ -111,10 +111,10 @@ impl Host {
         let unknown = || format!("replica {replica} is not on this node (any more)");
         let sandbox = self.sandbox(replica).ok_or_else(unknown)?;
         sandbox.container(container)?;
-        let all = self.runtime.list().map_err(|error| chain(&error))?;
+        let all = self.runtime.list_where(|id| is_of(id.as_str(), replica)).map_err(|error| chain(&error))?;
         let running = all.iter().filter(|found| matches!(found.status, Status::Running { .. }));
         let mut ids = running.filter_map(|found| found.id.as_str().parse::<ContainerId>().ok());
-        ids.find(|id| id.replica == replica && id.container == *container)
+        ids.find(|id| id.container == *container)
             .ok_or_else(|| format!("container {container} of {} is not running now", sandbox.label()))
     }
 

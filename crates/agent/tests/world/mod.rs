@@ -38,6 +38,8 @@ pub(crate) enum Op {
     Lease(u16),
     /// All containers and sandboxes disappear.
     HostRestart,
+    BeginBatch,
+    EndBatch,
 }
 
 #[derive(Debug)]
@@ -123,6 +125,11 @@ impl World {
                 self.orders.clear();
                 self.start_agent();
             }
+            Op::BeginBatch => self.core.begin_batch(),
+            Op::EndBatch => {
+                let actions = self.core.end_batch(self.now);
+                self.queue(actions);
+            }
             Op::Lease(ms) => self.lease(Millis(u64::from(ms))),
             Op::HostRestart => {
                 self.leased_until = Timestamp(0);
@@ -207,6 +214,10 @@ impl World {
 
     fn send(&mut self, event: Event) {
         let actions = self.core.handle(self.now, event);
+        self.queue(actions);
+    }
+
+    fn queue(&mut self, actions: Vec<Action>) {
         let waited_for =
             actions.iter().any(|action| !matches!(action, Action::Save(_)) && action.waits_for_save());
         for action in actions {

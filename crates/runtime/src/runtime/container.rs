@@ -45,6 +45,11 @@ pub enum Status {
 impl Runtime {
     /// Returns every container in the state directory, including those of earlier callers.
     pub fn list(&self) -> Result<Vec<Container>, Error> {
+        self.list_where(|_| true)
+    }
+
+    /// Returns the containers with the selected ids. The states of the others are not read.
+    pub fn list_where(&self, is_meant: impl Fn(&ContainerId) -> bool) -> Result<Vec<Container>, Error> {
         let mut found = Vec::new();
         let entries = match fs::read_dir(&self.inner.context.state_dir) {
             // The directory was removed; running containers are still found by their cgroups.
@@ -55,13 +60,13 @@ impl Runtime {
             let entry = entry.map_err(|source| self.state_error(source))?;
             // Other files in the directory are ignored.
             let Ok(id) = entry.file_name().to_string_lossy().parse::<ContainerId>() else { continue };
-            if let Some(container) = self.find(&id)? {
-                found.push(container);
+            if is_meant(&id) {
+                found.extend(self.find(&id)?);
             }
         }
         let Context { layout, cgroup_parent, .. } = &*self.inner.context;
         for id in layout.containers(cgroup_parent).map_err(|source| self.state_error(source))? {
-            if !self.run_dir(&id).is_dir() {
+            if is_meant(&id) && !self.run_dir(&id).is_dir() {
                 found.extend(self.find(&id)?);
             }
         }
