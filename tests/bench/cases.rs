@@ -16,6 +16,8 @@ const REST: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(120);
 
 const UP: [u32; 3] = [1, 10, 50];
+/// The size of a service that shows whether the time of a start grows with the number of replicas.
+pub(crate) const MANY: u32 = 500;
 /// The size of the service for measuring restarts and updates.
 const REPLICAS: u32 = 10;
 /// Each kill hits another replica, so that all restarts are first ones.
@@ -65,6 +67,8 @@ pub(crate) struct Service {
 
 /// An orchestrator to measure. All methods panic on errors.
 pub(crate) trait Orchestrator {
+    /// Whether it starts [`MANY`] replicas within the deadline.
+    const STARTS_MANY: bool;
     fn name(&self) -> String;
     /// Creates or updates the service. Returns when the control plane reports completion.
     fn apply(&mut self, service: &Service);
@@ -82,7 +86,7 @@ pub(crate) struct Measured {
     pub(crate) parts: BTreeMap<u32, BTreeMap<&'static str, Usage>>,
 }
 
-pub(crate) fn measure(system: &mut impl Orchestrator, execs: &Execs, rounds: usize) -> Measured {
+pub(crate) fn measure<S: Orchestrator>(system: &mut S, execs: &Execs, rounds: usize) -> Measured {
     let measured = Measured { name: system.name(), amounts: BTreeMap::new(), parts: BTreeMap::new() };
     let mut bench = Bench { system, execs, measured, sleep: 1_000_000 };
     eprintln!("measuring {}", bench.measured.name);
@@ -93,6 +97,9 @@ pub(crate) fn measure(system: &mut impl Orchestrator, execs: &Execs, rounds: usi
     for (policy, kills) in [(Policy::Quick, KILLS), (Policy::Default, KILLS_BY_DEFAULT)] {
         bench.restart(policy, kills);
         bench.update(policy);
+    }
+    if S::STARTS_MANY {
+        bench.up(MANY, rounds);
     }
     bench.measured
 }

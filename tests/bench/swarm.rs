@@ -55,11 +55,13 @@ impl Swarm {
     fn create(&self, service: &Service) {
         let (replicas, sleep) = (service.replicas.to_string(), service.sleep.to_string());
         let mut args = vec!["service", "create", "--detach", "--name", "bench", "--replicas", &replicas];
-        args.extend(["--no-resolve-image", "--init", "--limit-memory", "64M", "--limit-pids", "64"]);
+        args.extend(["--no-resolve-image", "--init", "--limit-memory", "16M", "--limit-pids", "64"]);
         match service.policy {
             Policy::Quick => {
                 args.extend(["--restart-delay", "0s", "--update-order", "start-first"]);
                 args.extend(["--update-parallelism", "1", "--update-delay", "0s"]);
+                // Like `minReady: 0s`. For Swarm, 0 means its default of five seconds.
+                args.extend(["--update-monitor", "1ms"]);
             }
             Policy::Default => {}
         }
@@ -90,6 +92,8 @@ impl Swarm {
 }
 
 impl Orchestrator for Swarm {
+    const STARTS_MANY: bool = false;
+
     fn name(&self) -> String {
         format!("Swarm {}", self.docker(&["version", "--format", "{{.Server.Version}}"]).trim())
     }

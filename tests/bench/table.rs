@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The targets: wharf should need less than Swarm by these factors.
-const TIME_AIM: f64 = 20.0;
+const TIME_AIM: f64 = 40.0;
 const MEMORY_AIM: f64 = 5.0;
 
 const LABEL: usize = 68;
@@ -83,7 +83,7 @@ fn ratio(ours: Amount, theirs: Amount) -> f64 {
 
 fn aim(case: &Case, ratio: f64) -> String {
     let aim = match case {
-        Case::Up { replicas: 50, .. } => TIME_AIM,
+        Case::Up { until: Up::Executed, .. } => TIME_AIM,
         Case::Memory { replicas: 50, .. } => MEMORY_AIM,
         Case::Up { .. } | Case::Restart(_) | Case::Update { .. } | Case::Memory { .. } => {
             return String::new();

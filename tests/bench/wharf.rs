@@ -43,6 +43,8 @@ impl Wharf {
 }
 
 impl Orchestrator for Wharf {
+    const STARTS_MANY: bool = true;
+
     fn name(&self) -> String {
         self.cluster.ok(&["version"]).lines().next().unwrap_or_default().replace("client", "wharf")
     }
@@ -86,7 +88,7 @@ spec:
   replicas: {replicas}
   image: {}
   command: [/bin/sleep, \"{sleep}\"]
-  resources: {{memory: 64Mi, pids: 64}}
+  resources: {{memory: 16Mi, pids: 64}}
 {update}",
         image::NAME
     )

@@ -20,6 +20,7 @@ mod resolvers;
 mod restarts;
 mod rollouts;
 mod settings;
+mod start_cost;
 mod storage;
 mod values;
 mod volumes;

@@ -1,0 +1,115 @@
+//! The cost of starting replicas, counted with strace. Unlike times, counts do not depend on the machine or its load.
+//!
+//! The limits are about a fifth above the counts, which the test prints. If a feature needs more, raise the limit and
+//! run `bench services`.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use rustix::process::Signal;
+use tests::{Cluster, cluster::signal, leftovers::processes, wait_for};
+
+use crate::ONE;
+
+/// Calls whose number depends on the timing of threads.
+const UNSTEADY: &str = "!futex,epoll_wait,epoll_pwait,madvise,sched_yield,clock_nanosleep";
+
+/// The limits for the start of one replica: the name of a [`Cost`], and its number.
+const LIMITS: [(&str, usize); 5] = [
+    ("system calls", 1_400),
+    ("netlink requests", 29),
+    ("netlink answers", 65),
+    ("syncs", 5),
+    ("processes", 3),
+];
+
+type Cost = BTreeMap<&'static str, usize>;
+
+fn manifest(replicas: usize) -> String {
+    format!(
+        "\
+apiVersion: wharf/v1
+kind: Service
+metadata: {{name: web}}
+spec:
+  replicas: {replicas}
+  image: {ONE}
+  resources: {{memory: 64Mi, pids: 64}}
+  update: {{minReady: 0s}}
+"
+    )
+}
+
+/// Returns the calls of the agent, its launcher and their new children while the service grows to this size. Calls of
+/// keepers and containers are not counted.
+fn cost_of_scaling(cluster: &Cluster, replicas: usize) -> Cost {
+    let agent = cluster.daemons("agent")[0];
+    let launcher = processes().iter().find(|process| process.parent == agent).expect("the launcher").pid;
+    let trace = cluster.folder().join("trace");
+    let mut strace = Command::new("strace");
+    strace.args([
+        "--follow-forks",
+        "--quiet=all",
+        "--decode-fds=socket",
+        "--string-limit=0",
+        "--signal=none",
+    ]);
+    strace.args(["--trace", UNSTEADY, "--attach", &format!("{agent},{launcher}"), "--output"]).arg(&trace);
+    let mut strace = strace.stdin(Stdio::null()).stderr(Stdio::null()).spawn().expect("strace is installed");
+    // The launcher is the last process that strace attaches.
+    wait_for("strace to attach", Duration::from_secs(30), || {
+        let status = fs::read_to_string(format!("/proc/{launcher}/status")).expect("the launcher runs");
+        if status.contains("TracerPid:\t0") { Err(status) } else { Ok(()) }
+    });
+    assert_eq!(cluster.apply("web", &manifest(replicas)).code, 0);
+    signal(strace.id() as i32, Signal::INT);
+    strace.wait().expect("strace ends");
+    count(&fs::read_to_string(trace).expect("the trace"))
+}
+
+fn count(trace: &str) -> Cost {
+    let mut cost: Cost = LIMITS.map(|(name, _)| (name, 0)).into();
+    let mut have_executed = Vec::new();
+    for (pid, call) in trace.lines().filter_map(|line| line.split_once(' ')) {
+        let Some((name, arguments)) = call.trim_start().split_once('(') else { continue };
+        if name.starts_with('<') || have_executed.contains(&pid) {
+            continue;
+        }
+        let kind = match name {
+            "sendto" if arguments.contains("<NETLINK") => Some("netlink requests"),
+            "recvfrom" if arguments.contains("<NETLINK") => Some("netlink answers"),
+            "fsync" | "fdatasync" | "syncfs" => Some("syncs"),
+            "clone" | "clone3" if !arguments.contains("CLONE_THREAD") => Some("processes"),
+            _ => None,
+        };
+        kind.into_iter().chain(["system calls"]).for_each(|kind| *cost.entry(kind).or_default() += 1);
+        if name == "execveat" {
+            have_executed.push(pid);
+        }
+    }
+    cost
+}
+
+/// Returns the smallest counts of three starts, because the agent also has periodic work.
+fn cost_of_one_more(cluster: &Cluster, running: usize) -> Cost {
+    assert_eq!(cluster.apply("web", &manifest(running)).code, 0);
+    let costs: Vec<Cost> = (1..=3).map(|more| cost_of_scaling(cluster, running + more)).collect();
+    LIMITS.map(|(name, _)| (name, costs.iter().map(|cost| cost[name]).min().unwrap_or_default())).into()
+}
+
+#[test]
+fn start_of_a_replica_stays_within_its_limits_also_beside_many_others() {
+    let cluster = Cluster::start();
+    for running in [1, 40] {
+        let cost = cost_of_one_more(&cluster, running);
+        println!("beside {running} replicas: {cost:?}");
+        for (name, limit) in LIMITS {
+            assert!((1..=limit).contains(&cost[name]), "{name} beside {running} replicas: {cost:?}");
+        }
+    }
+    cluster.end();
+}
