@@ -52,7 +52,9 @@ impl Journal {
                     self.lazy.extend(changes);
                     (Vec::new(), Deferred::Actions(actions))
                 } else {
-                    (changes, Deferred::Actions(actions))
+                    // The actions can depend on lazy changes, and those must not overwrite newer ones later.
+                    let all = std::mem::take(&mut self.lazy).into_iter().chain(changes).collect();
+                    (all, Deferred::Actions(actions))
                 }
             }
             Deferred::Hello(observed) => (Vec::new(), Deferred::Hello(observed)),
@@ -185,6 +187,26 @@ mod tests {
         assert_eq!(journal.begin_commit(NOW), forgotten(&[1, 2, 3]));
         assert_eq!(journal.end_commit(), [Deferred::Actions(vec![clean()])]);
         assert!(journal.is_empty());
+    }
+
+    #[test]
+    fn action_without_a_save_of_its_own_waits_for_lazy_changes() {
+        let mut journal = Journal::default();
+        journal.push(Deferred::Actions(vec![save(1), Action::Report(vec![])]));
+        journal.take_ready();
+        journal.push(Deferred::Actions(vec![clean()]));
+        assert_eq!(journal.take_ready(), []);
+        assert_eq!(journal.begin_commit(NOW), forgotten(&[1]));
+    }
+
+    #[test]
+    fn acknowledgement_does_not_move_lazy_changes_behind_newer_ones() {
+        let mut journal = Journal::default();
+        journal.push(Deferred::Actions(vec![save(1), Action::Report(vec![])]));
+        journal.push(Deferred::Actions(vec![save(2), clean()]));
+        journal.push(Deferred::Acknowledge(7));
+        journal.take_ready();
+        assert_eq!(journal.begin_commit(NOW), forgotten(&[1, 2]));
     }
 
     #[test]

@@ -220,6 +220,9 @@ impl World {
     fn queue(&mut self, actions: Vec<Action>) {
         let waited_for =
             actions.iter().any(|action| !matches!(action, Action::Save(_)) && action.waits_for_save());
+        if waited_for {
+            self.commit();
+        }
         for action in actions {
             if let Action::StartContainer { id, .. } = &action {
                 let is_leased = self.now < self.leased_until || !self.needs_lease(id.replica);
