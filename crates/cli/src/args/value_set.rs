@@ -61,7 +61,7 @@ pub struct SetValues {
     #[arg(short, long = "file", value_name = "[KEY=]FILE", value_parser = read_file)]
     pub files: Vec<(String, PathBuf)>,
     /// Read a value from each line NAME=VALUE of a file, by the rules of Docker Compose
-    #[arg(long = "env-file", alias = "from-env-file", value_name = "FILE")]
+    #[arg(long = "env-file", value_name = "FILE")]
     pub env_files: Vec<PathBuf>,
     /// Key of the value on standard input
     #[arg(short, long, value_name = "KEY", conflicts_with_all = ["texts", "files", "env_files"], value_parser = read_key)]
