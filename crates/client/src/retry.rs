@@ -143,6 +143,7 @@ async fn send_with_retries(
     let began = Instant::now();
     let mut backoff = MIN_BACKOFF;
     let mut reported = String::new();
+    let mut ambiguous = None;
     loop {
         let answer = match idempotency == Idempotent && pool.has_several() {
             true => send_hedged(pool, || copy(&head, &body)).await,
@@ -150,17 +151,20 @@ async fn send_with_retries(
         };
         let is_last = began.elapsed() + backoff > RETRY_TIMEOUT;
         if is_last || !is_retryable(&answer, idempotency, pool.has_several()) {
-            return answer;
+            // That no server is reachable now must not hide that an earlier attempt may have been executed.
+            return ambiguous
+                .filter(|_| matches!(answer, Err(RequestError::Unreachable(_))))
+                .map_or(answer, Ok);
         }
         let is_news = |message: &String| began.elapsed() > REPORT_WAITS_AFTER && *message != reported;
         if let Some(message) = refusal_message(&answer).filter(is_news) {
             on_wait(&format!("waiting up to {} s: {message}", RETRY_TIMEOUT.as_secs()));
             reported = message;
         }
-        if pool.has_several()
-            && answer.is_ok_and(|answer| reason_of(answer.headers()) == Some(Reason::NoLeader))
-        {
-            pool.discard_channel();
+        match answer.map(|answer| (reason_of(answer.headers()), answer)) {
+            Ok((Some(Reason::NoLeader), _)) if pool.has_several() => pool.discard_channel(),
+            Ok((Some(Reason::OutcomeUnknown), answer)) => ambiguous = Some(answer),
+            Ok(_) | Err(_) => {}
         }
         sleep(backoff).await;
         backoff = (backoff * 2).min(MAX_BACKOFF);
