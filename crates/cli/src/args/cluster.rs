@@ -152,7 +152,7 @@ pub struct ServerAddress {
     /// Address on which the server listens for other hosts
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:7400")]
     pub listen: SocketAddr,
-    /// Name of this host in the cluster (default: the host name)
+    /// Name of this server; with the token of an agent, name of the node (default: the host name)
     #[arg(long)]
     pub name: Option<String>,
 }
