@@ -19,6 +19,9 @@ use crate::{
 /// The time for which a mirror is skipped after a timeout. Otherwise every layer of an image would wait for it again.
 const MIRROR_OUTAGE: Duration = Duration::from_secs(60);
 
+/// The least time that an attempt needs before a deadline. With less, a timeout would hide the actual problem.
+const MIN_ATTEMPT: Duration = Duration::from_secs(2);
+
 /// Mirrors that recently timed out or sent wrong content, with the time of the failure.
 #[derive(Debug, Default)]
 pub(crate) struct Outages(Mutex<HashMap<String, Instant>>);
@@ -46,6 +49,8 @@ pub(crate) struct Attempts {
     remaining: VecDeque<Endpoint>,
     retries: Retries,
     failed_mirrors: Vec<(Endpoint, String)>,
+    /// The time after which no attempt starts at the registry.
+    pub(crate) deadline: Option<Instant>,
 }
 
 impl Attempts {
@@ -57,7 +62,15 @@ impl Attempts {
         let mut remaining: VecDeque<Endpoint> = endpoints.into_iter().filter(is_usable).collect();
         let current = remaining.pop_front().expect("the registry itself is always among its endpoints");
         let retries = Retries::new(access.transport.timeouts.clone());
-        Attempts { subject, registry, current, remaining, retries, failed_mirrors: Vec::new() }
+        Attempts {
+            subject,
+            registry,
+            current,
+            remaining,
+            retries,
+            failed_mirrors: Vec::new(),
+            deadline: None,
+        }
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -82,7 +95,11 @@ impl Attempts {
             self.failed_mirrors.push((mirror, reason));
             return Ok(());
         }
-        let Some(pause) = self.retries.pause(problem.retry()) else { return Err(self.error(problem)) };
+        let is_in_time =
+            |pause: &Duration| self.deadline.is_none_or(|end| Instant::now() + *pause + MIN_ATTEMPT < end);
+        let Some(pause) = self.retries.pause(problem.retry()).filter(is_in_time) else {
+            return Err(self.error(problem));
+        };
         tracing::debug!(reason = chain(&problem), ?pause, "retrying {}", self.subject);
         tokio::time::sleep(pause).await;
         Ok(())

@@ -1,15 +1,25 @@
 //! The certificate authorities that are trusted for registries: those of the system, and those of the configuration.
+//!
+//! A server may also present a trusted certificate itself, as with Go and OpenSSL. `openssl req -x509` marks its
+//! self-signed certificates as authorities, and the path validation of rustls refuses those as servers.
 
 use std::{
+    collections::BTreeSet,
     env, fs,
     path::PathBuf,
     sync::{Arc, PoisonError, RwLock},
 };
 
+use reference::Digest;
 use rustls::{
-    ClientConfig, RootCertStore,
-    crypto::ring,
-    pki_types::{CertificateDer, pem::PemObject},
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    server::ParsedCertificate,
 };
 
 use crate::ConfigError;
@@ -48,15 +58,87 @@ impl Authorities {
     }
 }
 
+#[derive(Debug)]
+struct Verifier {
+    roots: RootCertStore,
+    /// The digests of the certificates in `roots`.
+    trusted: BTreeSet<Digest>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        if self.trusted.contains(&Digest::of(certificate)) {
+            check_validity(certificate, now)?;
+        } else {
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
+        }
+        verify_server_name(&parsed, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn check_validity(certificate: &[u8], now: UnixTime) -> Result<(), CertificateError> {
+    let (_, parsed) =
+        x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    match now.as_secs() as i64 {
+        now if now < parsed.validity().not_before.timestamp() => Err(CertificateError::NotValidYet),
+        now if now > parsed.validity().not_after.timestamp() => Err(CertificateError::Expired),
+        _ => Ok(()),
+    }
+}
+
 fn client_config(extra_authorities: &[u8]) -> Result<Arc<ClientConfig>, ConfigError> {
-    let mut roots = RootCertStore::empty();
+    let (mut roots, system) = (RootCertStore::empty(), system_bundle());
     // Bundles also contain old certificates that rustls cannot parse; they are ignored.
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&system_bundle()).flatten());
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&system).flatten());
     add_extra(&mut roots, extra_authorities)?;
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let all =
+        CertificateDer::pem_slice_iter(&system).chain(CertificateDer::pem_slice_iter(extra_authorities));
+    let trusted = all.flatten().map(|certificate| Digest::of(&certificate)).collect();
+    let provider = ring::default_provider();
+    let verifier = Verifier { roots, trusted, algorithms: provider.signature_verification_algorithms };
+    let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(ConfigError::Tls)?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use hyper::{
-    HeaderMap, Response, StatusCode,
+    HeaderMap, Method, Response, StatusCode,
     body::{Body as _, Incoming},
     header::{ACCEPT_ENCODING, CONTENT_RANGE, HeaderValue, RANGE, TRANSFER_ENCODING},
 };
@@ -137,8 +137,9 @@ impl Blob {
         }
         let resource = format!("blobs/{}", self.digest);
         let credentials = self.credentials.as_ref();
-        let response = match self.access.get(self.attempts.endpoint(), &resource, &headers, credentials).await
-        {
+        let response =
+            self.access.fetch(&Method::GET, self.attempts.endpoint(), &resource, &headers, credentials);
+        let response = match response.await {
             Err(Problem::Status { status: StatusCode::RANGE_NOT_SATISFIABLE, .. }) => {
                 return Err(Problem::Range);
             }

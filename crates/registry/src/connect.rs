@@ -49,7 +49,7 @@ pub enum ConnectError {
     #[error("{0:?} is not the name of a host")]
     HostName(String),
     #[error(
-        "its certificate is not accepted; if a private authority issued it, add that to the system's certificates"
+        "its certificate is not accepted; if a private authority issued it or it is self-signed, pass that certificate to the agents with --registry-ca"
     )]
     Certificate(#[source] rustls::Error),
     #[error("it does not speak TLS; if it serves plain HTTP, allow that for this registry")]

@@ -1,14 +1,18 @@
-//! Fetches the manifest or index of an image.
+//! Fetches the manifest or index of an image, or only its digest.
+
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use hyper::{
-    HeaderMap,
+    HeaderMap, Method, Response,
+    body::Incoming,
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
 };
 use reference::{Digest, Reference};
 use serde::Deserialize;
+use tokio::time::timeout;
 
-use crate::{Credentials, Error, access::Access, attempts::Attempts, body, error::Problem};
+use crate::{Credentials, Error, access::Access, attempts::Attempts, body, endpoint::Role, error::Problem};
 
 /// The largest accepted manifest in bytes. Registries limit manifests to 4 MiB.
 const MAX_MANIFEST_BYTES: usize = 8 << 20;
@@ -31,59 +35,131 @@ pub struct Document {
     pub bytes: Bytes,
 }
 
+/// The request for one document.
+struct Wanted<'a> {
+    access: &'a Access,
+    attempts: Attempts,
+    /// A tag or a digest.
+    target: &'a str,
+    expected: Option<&'a Digest>,
+    credentials: Option<&'a Credentials>,
+}
+
 pub(crate) async fn resolve(
     access: &Access,
     reference: &Reference,
     credentials: Option<&Credentials>,
 ) -> Result<Document, Error> {
-    let (repository, subject, target, expected) = match reference {
-        Reference::Tagged(name) => (name.repository(), name.to_string(), name.tag(), None),
-        Reference::Exact { repository: Some(repository), digest } => {
-            (repository.as_str(), format!("{repository}@{digest}"), digest.as_str(), Some(digest))
-        }
-        Reference::Exact { repository: None, digest } => {
-            let (subject, registry) = (digest.to_string(), "a registry".to_owned());
-            return Err(Error {
-                subject,
-                registry,
-                problem: Box::new(Problem::NoRepository),
-                mirrors: Vec::new(),
-            });
-        }
-    };
-    let mut attempts = Attempts::new(access, repository, subject);
+    let mut wanted = Wanted::new(access, reference, credentials)?;
     loop {
-        match fetch(access, &attempts, target, expected, credentials).await {
+        match wanted.document().await {
             Ok(document) => return Ok(document),
-            Err(problem) => attempts.recover(access, problem).await?,
+            Err(problem) => wanted.attempts.recover(access, problem).await?,
         }
     }
 }
 
-async fn fetch(
+pub(crate) async fn look_up(
     access: &Access,
-    attempts: &Attempts,
-    target: &str,
-    expected: Option<&Digest>,
+    reference: &Reference,
     credentials: Option<&Credentials>,
-) -> Result<Document, Problem> {
-    let accept =
-        HeaderMap::from_iter([(ACCEPT, HeaderValue::try_from(MEDIA_TYPES.join(", ")).expect("media types"))]);
-    let response =
-        access.get(attempts.endpoint(), &format!("manifests/{target}"), &accept, credentials).await?;
-    let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
-    let content_type = header(CONTENT_TYPE.as_str()).unwrap_or_default().to_owned();
-    // The header may contain a digest of another algorithm, which cannot be checked here.
-    let announced: Option<Digest> = header("docker-content-digest").and_then(|digest| digest.parse().ok());
-
-    let bytes =
-        body::collect(response.into_body(), MAX_MANIFEST_BYTES, access.transport.timeouts.stall).await?;
-    let digest = Digest::of(&bytes);
-    if let Some(expected) = expected.or(announced.as_ref()).filter(|expected| **expected != digest) {
-        return Err(Problem::Digest { expected: expected.clone(), actual: digest });
+    limit: Duration,
+) -> Result<Digest, Error> {
+    let (mut wanted, deadline) = (Wanted::new(access, reference, credentials)?, Instant::now() + limit);
+    wanted.attempts.deadline = Some(deadline);
+    loop {
+        let (endpoint, left) =
+            (wanted.attempts.endpoint(), deadline.saturating_duration_since(Instant::now()));
+        // A silent mirror must leave time for the registry.
+        let waited = if endpoint.role == Role::Mirror { left / 2 } else { left };
+        let problem = match timeout(waited, wanted.digest()).await {
+            Ok(Ok(digest)) => return Ok(digest),
+            Ok(Err(problem)) => problem,
+            Err(_) => {
+                let waited = Duration::from_secs_f64(waited.as_secs_f64().round());
+                Problem::Silent { server: endpoint.authority.clone(), waited }
+            }
+        };
+        wanted.attempts.recover(access, problem).await?;
     }
-    let media_type = media_type(&bytes, &content_type).map_err(Problem::MediaType)?;
-    Ok(Document { digest, media_type: media_type.to_owned(), bytes })
+}
+
+impl<'a> Wanted<'a> {
+    fn new(
+        access: &'a Access,
+        reference: &'a Reference,
+        credentials: Option<&'a Credentials>,
+    ) -> Result<Wanted<'a>, Error> {
+        let (repository, subject, target, expected) = match reference {
+            Reference::Tagged(name) => (name.repository(), name.to_string(), name.tag(), None),
+            Reference::Exact { repository: Some(repository), digest } => {
+                (repository.as_str(), format!("{repository}@{digest}"), digest.as_str(), Some(digest))
+            }
+            Reference::Exact { repository: None, digest } => {
+                let (subject, registry) = (digest.to_string(), "a registry".to_owned());
+                let problem = Box::new(Problem::NoRepository);
+                return Err(Error { subject, registry, problem, mirrors: Vec::new() });
+            }
+        };
+        Ok(Wanted {
+            access,
+            attempts: Attempts::new(access, repository, subject),
+            target,
+            expected,
+            credentials,
+        })
+    }
+
+    async fn request(&self, method: &Method) -> Result<Response<Incoming>, Problem> {
+        let accept = HeaderValue::try_from(MEDIA_TYPES.join(", ")).expect("media types");
+        let (resource, headers) =
+            (format!("manifests/{}", self.target), HeaderMap::from_iter([(ACCEPT, accept)]));
+        self.access.fetch(method, self.attempts.endpoint(), &resource, &headers, self.credentials).await
+    }
+
+    /// Asks with `HEAD`, and with `GET` only if that answer is not sufficient.
+    async fn digest(&self) -> Result<Digest, Problem> {
+        match self.request(&Method::HEAD).await {
+            Ok(response) => {
+                let digest = announced_digest(&response).or_else(|| self.expected.cloned());
+                let is_expected = |digest: &Digest| self.expected.is_none_or(|expected| expected == digest);
+                if let Some(digest) = digest.filter(is_expected)
+                    && MEDIA_TYPES.contains(&content_type(&response))
+                {
+                    return Ok(digest);
+                }
+            }
+            // The reason for a refusal is in the body. Some servers also do not support `HEAD`.
+            Err(Problem::Denied(reason) | Problem::NotFound(reason)) if reason.as_str().is_empty() => {}
+            Err(Problem::Status { status, .. }) if matches!(status.as_u16(), 400 | 405 | 501) => {}
+            Err(problem) => return Err(problem),
+        }
+        Ok(self.document().await?.digest)
+    }
+
+    async fn document(&self) -> Result<Document, Problem> {
+        let response = self.request(&Method::GET).await?;
+        let (content_type, announced) = (content_type(&response).to_owned(), announced_digest(&response));
+        let stall = self.access.transport.timeouts.stall;
+        let bytes = body::collect(response.into_body(), MAX_MANIFEST_BYTES, stall).await?;
+        let digest = Digest::of(&bytes);
+        if let Some(expected) = self.expected.or(announced.as_ref()).filter(|expected| **expected != digest) {
+            return Err(Problem::Digest { expected: expected.clone(), actual: digest });
+        }
+        let media_type = media_type(&bytes, &content_type).map_err(Problem::MediaType)?;
+        Ok(Document { digest, media_type: media_type.to_owned(), bytes })
+    }
+}
+
+/// Returns the type of a response without its parameters.
+fn content_type(response: &Response<Incoming>) -> &str {
+    let header = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    header.and_then(|header| header.split(';').next()).unwrap_or_default().trim()
+}
+
+/// Returns `None` also for a digest of another algorithm, which cannot be checked here.
+fn announced_digest(response: &Response<Incoming>) -> Option<Digest> {
+    response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }
 
 /// Returns the media type of a document, or the unknown type as an error.

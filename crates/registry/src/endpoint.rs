@@ -42,8 +42,17 @@ impl Endpoint {
     /// Returns the URI of a resource of the repository, such as `manifests/latest` (distribution specification,
     /// "Endpoints").
     pub(crate) fn uri(&self, resource: &str) -> Result<Uri, Problem> {
+        self.below_root(&format!("{}/{resource}", self.repository))
+    }
+
+    /// Returns the URI of the root of the API.
+    pub(crate) fn root(&self) -> Result<Uri, Problem> {
+        self.below_root("")
+    }
+
+    fn below_root(&self, path: &str) -> Result<Uri, Problem> {
         let scheme = if self.scheme == Scheme::Http { "http" } else { "https" };
-        let text = format!("{scheme}://{}/v2/{}/{resource}", self.authority, self.repository);
+        let text = format!("{scheme}://{}/v2/{path}", self.authority);
         text.parse().map_err(|_| Problem::BadRepository(self.repository.clone()))
     }
 }
@@ -75,6 +84,12 @@ impl Directory {
         let mut endpoints: Vec<Endpoint> = mirrors
             .map(|mirror| Endpoint { repository: format!("{}{path}", mirror.repository), ..mirror.clone() })
             .collect();
+        endpoints.push(self.registry(domain, path));
+        (domain.to_owned(), endpoints)
+    }
+
+    /// Returns the endpoint of a repository at the registry itself.
+    pub(crate) fn registry(&self, domain: &str, repository: String) -> Endpoint {
         let scheme = if self.plain_http.contains(domain) {
             Scheme::Http
         } else if origin::is_loopback(domain) {
@@ -83,8 +98,7 @@ impl Directory {
             Scheme::Https
         };
         let authority = if domain == DOCKER { DOCKER_HOST } else { domain }.to_owned();
-        endpoints.push(Endpoint { role: Role::Registry, scheme, authority, repository: path });
-        (domain.to_owned(), endpoints)
+        Endpoint { role: Role::Registry, scheme, authority, repository }
     }
 }
 

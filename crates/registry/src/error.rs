@@ -29,6 +29,10 @@ pub enum Problem {
     /// Status 401 or 403. Registries hide whether an image exists from users without access.
     #[error("access denied, or no such image{0}")]
     Denied(Reason),
+    #[error(
+        "it redirects to {0}, which denies anonymous access or has no such image; logins are not passed on, so name a private image by that registry"
+    )]
+    PrivateTarget(String),
     #[error("not found{0}")]
     NotFound(Reason),
     #[error("{server} answered {status}{reason}{}", wait(.retry_after))]
@@ -85,6 +89,7 @@ impl Problem {
             Problem::NoRepository
             | Problem::BadRepository(_)
             | Problem::Denied(_)
+            | Problem::PrivateTarget(_)
             | Problem::NotFound(_)
             | Problem::Redirects(_)
             | Problem::BadRedirect { .. }
@@ -124,14 +129,22 @@ impl Error {
     pub fn is_temporary(&self) -> bool {
         self.problem.retry() != Retry::Never
     }
+
+    /// Whether other credentials may succeed.
+    pub fn is_denied(&self) -> bool {
+        matches!(*self.problem, Problem::Denied(_))
+    }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Error { subject, registry, problem, mirrors } = self;
         write!(f, "cannot pull {subject} from {registry}: {problem}")?;
-        if let Problem::Denied(_) = **problem {
+        if self.is_denied() {
             write!(f, "; log in with `wharf registry login {registry}`")?;
+        }
+        if let Problem::Status { status: StatusCode::TOO_MANY_REQUESTS, .. } = **problem {
+            write!(f, "; a login (`wharf registry login {registry}`) or a mirror may have a higher limit")?;
         }
         if !mirrors.is_empty() {
             write!(f, " (mirrors: {})", mirrors.join("; "))?;

@@ -1,6 +1,17 @@
 //! Decides when a failed request is retried: exponential backoff with jitter, and the pauses that servers demand.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::HashMap,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant, SystemTime},
+};
+
+use hyper::{Method, StatusCode};
+
+use crate::{Problem, Reason, tokens::Key};
+
+/// The longest time for which a server's `Retry-After` keeps requests from being sent.
+const MAX_EMBARGO: Duration = Duration::from_secs(600);
 
 /// The limits of a [`Client`](crate::Client) for time and attempts.
 #[derive(Clone, Debug)]
@@ -16,7 +27,8 @@ pub struct Timeouts {
     pub max_pause: Duration,
     /// The number of consecutive failures without progress after which a request fails.
     pub attempts: u32,
-    /// The limit for the sum of all pauses that a server demands (`Retry-After`).
+    /// The limit for the sum of all pauses that a server demands (`Retry-After`). Longer ones are errors, so that
+    /// users learn the reason.
     pub max_throttled: Duration,
 }
 
@@ -29,7 +41,7 @@ impl Default for Timeouts {
             first_pause: Duration::from_millis(250),
             max_pause: Duration::from_secs(15),
             attempts: 6,
-            max_throttled: Duration::from_secs(120),
+            max_throttled: Duration::from_secs(15),
         }
     }
 }
@@ -87,6 +99,43 @@ impl Retries {
 
     pub(crate) fn has_progressed(&self) -> bool {
         self.has_progressed
+    }
+}
+
+/// The rate limits that servers have announced with `Retry-After`. They also apply to later operations. The method is
+/// part of the key, because Docker Hub limits only `GET`.
+#[derive(Debug, Default)]
+pub(crate) struct Embargoes(Mutex<HashMap<(Method, Key), Embargo>>);
+
+#[derive(Debug)]
+struct Embargo {
+    until: Instant,
+    server: String,
+    reason: Reason,
+}
+
+impl Embargoes {
+    pub(crate) fn record(&self, request: (Method, Key), problem: &Problem) {
+        if let Problem::Status { server, status, reason, retry_after: Some(wait) } = problem
+            && *status == StatusCode::TOO_MANY_REQUESTS
+        {
+            let (now, mut all) = (Instant::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+            all.retain(|_, embargo| embargo.until > now);
+            let until = now + MAX_EMBARGO.min(*wait);
+            all.insert(request, Embargo { until, server: server.clone(), reason: reason.clone() });
+        }
+    }
+
+    /// Repeats the server's refusal until the time that it named.
+    pub(crate) fn check(&self, request: &(Method, Key)) -> Result<(), Problem> {
+        let (now, all) = (Instant::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let Some(embargo) = all.get(request).filter(|embargo| embargo.until > now) else { return Ok(()) };
+        Err(Problem::Status {
+            server: embargo.server.clone(),
+            status: StatusCode::TOO_MANY_REQUESTS,
+            reason: embargo.reason.clone(),
+            retry_after: Some(embargo.until - now),
+        })
     }
 }
 

@@ -20,7 +20,6 @@ use serde::Deserialize;
 use crate::{
     Credentials, body,
     challenge::Challenge,
-    endpoint::Endpoint,
     error::Problem,
     origin,
     transport::{Answer, Transport},
@@ -40,16 +39,9 @@ pub(crate) struct Tokens(Mutex<HashMap<Key, Token>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
-    server: String,
-    repository: String,
-    credentials: Option<Credentials>,
-}
-
-impl Key {
-    pub(crate) fn new(endpoint: &Endpoint, credentials: Option<&Credentials>) -> Key {
-        let Endpoint { authority, repository, .. } = endpoint;
-        Key { server: authority.clone(), repository: repository.clone(), credentials: credentials.cloned() }
-    }
+    pub(crate) server: String,
+    pub(crate) scope: Option<String>,
+    pub(crate) credentials: Option<Credentials>,
 }
 
 #[derive(Clone, Debug)]
@@ -94,12 +86,12 @@ pub(crate) async fn answer(
     transport: &Transport,
     uri: &Uri,
     challenges: &[Challenge],
-    repository: &str,
+    scope: Option<&str>,
     credentials: Option<&Credentials>,
 ) -> Result<Option<Token>, Problem> {
     let find = |scheme: &str| challenges.iter().find(|challenge| challenge.scheme == scheme);
     if let Some(bearer) = find("bearer") {
-        return request_token(transport, uri, bearer, repository, credentials).await.map(Some);
+        return request_token(transport, uri, bearer, scope, credentials).await.map(Some);
     }
     if find("basic").is_none() && !challenges.is_empty() {
         let schemes: Vec<&str> = challenges.iter().map(|challenge| challenge.scheme.as_str()).collect();
@@ -114,7 +106,7 @@ async fn request_token(
     transport: &Transport,
     registry: &Uri,
     challenge: &Challenge,
-    repository: &str,
+    scope: Option<&str>,
     credentials: Option<&Credentials>,
 ) -> Result<Token, Problem> {
     let realm = challenge.parameter("realm").unwrap_or_default();
@@ -126,8 +118,7 @@ async fn request_token(
     if !origin::is_https(&realm) && (origin::is_https(registry) || !is_near) {
         return Err(unusable());
     }
-    let scope = format!("repository:{repository}:pull");
-    let mut query = vec![("scope", scope.as_str())];
+    let mut query = Vec::from_iter(scope.map(|scope| ("scope", scope)));
     query.extend(challenge.parameter("service").map(|service| ("service", service)));
 
     let response = match credentials.and_then(Credentials::identity_token) {
@@ -143,7 +134,7 @@ async fn request_token(
             let separator = if realm.query().is_some() { '&' } else { '?' };
             let uri = format!("{realm}{separator}{}", encode(&query)).parse().map_err(|_| unusable())?;
             let authorization = credentials.map(|credentials| (AUTHORIZATION, credentials.basic()));
-            transport.get(&uri, HeaderMap::from_iter(authorization)).await?
+            transport.follow(&Method::GET, &uri, HeaderMap::from_iter(authorization)).await?
         }
     };
     read_token(transport, &realm, response).await

@@ -74,10 +74,15 @@ impl Transport {
     }
 
     /// Requests a URI and follows redirects. An `Authorization` header is only sent to its own server.
-    pub(crate) async fn get(&self, uri: &Uri, mut headers: HeaderMap) -> Result<Answer, Problem> {
+    pub(crate) async fn follow(
+        &self,
+        method: &Method,
+        uri: &Uri,
+        mut headers: HeaderMap,
+    ) -> Result<Answer, Problem> {
         let mut uri = uri.clone();
         for _ in 0..=MAX_REDIRECTS {
-            let response = self.send(Method::GET, &uri, headers.clone(), Bytes::new()).await?;
+            let response = self.send(method.clone(), &uri, headers.clone(), Bytes::new()).await?;
             let Some(target) = redirect(&uri, &response)? else { return Ok(Answer { uri, response }) };
             if !origin::may_share_authorization(&uri, &target) {
                 headers.remove(AUTHORIZATION);
@@ -109,7 +114,7 @@ impl Transport {
             request.headers_mut().insert(PROXY_AUTHORIZATION, authorization);
         }
         let limit = self.timeouts.connect + self.timeouts.response;
-        let repeated = (request.method() == Method::GET).then(|| request.clone());
+        let repeated = request.method().is_safe().then(|| request.clone());
         let respond = async {
             match (self.client.request(request).await, repeated) {
                 // A server may close an idle connection at the moment when it is reused.

@@ -1,9 +1,11 @@
-//! Tests of the system's certificate bundle.
+//! Tests of the system's certificate bundle, and of self-signed certificates.
 
 use std::{env, fs, process::Command};
 
+use registry::{Client, Config};
+
 use crate::{
-    client,
+    client, config,
     documents::{manifest, resolve},
     explain,
     server::{Authority, Server},
@@ -34,4 +36,24 @@ async fn child() {
     assert!(text.contains("its certificate is not accepted"), "{text}");
     fs::write(&bundle, old.root + &new.root).unwrap();
     resolve(&client, &server.image("app")).await.unwrap();
+}
+
+#[tokio::test]
+async fn trusted_self_signed_certificates_need_the_right_name_and_date() {
+    for (name, last_year, is_trusted, expected) in [
+        ("127.0.0.1", 2999, true, None),
+        ("127.0.0.1", 2999, false, Some("--registry-ca")),
+        ("127.0.0.1", 2001, true, Some("Expired")),
+        ("other.test", 2999, true, Some("not valid for name")),
+    ] {
+        let (own, twin) = (Authority::self_signed(name, last_year), Authority::self_signed(name, last_year));
+        let server = Server::start_tls(&own, |_| manifest()).await;
+        let extra_authorities = if is_trusted { own.root } else { twin.root }.into_bytes();
+        let client = Client::new(Config { extra_authorities, ..config() }).unwrap();
+        match (resolve(&client, &server.image("app")).await.map_err(explain), expected) {
+            (Ok(_), None) => {}
+            (Err(text), Some(expected)) if text.contains(expected) => {}
+            (seen, _) => panic!("{name} until {last_year}, trusted: {is_trusted}: {seen:?}"),
+        }
+    }
 }

@@ -77,7 +77,8 @@ async fn errors_name_the_reason_and_the_remedy() {
     check(
         |_| Reply::new(429, "slow down").with("retry-after", "3600"),
         1,
-        "127.0.0.1:PORT answered 429 Too Many Requests: slow down; it accepts the next request in 3600 s",
+        "127.0.0.1:PORT answered 429 Too Many Requests: slow down; it accepts the next request in 3600 s; \
+         a login (`wharf registry login 127.0.0.1:PORT`) or a mirror may have a higher limit",
     )
     .await;
 }

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use registry::{Client, Config, Credentials};
+use registry::{Client, Config, Credentials, Problem};
 
 use crate::{
     client, config,
@@ -192,4 +192,49 @@ async fn registries_with_tls_cannot_name_a_token_server_without() {
             .ends_with("unsupported authentication scheme: a token from \"http://127.0.0.1:PORT/token\"")
     );
     assert_eq!(tokens.seen().len(), 0);
+}
+
+#[tokio::test]
+async fn registries_behind_a_redirecting_domain_are_used_anonymously() {
+    let tokens = token_server(|seen| match seen.uri.contains("scope=repository%3Aacme%2Fpublic%3Apull") {
+        true => Reply::new(200, r#"{"token":"good"}"#),
+        false => Reply::new(200, r#"{"token":"without access"}"#),
+    })
+    .await;
+    let target = registry_with(&tokens).await;
+    let address = target.address;
+    let domain =
+        Server::start(move |seen| Reply::redirect(format!("http://{address}/v2/acme/{}", &seen.uri[4..])))
+            .await;
+    let (client, me) = (client(), user("me", "secret"));
+    for _ in 0..2 {
+        client.resolve(&domain.image("public").parse().unwrap(), Some(&me)).await.unwrap();
+    }
+    assert_eq!(tokens.seen().len(), 1);
+    let text =
+        explain(client.resolve(&domain.image("private").parse().unwrap(), Some(&me)).await.unwrap_err());
+    assert!(text.contains("it redirects to 127.0.0.1:PORT, which denies anonymous access"), "{text}");
+    assert!(tokens.seen().iter().chain(&domain.seen()).all(|seen| seen.header("authorization").is_none()));
+}
+
+#[tokio::test]
+async fn logins_are_tried_without_a_repository() {
+    let tokens = token_server(|seen| match seen.header("authorization") {
+        Some(BASIC) => Reply::new(200, r#"{"token":"good"}"#),
+        _ => Reply::new(401, r#"{"details":"incorrect password"}"#),
+    })
+    .await;
+    let basic = Server::start(|seen| match seen.header("authorization") {
+        Some(BASIC) => Reply::new(200, "{}"),
+        _ => unauthorized("Basic realm=x"),
+    })
+    .await;
+    for server in [registry_with(&tokens).await, basic] {
+        let registry = server.address.to_string();
+        client().try_login(&registry, &user("me", "secret")).await.unwrap();
+        let wrong = client().try_login(&registry, &user("me", "wrong")).await;
+        assert!(matches!(wrong, Err(Problem::Denied(_))), "{wrong:?}");
+        assert!(server.seen_uris().iter().all(|uri| uri == "/v2/"));
+    }
+    assert_eq!(tokens.seen_uris()[0], "/token?service=The%20Registry&account=me");
 }

@@ -7,6 +7,8 @@ mod authorities;
 mod blobs;
 mod debian;
 mod documents;
+mod helpers;
+mod limits;
 mod login;
 mod mirrors;
 mod proxies;

@@ -8,6 +8,7 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -20,7 +21,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::{
     ServerConfig,
     crypto::ring,
@@ -33,6 +34,9 @@ use tokio::{
     task::AbortHandle,
 };
 use tokio_rustls::TlsAcceptor;
+
+/// The delay of every response, as from a registry in another data center.
+const LATENCY: Duration = Duration::from_millis(20);
 
 /// A request as received by the server.
 #[derive(Clone, Debug)]
@@ -239,6 +243,7 @@ async fn serve(
             };
             log.lock().unwrap().push(seen.clone());
             let reply = handler(&seen);
+            tokio::time::sleep(LATENCY).await;
             if reply.status == 0 {
                 pending::<()>().await;
             }
@@ -277,6 +282,20 @@ impl Authority {
         let names = ["127.0.0.1", "localhost", "registry.test"].map(str::to_owned);
         let key = KeyPair::generate().unwrap();
         let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &issuer).unwrap();
+        Authority::of(&root, &certificate, &key)
+    }
+
+    /// A server's certificate that is its own authority, as `openssl req -x509` creates it.
+    pub(crate) fn self_signed(name: &str, last_year: i32) -> Authority {
+        let mut params = CertificateParams::new([name.to_owned()]).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(last_year, 12, 31);
+        let key = KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap();
+        Authority::of(&certificate, &certificate, &key)
+    }
+
+    fn of(root: &Certificate, certificate: &Certificate, key: &KeyPair) -> Authority {
         let private = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             // Many private registries support nothing newer. The Debian registry uses TLS 1.3.
