@@ -358,7 +358,7 @@ impl Agent {
             // The receiver may be gone.
             LoopEvent::GetObserved { replica, answer } => drop(answer.send(self.core.observed_of(replica))),
             LoopEvent::ListReplicas { answer } => drop(answer.send(self.core.overview())),
-            LoopEvent::CopyImage { digest, is_there, done } => self.workers.copy(digest, is_there, done),
+            LoopEvent::FetchImage { wanted, done } => self.workers.fetch_image(wanted, done),
             LoopEvent::VolumesReported(report) => self.send_to_server(ToServer::Volumes(report)),
             LoopEvent::CollectGarbage => self.collect_garbage(),
             LoopEvent::Ipv6Disabled => return Err(Error::Ipv6Disabled),

@@ -56,6 +56,8 @@ pub struct Registries {
     /// Domains such as `docker.io`. `None` allows all registries.
     pub allowed: Option<BTreeSet<String>>,
     pub client: registry::Config,
+    /// The credential helper of each domain.
+    pub helpers: BTreeMap<String, registry::Helper>,
 }
 
 const LEDGER: &str = "ledger.redb";

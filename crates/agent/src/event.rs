@@ -1,11 +1,11 @@
 //! The events of the agent's event loop.
 
-use image::Store;
-use model::{Digest, Observed, ReplicaId, VolumeReport};
+use model::{Observed, ReplicaId, VolumeReport};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     core::{Event, Overview},
+    images::fetch::WantedImage,
     state::ledger::LedgerError,
 };
 
@@ -22,12 +22,8 @@ pub(crate) enum LoopEvent {
     GetObserved { replica: ReplicaId, answer: oneshot::Sender<Option<Observed>> },
     /// Requests the observed state of all replicas, with their services.
     ListReplicas { answer: oneshot::Sender<Vec<Overview>> },
-    /// Requests a copy of an image from another node, unless `is_there` finds it in the store.
-    CopyImage {
-        digest: Digest,
-        is_there: fn(&Store, &Digest) -> bool,
-        done: oneshot::Sender<Result<(), String>>,
-    },
+    /// Requests an image that no replica on this node needs yet.
+    FetchImage { wanted: WantedImage, done: oneshot::Sender<Result<(), String>> },
     /// An image was added, or its name was removed.
     ImagesChanged,
     /// The state of the work for volumes has changed.

@@ -2,5 +2,6 @@
 
 pub(crate) mod chunks;
 pub(crate) mod copy;
+pub(crate) mod fetch;
 pub(crate) mod garbage;
 pub(crate) mod pull;

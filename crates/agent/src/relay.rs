@@ -44,6 +44,8 @@ pub(crate) struct StreamClosed;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StreamError {
     Failed(String),
+    /// An error that the server distinguishes from others.
+    Refused(v1::relay_frame::relay_error::Kind, String),
     Closed,
 }
 
@@ -86,6 +88,7 @@ async fn dial_back(
         Some(Request::RemoveImage(request)) => images::remove(&host, request, &mut stream, &events).await,
         Some(Request::ListListeners(request)) => listeners::list(&host, request, &stream).await,
         Some(Request::ResolveImage(request)) => images::resolve(&host, request, &stream).await,
+        Some(Request::TryLogin(request)) => images::try_login(&host, request).await,
         Some(Request::FindPart(request)) => pushes::find(&host, request, &stream).await,
         Some(Request::PushPart(request)) => pushes::push(&host, request, &mut stream).await,
         Some(Request::AcceptImage(request)) => pushes::accept(&host, request, &mut stream, &events).await,
@@ -105,7 +108,10 @@ async fn dial_back(
     let _ = match result {
         Ok(()) => stream.send(Frame::End(v1::relay_frame::End {})).await,
         Err(StreamError::Failed(message)) => {
-            stream.send(Frame::Error(v1::relay_frame::RelayError { message })).await
+            stream.send(Frame::Error(v1::relay_frame::RelayError { message, ..Default::default() })).await
+        }
+        Err(StreamError::Refused(kind, message)) => {
+            stream.send(Frame::Error(v1::relay_frame::RelayError { message, kind: kind.into() })).await
         }
         Err(StreamError::Closed) => Ok(()),
     };

@@ -117,6 +117,8 @@ pub(crate) struct ConfigDocument {
     pub(crate) architecture: String,
     #[serde(default)]
     pub(crate) os: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) variant: Option<String>,
     #[serde(default)]
     pub(crate) config: Option<RunConfig>,
     pub(crate) rootfs: RootFs,

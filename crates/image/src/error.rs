@@ -32,6 +32,10 @@ pub enum Error {
     Unpack { image: String, layer: Digest, source: UnpackError },
     #[error("image {image}: cannot fetch layer {layer}")]
     Fetch { image: String, layer: Digest, source: std::io::Error },
+    #[error(
+        "image {image} is built for amd64/v{required}, but the processor of this node only has amd64/v{supported}; build it for that level, or place the service on other nodes"
+    )]
+    Processor { image: String, required: u32, supported: u32 },
     #[error("snapshot {id:?} exists already; remove it before making a new one")]
     SnapshotExists { id: String },
     #[error(transparent)]

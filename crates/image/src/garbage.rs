@@ -75,10 +75,13 @@ impl Store {
         images.into_iter().filter(is_twice).collect()
     }
 
-    /// Whether other nodes can copy an image from this one: all its layers are stored in their original form.
+    /// Whether other nodes can copy an image from this one by the digest of its manifest or index: that document and all
+    /// layers are stored in their original form.
     pub fn is_copyable(&self, image: &Digest) -> bool {
-        let parsed = self.inner.parsed(image);
-        parsed.is_ok_and(|image| image.layers.iter().all(|layer| self.inner.blobs.contains(&layer.blob)))
+        let inner = &self.inner;
+        let Some(manifest) = inner.state().index.by_digest(image).cloned() else { return false };
+        let has_layers = |layers: &[Layer]| layers.iter().all(|layer| inner.blobs.contains(&layer.blob));
+        inner.blobs.contains(image) && inner.parsed(&manifest).is_ok_and(|parsed| has_layers(&parsed.layers))
     }
 
     /// Removes the images in `unused`, except those that have a name or are prepared by now, and all data that belongs
@@ -137,8 +140,9 @@ impl State {
     /// Returns the data that the images of an index consist of; `None` if the documents of an image were not read yet.
     fn needed(&self, index: &Index, needs_blob: impl Fn(&Digest, &Layer) -> bool) -> Option<Needed> {
         let mut needed = Needed::default();
-        for (digest, _) in index.iter() {
+        for (digest, listed) in index.iter() {
             let parsed = self.parsed.get(digest)?;
+            needed.blobs.extend(listed.picked_from.iter().cloned());
             needed.blobs.extend([digest.clone(), parsed.config_digest.clone()]);
             let blobs = parsed.layers.iter().filter(|layer| needs_blob(digest, layer));
             needed.blobs.extend(blobs.map(|layer| layer.blob.clone()));

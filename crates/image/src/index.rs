@@ -17,6 +17,8 @@ const NAME: &str = "org.opencontainers.image.ref.name";
 const CREATED: &str = "org.opencontainers.image.created";
 /// The digests of the multi-platform indexes that the manifest was selected from, separated by spaces.
 const PICKED_FROM: &str = "wharf.image.picked-from";
+/// The variant of the architecture, such as `v3`.
+const VARIANT: &str = "wharf.image.variant";
 /// The total size of the manifest, the configuration and the stored layers.
 const TOTAL_BYTES: &str = "wharf.image.total-bytes";
 
@@ -35,6 +37,7 @@ pub(crate) struct Listed {
     pub(crate) created: Option<String>,
     /// An image that is rebuilt often has the same manifest for some platforms, in several indexes.
     pub(crate) picked_from: BTreeSet<Digest>,
+    pub(crate) variant: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +62,7 @@ impl Index {
                 total_bytes: annotated(&descriptor, TOTAL_BYTES).unwrap_or(descriptor.size),
                 created: annotated(&descriptor, CREATED),
                 picked_from: lists(&descriptor),
+                variant: annotated(&descriptor, VARIANT),
                 manifest_bytes: descriptor.size,
                 media_type: descriptor.media_type,
             });
@@ -90,6 +94,7 @@ impl Index {
         if let Some(before) = self.images.remove(&digest) {
             listed.names.extend(before.names);
             listed.picked_from.extend(before.picked_from);
+            listed.variant = listed.variant.or(before.variant);
         }
         self.images.insert(digest, listed);
     }
@@ -139,6 +144,7 @@ impl Listed {
             (NAME, name.map(TaggedName::to_string)),
             (CREATED, self.created.clone()),
             (PICKED_FROM, Some(lists.join(" ")).filter(|lists| !lists.is_empty())),
+            (VARIANT, self.variant.clone()),
             (TOTAL_BYTES, Some(self.total_bytes.to_string())),
         ];
         Descriptor {
@@ -175,6 +181,7 @@ mod tests {
             total_bytes: 100,
             created: None,
             picked_from: BTreeSet::new(),
+            variant: Some("v3".to_owned()),
         }
     }
 

@@ -21,7 +21,7 @@
 //! | `prepare`, nothing unpacked | each blob read once, each file of it written | one `syncfs` per layer |
 //! | `prepare`, all unpacked | one `getxattr` per layer (first time in a process: manifest, configuration, records of `inherited`) | none |
 //! | `pull` | each missing layer read once, each file of it written | documents as `load_*`; one `syncfs` per layer |
-//! | `copy` | each missing layer written once in compressed form, then as `prepare` | one per layer, and the blob directory |
+//! | `pull` that keeps layers | each missing layer written once in compressed form, then as `prepare` | one per layer, and the blob directory |
 //! | `accept` | each layer written once when it was pushed, then as `prepare` | one per part, and the blob directory |
 //! | `resolve`, `list` | none: the index is in memory | none |
 //! | `create_snapshot`, `remove_snapshot` | three `mkdir` with their modes and a `rename`; a `rename` | none |
@@ -47,6 +47,7 @@ mod snapshot;
 mod store;
 mod unpack;
 mod user;
+mod variant;
 mod volumes;
 mod written;
 
@@ -57,7 +58,7 @@ pub use error::Error;
 pub use garbage::Freed;
 pub use load::{FileContent, FileEntry, LoadError};
 pub use prepare::Prepared;
-pub use pull::{Origin, PullError};
+pub use pull::{Keep, Origin, PullError};
 pub use push::{PushError, Pushed, Upload, UploadId};
 pub use reference::{Digest, DigestError, Reference, ReferenceError, TaggedName};
 pub use snapshot::{Snapshot, SnapshotIdError};

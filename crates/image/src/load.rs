@@ -42,6 +42,8 @@ use tarball::{TarError, shown};
 /// The largest number of layers. Overlayfs supports 500 (OVL_MAX_STACK in fs/overlayfs/params.h). One is reserved for
 /// inherited attributes (see `inherited`), and one for a layer that callers add below all images.
 const MAX_LAYERS: usize = 498;
+/// The most bytes that are read after the last file of an archive. tar pads archives to records of 10 KiB by default.
+const MAX_PADDING_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
@@ -181,6 +183,9 @@ pub(crate) struct Candidate {
     arriving_bytes: u64,
     created: Option<String>,
     picked_from: Option<Digest>,
+    /// The indexes that lead to the manifest, if they are to be stored.
+    lists: Vec<Staged>,
+    variant: Option<String>,
 }
 
 impl Store {
@@ -188,11 +193,13 @@ impl Store {
     ///
     /// Without `name`, all named images are loaded. `name` selects one of them, or renames the only one; see
     /// `load/names.rs`.
-    pub fn load_archive(&self, input: impl Read, name: Option<&str>) -> Result<Vec<Image>, LoadError> {
+    pub fn load_archive(&self, mut input: impl Read, name: Option<&str>) -> Result<Vec<Image>, LoadError> {
         let request = name.map(Request::parse).transpose()?;
         let mut staging = self.inner.staging()?;
         let limit = self.inner.limits.archive_bytes;
-        let mut files = archive::read(input, &mut staging, limit)?;
+        let mut files = archive::read(&mut input, &mut staging, limit)?;
+        // A program that is still writing the padding to a pipe would get SIGPIPE. The archive is complete in any case.
+        let _ = io::copy(&mut input.take(MAX_PADDING_BYTES), &mut io::sink());
         // Docker writes both kinds of documents; the OCI documents contain more.
         let candidates = if files.has("index.json") {
             let selected = names::select(oci::entries(&mut files)?, request.as_ref(), None)?;
@@ -230,6 +237,7 @@ impl Store {
         let mut blobs: BTreeMap<&Digest, &Staged> = BTreeMap::new();
         for candidate in &candidates {
             let parts = [&candidate.manifest, &candidate.config].into_iter().chain(&candidate.layers);
+            let parts = parts.chain(&candidate.lists);
             blobs.extend(parts.map(|staged| (&staged.digest, staged)));
         }
         for staged in blobs.values() {
@@ -262,7 +270,13 @@ impl Candidate {
             manifest_bytes: self.manifest.size,
             total_bytes: self.total_bytes(),
             created: self.created.clone(),
-            picked_from: self.picked_from.iter().cloned().collect(),
+            picked_from: self
+                .picked_from
+                .iter()
+                .chain(self.lists.iter().map(|list| &list.digest))
+                .cloned()
+                .collect(),
+            variant: self.variant.clone(),
         }
     }
 

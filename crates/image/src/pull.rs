@@ -1,12 +1,10 @@
 //! Fetches images from another place, such as a registry.
 //!
 //! The documents are fetched first; they are verified, stored, and listed without a name. Then the missing layers are
-//! unpacked while they are received, several at once, and used only after their digests were verified. Their compressed
-//! form is not stored, so a pulled image only takes the space of its files. A failure or a crash leaves complete layers
-//! only, and the next pull fetches the others.
+//! unpacked while they are received, several at once, and used only after their digests were verified. A failure or a
+//! crash leaves complete layers only, and the next pull fetches the others.
 //!
-//! An image that no registry has is copied from another node instead. Its compressed layers are also stored, so that
-//! other nodes can copy them in turn.
+//! The origin can also be another node, which needs the compressed layers for that. [`Keep`] selects those to store.
 //!
 //! Memory use does not depend on the size of a layer: each has a decompressor and a few buffers.
 
@@ -50,27 +48,36 @@ pub enum PullError {
     Store(#[from] Error),
 }
 
+/// The compressed layers that a pull stores beside the unpacked ones, so that [`Store::part`] returns them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keep {
+    /// The image only takes the space of its files.
+    Nothing,
+    /// Layers that are unpacked already are not fetched again.
+    Fetched,
+    All,
+}
+
 impl Store {
     /// Fetches and unpacks the missing parts of an image. `digest` is that of a manifest or of a multi-platform index.
-    pub fn pull(&self, digest: &Digest, origin: &dyn Origin) -> Result<Prepared, PullError> {
+    pub fn pull(&self, digest: &Digest, origin: &dyn Origin, keep: Keep) -> Result<Prepared, PullError> {
         let inner = &self.inner;
-        let (pin, image) = self.documents(digest, origin)?;
-        let unpack = |layer: &Layer| {
-            let open = || inner.fetch_layer(pin.digest(), layer, origin);
-            inner.unpack_once(pin.digest(), layer, &open)
+        let (pin, image) = match keep == Keep::All && !inner.blobs.contains(digest) {
+            // An image that was loaded from an archive is listed without its index.
+            true => self.fetch_documents(digest, origin)?,
+            false => self.documents(digest, origin)?,
         };
-        for_missing_layers(&image.layers, |layer| inner.has_layer(layer), unpack)?;
-        Ok(self.prepare(pin.digest())?)
-    }
-
-    /// Like [`Store::pull`], but also stores the compressed layers, so that [`Store::part`] returns them.
-    pub fn copy(&self, digest: &Digest, origin: &dyn Origin) -> Result<Prepared, PullError> {
-        let inner = &self.inner;
-        let (pin, image) = self.documents(digest, origin)?;
-        let is_here = |layer: &Layer| inner.blobs.contains(&layer.blob);
-        for_missing_layers(&image.layers, is_here, |layer| {
-            inner.keep_and_unpack(pin.digest(), layer, origin)
-        })?;
+        let is_here = |layer: &Layer| match keep {
+            Keep::Nothing | Keep::Fetched => inner.has_layer(layer),
+            Keep::All => inner.blobs.contains(&layer.blob),
+        };
+        let bring = |layer: &Layer| match keep {
+            Keep::Nothing => {
+                inner.unpack_once(pin.digest(), layer, &|| inner.fetch_layer(pin.digest(), layer, origin))
+            }
+            Keep::Fetched | Keep::All => inner.keep_and_unpack(pin.digest(), layer, origin),
+        };
+        for_missing_layers(&image.layers, is_here, bring)?;
         self.unpack_stored(pin.digest(), &image)
     }
 

@@ -39,6 +39,8 @@ pub struct UploadId(String);
 pub enum PushError {
     #[error("{0:?} is no upload id: expected 32 lower-case hex digits")]
     UploadId(String),
+    #[error("the upload is unknown; it may have expired or been cancelled, so start it again")]
+    Unknown,
     #[error("another request continues this upload at the moment")]
     InUse,
     #[error("the upload has {found} bytes so far, and this request continues after {expected}")]
@@ -143,6 +145,11 @@ impl Store {
         }
     }
 
+    /// Like [`Store::upload`], but only for an upload that was started before.
+    pub fn continue_upload(&self, id: &UploadId, offset: Option<u64>) -> Result<Upload, PushError> {
+        if self.inner.upload_path(id).exists() { self.upload(id, offset) } else { Err(PushError::Unknown) }
+    }
+
     /// Stores a document, such as a manifest that an index refers to.
     pub fn put_part(&self, content: &[u8]) -> Result<Digest, IoError> {
         let digest = Digest::of(content);
@@ -201,6 +208,12 @@ impl Upload {
         }
         self.hasher.update(bytes);
         Ok(())
+    }
+
+    /// Removes the bytes received so far.
+    pub fn cancel(self) -> Result<(), PushError> {
+        let path = self.store.upload_path(&self.id);
+        Ok(fs::remove_file(&path).at("remove", &path)?)
     }
 
     /// Compares the digest and stores the part. Content with another digest is removed.

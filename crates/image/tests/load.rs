@@ -634,3 +634,15 @@ fn images_without_layers_have_an_empty_directory_to_mount() {
     home.store.collect_garbage(&home.store.unused(&BTreeSet::new()), &BTreeSet::new()).unwrap();
     assert!(prepared.layers[0].is_dir());
 }
+
+#[test]
+fn archives_are_read_to_their_end_so_that_their_writer_gets_no_sigpipe() {
+    let home = home();
+    let layout = Layout::simple(home.path("layout"), &[Tar::new().file("a", "text").end()]);
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_dir_all(".", &layout.dir).unwrap();
+    let padded = [archive.into_inner().unwrap(), vec![0; 1 << 20]].concat();
+    let mut unread = &padded[..];
+    home.store.load_archive(&mut unread, Some("app:1")).unwrap();
+    assert_eq!(unread.len(), 0);
+}

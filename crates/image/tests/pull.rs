@@ -10,7 +10,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
 use error_chain::chain;
-use image::{Digest, Origin, Store};
+use image::{Digest, Keep, Origin, Store};
 use support::{Home, Layout, Tar, architecture, gzip, home, listing};
 
 /// A registry with the blobs of a layout, which records the requests.
@@ -92,12 +92,12 @@ fn pulled_images_do_not_store_compressed_layers() {
     let home = home();
     let registry = Registry::new(&home);
     let list = registry.push(&layers(7));
-    let prepared = home.store.pull(&list, &registry).unwrap();
+    let prepared = home.store.pull(&list, &registry, Keep::Nothing).unwrap();
     assert_eq!(prepared.layers.len(), 7);
     assert_eq!(fs::read_to_string(prepared.layers[0].join("file-6")).unwrap(), "text");
     // The index, the manifest and the configuration for this host, and the layers; the documents are stored.
     assert_eq!(registry.asked(), 10);
-    assert_eq!(listing(&home.path("store/blobs/sha256")).len(), 2);
+    assert_eq!(listing(&home.path("store/blobs/sha256")).len(), 3);
     assert!(home.store.list().unwrap().is_empty(), "it has no name, which would be one of the cluster");
 
     // The next process finds the image by its digest in the registry, without contacting it.
@@ -106,7 +106,7 @@ fn pulled_images_do_not_store_compressed_layers() {
     drop(store);
     let store = Store::open(&dir.path().join("store")).unwrap();
     assert_eq!(store.prepare(&list).unwrap().layers.len(), 7);
-    assert_eq!(store.pull(&list, &registry).unwrap().layers.len(), 7);
+    assert_eq!(store.pull(&list, &registry, Keep::Nothing).unwrap().layers.len(), 7);
     assert_eq!(registry.asked(), 0);
     // While the image is in use by that digest, it is kept.
     assert_eq!(
@@ -135,13 +135,13 @@ fn after_a_failure_only_the_missing_layers_are_fetched() {
     {
         registry.asked();
         *registry.damaged.lock().unwrap() = Some(Damaged { digest: last.clone(), content, after });
-        let error = chain(&home.store.pull(&list, &registry).unwrap_err());
+        let error = chain(&home.store.pull(&list, &registry, Keep::Nothing).unwrap_err());
         assert!(error.contains(expected), "{error}");
         assert!(listing(&home.path("store/tmp")).is_empty(), "a temporary file was left");
     }
     registry.asked();
     *registry.damaged.lock().unwrap() = None;
-    assert_eq!(home.store.pull(&list, &registry).unwrap().layers.len(), 4);
+    assert_eq!(home.store.pull(&list, &registry, Keep::Nothing).unwrap().layers.len(), 4);
     assert_eq!(registry.asked(), 1);
 }
 
@@ -169,21 +169,26 @@ fn copied_images_can_be_copied_again() {
     let last = Digest::of(&gzip(&tars[3]));
     let content = gzip(&Tar::new().file("file-3", "other").end());
     *registry.damaged.lock().unwrap() = Some(Damaged { digest: last, content, after: 1 });
-    let error = chain(&first.store.copy(&list, &registry).unwrap_err());
+    let error = chain(&first.store.pull(&list, &registry, Keep::All).unwrap_err());
     assert!(error.contains("its content has digest"), "{error}");
     assert!(listing(&first.path("store/tmp")).is_empty(), "a temporary file was left");
     *registry.damaged.lock().unwrap() = None;
-    let digest = first.store.copy(&list, &registry).unwrap().digest.clone();
+    let digest = first.store.pull(&list, &registry, Keep::All).unwrap().digest.clone();
 
-    assert_eq!(second.store.copy(&digest, &Node(&first.store)).unwrap().layers.len(), 4);
+    // Revisions refer to an image from a registry by its index, which a collection keeps.
+    first.store.collect_garbage(&BTreeSet::new(), &BTreeSet::new()).unwrap();
+    assert!(first.store.is_copyable(&list));
+    assert_eq!(home().store.pull(&list, &Node(&first.store), Keep::Fetched).unwrap().digest, digest);
+
+    assert_eq!(second.store.pull(&digest, &Node(&first.store), Keep::All).unwrap().layers.len(), 4);
     assert_eq!(listing(&second.path("store/blobs/sha256")).len(), 6);
-    let copied = third.store.copy(&digest, &Node(&second.store)).unwrap();
+    let copied = third.store.pull(&digest, &Node(&second.store), Keep::All).unwrap();
     let files = |layer: &std::path::PathBuf| listing(layer).len();
     assert_eq!(copied.layers.iter().map(files).sum::<usize>(), 4);
     // Without stored compressed layers, an image cannot be copied from.
     let pulled = home();
-    pulled.store.pull(&list, &registry).unwrap();
-    let error = chain(&home().store.copy(&digest, &Node(&pulled.store)).unwrap_err());
+    pulled.store.pull(&list, &registry, Keep::Nothing).unwrap();
+    let error = chain(&home().store.pull(&digest, &Node(&pulled.store), Keep::All).unwrap_err());
     assert!(error.contains("cannot fetch layer"), "{error}");
 
     // The same applies after the compressed layers were removed. The image still runs, and can be copied from again
@@ -196,7 +201,7 @@ fn copied_images_can_be_copied_again() {
     assert_eq!(store.collect_garbage(&BTreeSet::new(), &twice).unwrap().blobs, 4);
     assert_eq!(store.prepare(&digest).unwrap().layers, copied.layers);
     assert!(!store.is_copyable(&digest) && store.stored_twice(Duration::ZERO).is_empty());
-    store.copy(&digest, &Node(&first.store)).unwrap();
+    store.pull(&digest, &Node(&first.store), Keep::All).unwrap();
     assert!(store.is_copyable(&digest));
 }
 
@@ -207,10 +212,47 @@ fn documents_with_a_wrong_digest_are_refused() {
     let list = registry.push(&layers(1));
     let content = br#"{"schemaVersion":2,"manifests":[]}"#.to_vec();
     *registry.damaged.lock().unwrap() = Some(Damaged { digest: list.clone(), content, after: 1 });
-    let error = chain(&home.store.pull(&list, &registry).unwrap_err());
+    let error = chain(&home.store.pull(&list, &registry, Keep::Nothing).unwrap_err());
     assert!(error.contains("where") && error.contains(&list.to_string()), "{error}");
     let foreign = registry.layout.image("s390x", &[]).0;
-    let error = chain(&home.store.pull(&foreign, &registry).unwrap_err());
+    let error = chain(&home.store.pull(&foreign, &registry, Keep::Nothing).unwrap_err());
     assert!(error.contains("linux/s390x"), "{error}");
     assert!(listing(&home.path("store/blobs/sha256")).is_empty(), "a document was kept");
+}
+
+#[test]
+fn unpacked_layers_are_only_fetched_again_to_keep_all() {
+    let home = home();
+    let registry = Registry::new(&home);
+    let (old, new) = (registry.push(&layers(3)), registry.push(&layers(4)));
+    home.store.pull(&old, &registry, Keep::Nothing).unwrap();
+    registry.asked();
+    home.store.pull(&new, &registry, Keep::Fetched).unwrap();
+    assert_eq!((registry.asked(), home.store.is_copyable(&new)), (3 + 1, false));
+    home.store.pull(&new, &registry, Keep::All).unwrap();
+    assert_eq!((registry.asked(), home.store.is_copyable(&new)), (3, true));
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn the_lowest_amd64_level_is_selected_and_compared_with_the_processor() {
+    // No processor has the levels above 4.
+    for (variants, selected, runs) in [(["v4", "v2", "v3"], "v2", true), (["v9", "v10", "v8"], "v8", false)] {
+        let home = home();
+        let registry = Registry::new(&home);
+        let entry = |variant: &str| {
+            let tar = Tar::new().file("variant", variant).end();
+            let (digest, size) = registry.layout.image("amd64", &[(&tar[..], Digest::of(&tar))]);
+            let platform = format!(r#"{{"os":"linux","architecture":"amd64","variant":"{variant}"}}"#);
+            format!(r#"{{"digest":"{digest}","size":{size},"platform":{platform}}}"#)
+        };
+        let list = format!(r#"{{"schemaVersion":2,"manifests":[{}]}}"#, variants.map(entry).join(","));
+        let pulled =
+            home.store.pull(&registry.layout.blob(list.as_bytes()), &registry, Keep::Nothing).unwrap();
+        assert_eq!(fs::read_to_string(pulled.layers[0].join("variant")).unwrap(), selected);
+        match home.store.check_processor(&pulled) {
+            Ok(()) => assert!(runs),
+            Err(error) => assert!(!runs && error.to_string().contains("built for amd64/v8"), "{error}"),
+        }
+    }
 }

@@ -35,7 +35,7 @@ impl FeatureLevel {
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
         "stored virtual addresses, `dualStack`",
         "copies of volumes that nodes report, moves of unused volumes, backups without a stop",
-        "`preferLocal`, `| url` in templates",
+        "`preferLocal`, `| url` in templates, copies of images from registries",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -75,6 +75,8 @@ impl FeatureLevel {
     /// Only agents need this level. They freeze a replica for a backup instead of stopping it.
     pub const FROZEN_BACKUPS: FeatureLevel = FeatureLevel(15);
     pub const URL_ENCODING: FeatureLevel = FeatureLevel(16);
+    /// Only agents need this level. They provide images from registries to each other, and try logins.
+    pub const REGISTRY_COPIES: FeatureLevel = FeatureLevel(16);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

@@ -1,9 +1,9 @@
 //! Image holders: the nodes that store an image for the cluster, even if no replica on them uses it.
 //!
 //! The cluster stores [`COPIES`] copies of each pushed image and of each image in a revision, so that new replicas and
-//! rollbacks do not depend on a single node. Before an agent removes an image, or the layers that other nodes copy, it
-//! asks the leader ([`images_to_retain`], [`copyable_elsewhere`]). The leader also has missing copies made
-//! ([`missing_copies`]).
+//! rollbacks depend neither on a single node nor on a registry. Before an agent removes an image, or the layers that
+//! other nodes copy, it asks the leader ([`images_to_retain`], [`copyable_elsewhere`]). The leader also has missing
+//! copies made ([`missing_copies`]).
 //!
 //! Each namespace has its own fixed order of nodes (rendezvous hashing). The first node receives the pushes of the
 //! namespace ([`push_target`]). Images of a namespace are therefore stored together and share layers, while namespaces
@@ -25,14 +25,20 @@ pub struct MissingCopy {
     pub to: NodeId,
     /// `true` if a node with the image is being drained, and may be removed soon.
     pub is_leaving: bool,
+    /// `true` if no node provides the image, so that it has to be pulled.
+    pub is_first: bool,
+    /// A namespace that uses the image from a registry, and its name there.
+    pub registry: Option<(Name, String)>,
 }
 
 /// The uses of an image in the cluster.
 #[derive(Clone, Debug, Default)]
 struct Need<'a> {
     namespaces: BTreeSet<&'a str>,
-    /// `true` if nodes copy the image from each other, `false` if they can pull it from its registry again.
-    is_copied: bool,
+    /// `true` if the image was pushed or loaded, so that it may be in no registry.
+    is_own: bool,
+    /// A namespace that uses the image from a registry, and its name there.
+    registry: Option<(&'a Name, &'a str)>,
 }
 
 /// Returns the images in `unused` that the node must not remove, because it is one of their holders.
@@ -47,10 +53,8 @@ pub fn images_to_retain(
         let holds =
             |other: &NodeId| *other == node || is_holder(observed, *other) && has(observed, *other, image);
         // Nodes that can provide the image to others come first.
-        let is_unpacked_only = |node: NodeId| {
-            let report = observed.node(node).filter(|_| need.is_copied);
-            report.is_some_and(|report| report.unpacked_only.contains(image))
-        };
+        let is_unpacked_only =
+            |node: NodeId| observed.node(node).is_some_and(|report| report.unpacked_only.contains(image));
         let holders: Vec<NodeId> = state.nodes().map(|node| node.info.id).filter(holds).collect();
         need.namespaces.iter().any(|namespace| {
             let order = |node: &NodeId| (is_unpacked_only(*node), rank(state, observed, namespace, *node));
@@ -88,28 +92,52 @@ pub fn copyable_elsewhere(
 ///
 /// An unreachable node counts as having no images. Callers should therefore wait for a while before they act, except
 /// after a push.
+///
+/// An image that no node provides is pulled from its registry only if a service or a replica currently uses it.
 pub fn missing_copies(
     state: &State,
     observed: &Observations,
     failed: &BTreeSet<(Digest, NodeId)>,
 ) -> Vec<MissingCopy> {
-    let needed = needed(state, |_| true);
-    let missing = needed.into_iter().filter(|(_, need)| need.is_copied).filter_map(|(image, need)| {
+    let current = current_images(state);
+    let missing = needed(state, |_| true).into_iter().filter_map(|(image, need)| {
         let sources: Vec<NodeId> = image_sources(state, observed, image).map(|(node, _)| node).collect();
         let is_leaving = sources.iter().any(|node| is_leaving(state, *node));
         let staying =
             sources.iter().filter(|node| !self::is_leaving(state, **node) && is_holder(observed, **node));
+        // A registry that has refused some nodes would refuse the others too.
+        let can_pull = || {
+            let failures = failed.iter().filter(|(other, _)| other == image).count();
+            need.registry.is_some() && current.contains(image) && failures < COPIES
+        };
+        let is_first = sources.is_empty();
         let namespace =
-            need.namespaces.first().filter(|_| !sources.is_empty() && staying.count() < COPIES)?;
+            need.namespaces.first().filter(|_| staying.count() < COPIES && (!is_first || can_pull()))?;
+        let level = if need.registry.is_some() { FeatureLevel::REGISTRY_COPIES } else { FeatureLevel::FIRST };
         let nodes = state.nodes().map(|node| node.info.id).filter(|node| {
             takes_copies(state, observed, *node)
+                && observed.node(*node).is_some_and(|report| report.level >= level)
+                && (need.is_own || !is_disk_low(observed, *node))
                 && !sources.contains(node)
                 && !failed.contains(&(image.clone(), *node))
         });
-        let to = nodes.min_by_key(|node| rank(state, observed, namespace, *node))?;
-        Some(MissingCopy { image: image.clone(), to, is_leaving })
+        let to = nodes.min_by_key(|node| {
+            // A node that has the manifest only fetches layers, which registries do not count as a pull.
+            let needs_manifest = is_first && !has(observed, *node, image);
+            (needs_manifest, rank(state, observed, namespace, *node))
+        })?;
+        let registry = need.registry.map(|(namespace, name)| (namespace.clone(), name.to_owned()));
+        Some(MissingCopy { image: image.clone(), to, is_leaving, is_first, registry })
     });
     missing.collect()
+}
+
+/// Returns the images in the specs of services and in the revisions of replicas.
+fn current_images(state: &State) -> BTreeSet<&Digest> {
+    let running = state.replicas().filter_map(|replica| state.revision(&replica.service, replica.revision));
+    let declared = state.services().flat_map(|service| service.spec.template.containers());
+    let containers = declared.chain(running.flat_map(|revision| revision.template.containers()));
+    containers.filter_map(|container| container.image.digest.as_ref()).collect()
 }
 
 fn takes_copies(state: &State, observed: &Observations, node: NodeId) -> bool {
@@ -118,9 +146,9 @@ fn takes_copies(state: &State, observed: &Observations, node: NodeId) -> bool {
     can_copy && is_holder(observed, node) && !is_leaving(state, node)
 }
 
-/// Returns the images that only this node provides, although another node could copy them.
+/// Returns the pushed and loaded images that only this node provides, although another node could copy them.
 pub fn sole_copies(state: &State, observed: &Observations, node: NodeId) -> Vec<Digest> {
-    let needed = needed(state, |_| true).into_iter().filter(|(_, need)| need.is_copied);
+    let needed = needed(state, |_| true).into_iter().filter(|(_, need)| need.is_own);
     let is_only_here = |image: &Digest| {
         let mut sources = image_sources(state, observed, image).map(|(source, _)| source).peekable();
         sources.peek().is_some() && sources.all(|source| source == node)
@@ -160,9 +188,13 @@ fn rank(
     namespace: &str,
     node: NodeId,
 ) -> (bool, bool, Digest, NodeId) {
-    let usage = observed.node(node).and_then(|report| report.usage.as_ref());
-    let is_disk_low = usage.is_some_and(|usage| usage.is_disk_low());
+    let is_disk_low = is_disk_low(observed, node);
     (is_leaving(state, node), is_disk_low, Digest::of(format!("{namespace}/{node}").as_bytes()), node)
+}
+
+fn is_disk_low(observed: &Observations, node: NodeId) -> bool {
+    let usage = observed.node(node).and_then(|report| report.usage.as_ref());
+    usage.is_some_and(|usage| usage.is_disk_low())
 }
 
 fn is_leaving(state: &State, node: NodeId) -> bool {
@@ -187,12 +219,15 @@ fn needed<'a>(state: &'a State, is_asked: impl Fn(&Digest) -> bool) -> BTreeMap<
     for (namespace, image, digest) in revision_images(state).filter(|(.., digest)| is_asked(digest)) {
         let need = needed.entry(digest).or_default();
         need.namespaces.insert(namespace.as_str());
-        need.is_copied |= !image.from_registry;
+        match image.from_registry {
+            true => need.registry = Some((namespace, &image.reference)),
+            false => need.is_own = true,
+        }
     }
     for image in state.pushed_images().iter().filter(|image| is_asked(&image.digest)) {
         let need = needed.entry(&image.digest).or_default();
         need.namespaces.insert(image.name.namespace.as_str());
-        need.is_copied = true;
+        need.is_own = true;
     }
     needed
 }

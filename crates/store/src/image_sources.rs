@@ -1,4 +1,4 @@
-//! The nodes from which other nodes can copy an image that is in no external registry.
+//! The nodes from which other nodes can copy an image.
 
 use std::net::Ipv4Addr;
 

@@ -167,7 +167,7 @@ fn keeps_two_copies_of_the_images_of_revisions() {
     let mut cluster = Cluster { observed: Cluster::new(&[&[1], &[], &[], &[]]).observed, ..cluster };
     let copies = missing_copies(&cluster.state, &cluster.observed, &BTreeSet::new());
     assert!(
-        matches!(&copies[..], [MissingCopy { image: one, to, is_leaving: true }] if *one == image && *to != NodeId(1))
+        matches!(&copies[..], [MissingCopy { image: one, to, is_leaving: true, .. }] if *one == image && *to != NodeId(1))
     );
     let failed = BTreeSet::from([(image.clone(), copies[0].to)]);
     let others = missing_copies(&cluster.state, &cluster.observed, &failed);
@@ -178,6 +178,34 @@ fn keeps_two_copies_of_the_images_of_revisions() {
     cluster.observed.set_level(copies[0].to, FeatureLevel::IMAGE_COPIES);
     let others = missing_copies(&cluster.state, &cluster.observed, &BTreeSet::new());
     assert!(others.iter().all(|other| other.to != copies[0].to), "an older agent is not asked: {others:?}");
+}
+
+#[test]
+fn keeps_two_copies_of_images_from_registries() {
+    let mut cluster = Cluster::new(&[&[], &[], &[1], &[]]);
+    let apply = |cluster: &mut Cluster, number| {
+        let mut web = apply_of("web", spec(1, 1, &[]));
+        web.spec.template.main.image.digest = Some(digest(number));
+        web.spec.template.main.image.from_registry = true;
+        cluster.state.say(Command::Apply(web)).unwrap();
+    };
+    let missing = |cluster: &Cluster, failed: &[u64]| -> Vec<(NodeId, bool)> {
+        let failed = failed.iter().map(|node| (digest(1), NodeId(*node))).collect();
+        let copies = missing_copies(&cluster.state, &cluster.observed, &failed).into_iter();
+        copies.filter(|copy| copy.image == digest(1)).map(|copy| (copy.to, copy.is_first)).collect()
+    };
+    apply(&mut cluster, 1);
+    assert_eq!(missing(&cluster, &[]), [], "the agents are too old");
+    for node in 1..=4 {
+        cluster.observed.set_level(NodeId(node), FeatureLevel::REGISTRY_COPIES);
+    }
+    assert_eq!(missing(&cluster, &[1, 2]), [(NodeId(4), false)]);
+
+    cluster.observed.set_unpacked_only(NodeId(3), BTreeSet::from([digest(1)]));
+    assert_eq!(missing(&cluster, &[]), [(NodeId(3), true)]);
+    assert_eq!(missing(&cluster, &[1, 2]), [], "the registry is left alone for a while");
+    apply(&mut cluster, 2);
+    assert_eq!(missing(&cluster, &[]), [], "images of old revisions are not pulled");
 }
 
 #[test]

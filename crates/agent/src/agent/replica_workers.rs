@@ -7,8 +7,7 @@
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use error_chain::chain;
-use image::Store;
-use model::{Assignment, ContainerSpec, Digest, Name, ReplicaId};
+use model::{Assignment, ContainerSpec, Name, ReplicaId};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     task::{JoinSet, spawn_blocking},
@@ -19,7 +18,10 @@ use crate::{
     core::{Action, ActionError, ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::Host,
-    images::{copy::Copier, pull},
+    images::{
+        copy::Copier,
+        fetch::{Fetcher, WantedImage},
+    },
     values,
 };
 
@@ -42,7 +44,7 @@ struct WorkerContext {
     events: EventSender,
     starts: Arc<Semaphore>,
     removals: Arc<Semaphore>,
-    copier: Arc<Copier>,
+    fetcher: Arc<Fetcher>,
 }
 
 impl ReplicaWorkers {
@@ -50,7 +52,13 @@ impl ReplicaWorkers {
         let starts = Arc::new(Semaphore::new(MAX_CONCURRENT_STARTS));
         let removals = Arc::new(Semaphore::new(MAX_CONCURRENT_REMOVALS));
         ReplicaWorkers {
-            context: WorkerContext { host, events, starts, removals, copier: Arc::new(copier) },
+            context: WorkerContext {
+                host,
+                events,
+                starts,
+                removals,
+                fetcher: Arc::new(Fetcher::new(copier)),
+            },
             workers: HashMap::new(),
         }
     }
@@ -77,23 +85,19 @@ impl ReplicaWorkers {
         self.workers.remove(&replica);
     }
 
-    /// Copies an image from another node, although no replica here uses it yet.
-    pub(crate) fn copy(
-        &self,
-        image: Digest,
-        is_there: fn(&Store, &Digest) -> bool,
-        done: oneshot::Sender<Result<(), String>>,
-    ) {
-        let WorkerContext { host, events, copier, .. } = self.context.clone();
+    /// Fetches an image, although no replica here uses it yet.
+    pub(crate) fn fetch_image(&self, wanted: WantedImage, done: oneshot::Sender<Result<(), String>>) {
+        let WorkerContext { host, events, fetcher, .. } = self.context.clone();
         tokio::spawn(async move {
-            let copied = copier.copy_one(&host, &image, is_there).await;
-            let _ = match copied {
-                Ok(true) => events.send(LoopEvent::ImagesChanged),
-                Ok(false) => Ok(()),
-                Err(_) => events.send(LoopEvent::CollectGarbage),
-            };
+            let fetched = fetcher.fetch(&host, &wanted).await;
+            // An image can also become complete through the layers of another one, so it is reported in any case.
+            let _ = events.send(if fetched.is_ok() {
+                LoopEvent::ImagesChanged
+            } else {
+                LoopEvent::CollectGarbage
+            });
             // The receiver may be gone.
-            let _ = done.send(copied.map(drop).map_err(|error| error.reason));
+            let _ = done.send(fetched.map(drop).map_err(|error| error.reason));
         });
     }
 
@@ -221,8 +225,7 @@ impl WorkerContext {
     /// Gets missing values of configs and secrets, and missing images. Returns whether there were any images.
     async fn fetch(&self, assignment: &Assignment) -> Result<bool, ActionError> {
         values::fetch_missing(&self.host, assignment).await?;
-        let pulled = pull::pull_missing(&self.host, assignment).await?;
-        Ok(self.copier.copy_missing(&self.host, assignment).await? || pulled)
+        self.fetcher.fetch_missing(&self.host, assignment).await
     }
 
     async fn try_nfs(&self, replica: ReplicaId, container: Option<Name>) -> Result<(), ActionError> {

@@ -139,9 +139,12 @@ impl Host {
         let digest = container.image.digest.as_ref();
         let digest = digest.ok_or_else(|| Failure::NoDigest { container: name(), reference: reference() })?;
         let not_here = || Failure::NotHere { reference: reference(), digest: digest.to_string() };
-        self.images.prepare(digest).map_err(|source| match source.cause() {
-            image::Error::NoSuchImage { .. } => not_here(),
-            _ => Failure::Image { container: name(), reference: reference(), source: Box::new(source) },
+        let prepared = self.images.prepare(digest);
+        prepared.and_then(|image| self.images.check_processor(&image).map(|()| image)).map_err(|source| {
+            match source.cause() {
+                image::Error::NoSuchImage { .. } => not_here(),
+                _ => Failure::Image { container: name(), reference: reference(), source: Box::new(source) },
+            }
         })
     }
 

@@ -1,4 +1,4 @@
-//! Copies images between nodes, for images that are not in a registry.
+//! Copies images between nodes.
 //!
 //! The leader knows which nodes have an image. Each node serves a limited number of layers at once (`copy/serve.rs`),
 //! and a node that has copied an image serves it as well. The load of a new image therefore spreads: if 100 nodes need
@@ -11,18 +11,17 @@ mod search;
 pub(crate) mod serve;
 
 use std::{
-    collections::BTreeMap,
     io::{self, Read},
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use dial::{ServerEndpoint, dial};
 use error_chain::chain;
-use image::{Origin, Store};
-use model::{Assignment, Digest, HostRole, NodeId};
+use image::{Keep, Origin, Store};
+use model::{Digest, HostRole, NodeId};
 use proto::v1::{self, agents_client::AgentsClient, copies_client::CopiesClient};
 use tokio::{
     runtime::Handle,
@@ -37,13 +36,11 @@ use crate::{
     core::{ActionError, Fault},
     fault::classify,
     host::Host,
-    images::{
-        chunks::{self, Chunks},
-        pull::is_here,
-    },
+    images::chunks::{self, Chunks},
     tls::{HostTls, PEER_PORT, PEER_TIMEOUTS},
 };
 
+pub(crate) use search::Patience;
 use search::{Refusal, RefusalKind, Search, Step};
 
 /// Limit of concurrent image copies. Each copy fetches several layers.
@@ -63,8 +60,6 @@ pub(crate) struct Copier {
     /// `None` without a certificate. The cluster then has no other hosts.
     tls: Option<Arc<HostTls>>,
     permits: Semaphore,
-    /// One lock for each image that is being copied.
-    in_progress: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 #[derive(Debug)]
@@ -75,69 +70,33 @@ struct ImageSource {
 
 impl Copier {
     pub(crate) fn new(tls: Option<Arc<HostTls>>) -> Copier {
-        Copier { tls, permits: Semaphore::new(MAX_CONCURRENT_COPIES), in_progress: Mutex::default() }
+        Copier { tls, permits: Semaphore::new(MAX_CONCURRENT_COPIES) }
     }
 
-    /// Copies the missing images of a replica, except those from registries. Returns whether any were copied. Images
-    /// that no node has stay missing, and `Host::prepare` reports them.
-    pub(crate) async fn copy_missing(
+    pub(crate) fn has_peers(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Copies an image. Returns `false` if no other node provides it.
+    pub(crate) async fn copy(
         &self,
         host: &Host,
-        assignment: &Assignment,
+        image: &Digest,
+        keep: Keep,
+        patience: Patience,
     ) -> Result<bool, ActionError> {
         let Some(tls) = &self.tls else { return Ok(false) };
-        let mut any = false;
-        for container in assignment.template.containers().filter(|container| !container.image.from_registry) {
-            let Some(digest) = &container.image.digest else { continue };
-            any |= self.copy(host, tls, digest, is_here).await?;
-        }
-        Ok(any)
-    }
-
-    /// Copies one image that other nodes have, unless `is_there` finds it. Returns whether it was copied.
-    pub(crate) async fn copy_one(
-        &self,
-        host: &Host,
-        image: &Digest,
-        is_there: fn(&Store, &Digest) -> bool,
-    ) -> Result<bool, ActionError> {
-        match &self.tls {
-            Some(tls) => self.copy(host, tls, image, is_there).await,
-            None => Ok(false),
-        }
-    }
-
-    async fn copy(
-        &self,
-        host: &Host,
-        tls: &Arc<HostTls>,
-        image: &Digest,
-        is_there: fn(&Store, &Digest) -> bool,
-    ) -> Result<bool, ActionError> {
-        let is_present = async || {
-            let (store, wanted) = (host.images.clone(), image.clone());
-            let result = spawn_blocking(move || is_there(&store, &wanted)).await;
-            result.map_err(|panic| ActionError::of_node(chain(&panic)))
-        };
-        if is_present().await? {
-            return Ok(false);
-        }
-        let lock = self.lock_for(image);
-        let _guard = lock.lock().await;
-        // The semaphore is never closed.
-        let _permit = self.permits.acquire().await;
-        // Another task may have copied the image in the meantime.
-        if is_present().await? {
-            return Ok(false);
-        }
         let sources = async || find_sources(host, image).await.map_err(ActionError::of_node);
-        let (started_at, mut search) = (Instant::now(), Search::new(fastrand::Rng::new()));
+        let mut search = Search::new(fastrand::Rng::new(), patience);
         if !search.found(sources().await?) {
             return Ok(false);
         }
+        // The semaphore is never closed.
+        let _permit = self.permits.acquire().await;
+        let started_at = Instant::now();
         loop {
             match search.next(image, started_at.elapsed()) {
-                Step::Ask(source) => match copy_from(&source, tls, &host.images, image).await? {
+                Step::Ask(source) => match copy_from(&source, tls, &host.images, image, keep).await? {
                     Ok(()) => {
                         tracing::info!(%image, from = %source.node, "copied an image from another node");
                         return Ok(true);
@@ -156,18 +115,6 @@ impl Copier {
                 Step::GiveUp(error) => return Err(error),
             }
         }
-    }
-
-    /// Returns the lock of an image. Concurrent copies of an image would transfer the same layers.
-    fn lock_for(&self, image: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut in_progress = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
-        in_progress.retain(|_, lock| lock.strong_count() > 0);
-        let known = in_progress.get(image).and_then(Weak::upgrade);
-        known.unwrap_or_else(|| {
-            let lock = Arc::default();
-            in_progress.insert(image.clone(), Arc::downgrade(&lock));
-            lock
-        })
     }
 }
 
@@ -198,6 +145,7 @@ async fn copy_from(
     tls: &Arc<HostTls>,
     store: &Store,
     image: &Digest,
+    keep: Keep,
 ) -> Result<Result<(), Refusal>, ActionError> {
     let identity = Identity { cluster: tls.identity.cluster, role: HostRole::Agent, node: source.node };
     let config = tls.to_agents.current();
@@ -211,7 +159,7 @@ async fn copy_from(
     let copy = move || {
         let parts =
             RemoteParts { channel, runtime: Handle::current(), kind: Mutex::new(RefusalKind::Unusable) };
-        let Err(error) = store.copy(&image, &parts) else { return Ok(Ok(())) };
+        let Err(error) = store.pull(&image, &parts, keep) else { return Ok(Ok(())) };
         match classify(&error) {
             ActionError { fault: Fault::Node, reason } => Err(ActionError::of_node(reason)),
             ActionError { fault: Fault::Replica, reason } => Ok(Err(Refusal { kind: parts.kind(), reason })),

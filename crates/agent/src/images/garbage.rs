@@ -2,7 +2,7 @@
 //! two nodes keep each image that was pushed or that a kept revision needs. Without an answer, complete images stay.
 //! Images that arrive after the request are not removed, because the answer does not cover them.
 //!
-//! A pushed or copied image is stored twice: unpacked for containers, and packed for other nodes. After a while the
+//! In a cluster of several hosts, an image is stored twice: unpacked for containers, and packed for other nodes. After a while the
 //! packed form is removed from nodes that do not hold one of the cluster's copies.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -63,7 +63,9 @@ pub(crate) async fn find_removable(host: &Host, in_use: BTreeSet<Digest>) -> Rem
         if !digests.is_disjoint(&kept) {
             images.remove(&image);
         }
-        if digests.is_disjoint(&given_by_others) {
+        // Revisions can use the image through several lists, each with its own holders.
+        let is_held_here = digests.intersection(&kept).any(|digest| !given_by_others.contains(digest));
+        if is_held_here || digests.is_disjoint(&given_by_others) {
             unpacked_only.remove(&image);
         }
     }

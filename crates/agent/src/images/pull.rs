@@ -12,15 +12,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use image::{Hasher, Origin, Store};
-use model::{Assignment, Digest, ImageRef, Name};
+use image::{Hasher, Keep, Origin};
+use model::{Digest, Name};
 use proto::v1::{self, agents_client::AgentsClient};
 use reference::Reference;
 use registry::{Blob, Client, Credentials};
 use tokio::{runtime::Handle, sync::mpsc, task::spawn_blocking, time::timeout};
 
 use crate::{
-    core::ActionError,
     host::{Host, puller::PullFailure},
     images::chunks::{self, Chunks},
 };
@@ -30,45 +29,45 @@ const QUEUED_CHUNKS: usize = 32;
 /// Timeout for requesting credentials from the server.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pulls the missing images of a replica that come from registries. Returns whether there were any.
-pub(crate) async fn pull_missing(host: &Host, assignment: &Assignment) -> Result<bool, ActionError> {
-    let mut any = false;
-    for container in assignment.template.containers().filter(|container| container.image.from_registry) {
-        let ImageRef { reference, digest, .. } = &container.image;
-        let Some(digest) = digest else { continue };
-        let login = async || login(host, &assignment.service.namespace, reference).await;
-        any |= pull_image(host, reference, digest, login).await.map_err(|failure| failure.action_error())?;
-    }
-    Ok(any)
+/// The name of an image in its registry, and the login for it.
+#[derive(Debug)]
+pub(crate) struct InRegistry {
+    pub(crate) reference: String,
+    pub(crate) login: Login,
 }
 
-/// Pulls an image if it is missing. Returns whether it was. `login` is called only in this case.
-pub(crate) async fn pull_image(
+#[derive(Debug)]
+pub(crate) enum Login {
+    Given(Option<Credentials>),
+    /// The login of a namespace, which is requested from the server.
+    OfNamespace(Name),
+}
+
+pub(crate) async fn pull(
     host: &Host,
-    reference: &str,
+    source: &InRegistry,
     digest: &Digest,
-    login: impl AsyncFnOnce() -> Option<Credentials>,
-) -> Result<bool, PullFailure> {
-    // The semaphore is never closed. Another task may have pulled the image while this one waited.
+    keep: Keep,
+) -> Result<(), PullFailure> {
+    let parsed = host.puller.parse(&source.reference)?;
+    // The semaphore is never closed.
     let _permit = host.puller.permits.acquire().await;
-    let (store, wanted) = (host.images.clone(), digest.clone());
-    if spawn_blocking(move || is_here(&store, &wanted)).await? {
-        return Ok(false);
-    }
-    let parsed = host.puller.parse(reference)?;
-    let repository = parsed.repository().unwrap_or_default().to_owned();
-    let credentials = login().await;
-    let remote = RegistryImage {
-        client: host.puller.client()?.clone(),
-        repository,
-        credentials,
-        runtime: Handle::current(),
+    let login = match &source.login {
+        Login::Given(login) => login.clone(),
+        Login::OfNamespace(namespace) => login(host, namespace, &source.reference).await,
     };
-    tracing::info!(image = reference, %digest, "pulling");
-    let (store, digest, started_at) = (host.images.clone(), digest.clone(), Instant::now());
-    let pulled = spawn_blocking(move || store.pull(&digest, &remote).map(drop)).await?;
+    tracing::info!(image = source.reference, %digest, "pulling");
+    let (client, started_at) = (host.puller.client()?, Instant::now());
+    let pull = |credentials| {
+        let repository = parsed.repository().unwrap_or_default().to_owned();
+        let remote =
+            RegistryImage { client: client.clone(), repository, credentials, runtime: Handle::current() };
+        let (store, digest) = (host.images.clone(), digest.clone());
+        async move { Ok(spawn_blocking(move || store.pull(&digest, &remote, keep).map(drop)).await??) }
+    };
+    let pulled = host.puller.with_logins(&parsed, login, pull).await;
     host.counters.pull(pulled.is_ok(), started_at.elapsed());
-    Ok(pulled.map(|()| true)?)
+    pulled
 }
 
 /// Requests the cluster's credentials for a registry. Without a server the registry is contacted without credentials,
@@ -96,16 +95,6 @@ async fn login(host: &Host, namespace: &Name, reference: &str) -> Option<Credent
 
 pub(crate) fn credentials(login: v1::RegistryLogin) -> Credentials {
     Credentials { username: login.username, password: login.password }
-}
-
-/// Whether an image can be used without its registry. Other errors occur again when the image is used.
-pub(crate) fn is_here(store: &Store, digest: &Digest) -> bool {
-    match store.prepare(digest) {
-        Ok(_) => true,
-        Err(error) => {
-            !matches!(error.cause(), image::Error::NoSuchImage { .. } | image::Error::DamagedBlob { .. })
-        }
-    }
 }
 
 /// An image in a registry, as an [`Origin`] for the image store.

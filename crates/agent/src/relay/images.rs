@@ -1,11 +1,14 @@
-//! Relay streams for images: load, list, pull, resolve and remove.
+//! Relay streams for images: load, list, pull, resolve and remove, and for trying logins.
 
 use std::{collections::BTreeMap, thread};
 
 use error_chain::chain;
 use image::{Image, Store};
 use model::{Digest, NodeImage};
-use proto::v1::{self, relay_frame::Frame};
+use proto::v1::{
+    self,
+    relay_frame::{Frame, relay_error::Kind},
+};
 use reference::{Reference, normal_name};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -15,10 +18,11 @@ use tokio::{
 use super::{RelayStream, StreamError};
 use crate::{
     event::{EventSender, LoopEvent},
-    host::Host,
+    host::{Host, puller::PullFailure},
     images::{
         chunks::Chunks,
-        pull::{credentials, is_here, pull_image},
+        fetch::{Purpose, WantedImage},
+        pull::{InRegistry, Login, credentials},
     },
 };
 
@@ -34,7 +38,9 @@ pub(crate) fn all(store: &Store) -> Result<Vec<NodeImage>, image::Error> {
     let mut lists = BTreeMap::new();
     for (name, digest) in named.chain(unnamed) {
         let unpacked_only = !store.is_copyable(&digest);
-        lists.extend(store.lists_of(&digest).into_iter().map(|list| (list, unpacked_only)));
+        lists.extend(
+            store.lists_of(&digest).into_iter().map(|list| (list.clone(), !store.is_copyable(&list))),
+        );
         images.push(NodeImage { name, digest, unpacked_only });
     }
     let nameless = |(digest, unpacked_only)| NodeImage { name: String::new(), digest, unpacked_only };
@@ -152,15 +158,8 @@ pub(super) async fn pull(
     );
     let held = spawn_blocking(move || store.hold(&held, &called)).await.map_err(|error| failed(&error))?;
     held.map_err(|error| failed(&error))?;
-    if request.from_registry {
-        let login = request.login.map(credentials);
-        pull_image(host, &request.reference, &digest, async || login)
-            .await
-            .map_err(|error| failed(&error))?;
-        let _ = events.send(LoopEvent::ImagesChanged);
-    } else {
-        copy_here(digest.clone(), is_here, events).await?;
-    }
+    let registry = request.from_registry.then(|| in_registry(request.reference.clone(), request.login));
+    fetch(WantedImage { digest: digest.clone(), purpose: Purpose::Run, registry }, events).await?;
     let image = v1::Image { reference: request.reference, ..nameless(&digest, 0) };
     Ok(stream.send(listed(host, vec![image])).await?)
 }
@@ -180,16 +179,25 @@ pub(super) async fn release(
     Ok(())
 }
 
-/// Copies an image from another node, and waits for the result.
-pub(super) async fn copy_here(
-    digest: Digest,
-    is_there: fn(&Store, &Digest) -> bool,
-    events: &EventSender,
-) -> Result<(), StreamError> {
-    let (done, copied) = oneshot::channel();
-    let _ = events.send(LoopEvent::CopyImage { digest, is_there, done });
+pub(super) fn in_registry(reference: String, login: Option<v1::RegistryLogin>) -> InRegistry {
+    InRegistry { reference, login: Login::Given(login.map(credentials)) }
+}
+
+/// Fetches an image, and waits for the result.
+pub(super) async fn fetch(wanted: WantedImage, events: &EventSender) -> Result<(), StreamError> {
+    let (done, fetched) = oneshot::channel();
+    let _ = events.send(LoopEvent::FetchImage { wanted, done });
     // The agent ends if there is no answer.
-    copied.await.map_err(|_| StreamError::Closed)?.map_err(StreamError::Failed)
+    fetched.await.map_err(|_| StreamError::Closed)?.map_err(StreamError::Failed)
+}
+
+pub(super) async fn try_login(host: &Host, request: v1::open::TryLogin) -> Result<(), StreamError> {
+    let login = request.login.unwrap_or_default();
+    let tried = host.puller.try_login(login.registry.clone(), &credentials(login)).await;
+    tried.map_err(|failure| match failure {
+        PullFailure::Rejected { .. } => StreamError::Refused(Kind::Denied, chain(&failure)),
+        _ => failed(&failure),
+    })
 }
 
 /// Resolves a name to its digest in the registry.
@@ -199,7 +207,7 @@ pub(super) async fn resolve(
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
     let login = request.login.map(credentials);
-    let digest = host.puller.resolve(&request.reference, login.as_ref()).await;
+    let digest = host.puller.resolve(&request.reference, login).await;
     let digest = digest.map_err(|error| failed(&error))?;
     let resolved = v1::relay_frame::ResolvedImage { digest: digest.as_ref().map(Digest::to_string) };
     Ok(stream.send(Frame::ResolvedImage(resolved)).await?)

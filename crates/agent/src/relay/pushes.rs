@@ -3,13 +3,17 @@
 
 use error_chain::chain;
 use image::{PushError, Store, Upload};
-use proto::v1::{self, relay_frame::Frame};
+use proto::v1::{
+    self,
+    relay_frame::{Frame, relay_error::Kind},
+};
 use tokio::task::spawn_blocking;
 
 use super::{RelayStream, StreamError, images};
 use crate::{
     event::{EventSender, LoopEvent},
     host::Host,
+    images::fetch::{Purpose, WantedImage},
 };
 
 /// The size limit of a manifest, as in the image store.
@@ -32,10 +36,18 @@ pub(super) async fn push(
     request: v1::open::PushPart,
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
-    let v1::open::PushPart { upload, offset, digest } = request;
+    let v1::open::PushPart { upload, offset, digest, must_exist, cancel } = request;
     let id = upload.parse().map_err(|error: PushError| failed(&error))?;
     let digest = digest.map(|digest| digest.parse().map_err(|error| failed(&error))).transpose()?;
-    let mut upload = blocking(host, move |store| store.upload(&id, offset)).await?;
+    let store = host.images.clone();
+    let open =
+        move || if must_exist { store.continue_upload(&id, offset) } else { store.upload(&id, offset) };
+    let opened = spawn_blocking(open).await.map_err(|error| failed(&error))?;
+    let mut upload = opened.map_err(|error| match error {
+        PushError::Unknown => StreamError::Refused(Kind::NotFound, chain(&error)),
+        PushError::Offset { .. } => StreamError::Refused(Kind::OutOfRange, chain(&error)),
+        _ => failed(&error),
+    })?;
     loop {
         match stream.receive().await? {
             Frame::LoadChunk(chunk) => {
@@ -50,6 +62,7 @@ pub(super) async fn push(
         }
     }
     let finish = move |_: &Store| match digest {
+        _ if cancel => upload.cancel().map(|()| 0),
         Some(digest) => upload.finish(&digest),
         None => Ok(upload.size_bytes()),
     };
@@ -90,10 +103,12 @@ pub(super) async fn accept(
     Ok(())
 }
 
-/// Copies an image from another node, because too few nodes have a copy.
+/// Fetches an image, because too few nodes have a copy.
 pub(super) async fn copy(request: v1::open::CopyImage, events: &EventSender) -> Result<(), StreamError> {
     let digest = request.digest.parse().map_err(|error| failed(&error))?;
-    images::copy_here(digest, Store::is_copyable, events).await
+    let registry =
+        (!request.reference.is_empty()).then(|| images::in_registry(request.reference, request.login));
+    images::fetch(WantedImage { digest, purpose: Purpose::Provide, registry }, events).await
 }
 
 async fn blocking<T: Send + 'static, E: std::error::Error + Send + 'static>(

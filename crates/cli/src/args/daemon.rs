@@ -158,7 +158,15 @@ pub struct Registries {
     /// Registry to access without TLS. Registries on this host need no option
     #[arg(long = "registry-http", value_name = "DOMAIN", env = "WHARF_REGISTRY_HTTP", value_delimiter = ',')]
     pub plain_http: Vec<String>,
-    /// PEM file with additional CA certificates for registries
+    /// Credential helper that provides logins for all namespaces, such as `gcr.io=gcr` for `docker-credential-gcr`
+    #[arg(
+        long = "registry-helper",
+        value_name = "DOMAIN=NAME",
+        env = "WHARF_REGISTRY_HELPERS",
+        value_delimiter = ','
+    )]
+    pub helpers: Vec<String>,
+    /// PEM file with additional CA certificates or self-signed certificates of registries
     #[arg(long = "registry-ca", value_name = "FILE", env = "WHARF_REGISTRY_CA")]
     pub authorities: Option<PathBuf>,
 }

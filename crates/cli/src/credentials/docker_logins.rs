@@ -1,29 +1,51 @@
 //! Registry credentials that Docker or Podman have stored for this user.
 //!
-//! Both use the same JSON format. It contains the credentials in base64, or names a credential helper. A helper is a
-//! program that returns user name and password: `docker-credential-NAME get`, with the registry on standard input.
+//! Both use the same JSON format. It contains the credentials in base64, or names a credential helper.
 //! Start at [`find`].
 
 use std::{
     collections::BTreeMap,
-    io::Write as _,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use registry::{Helper, HelperError};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use crate::exit::{Failure, OrFail as _};
 
-/// The key under which Docker stores the credentials for Docker Hub.
-const DOCKER: &str = "https://index.docker.io/v1/";
+/// A helper may ask for the password of a keychain.
+const HELPER_TIMEOUT: Duration = Duration::from_secs(300);
+/// The helpers that only store the login of `docker login`. Others create short-lived tokens.
+const KEYCHAINS: [&str; 5] = ["desktop", "osxkeychain", "pass", "secretservice", "wincred"];
 
 #[derive(Debug)]
 pub struct Login {
     pub username: String,
     pub password: Zeroizing<String>,
+    /// The name of the credential helper that returned it.
+    pub helper: Option<String>,
+}
+
+impl Login {
+    /// Returns a statement about the expiry of the login, if it is of a kind that expires soon.
+    pub fn expiry(&self) -> Option<&'static str> {
+        let is_created = |helper: &str| !KEYCHAINS.contains(&helper.trim_end_matches(".exe"));
+        Some(match self.username.as_str() {
+            "AWS" => "logins of Amazon ECR expire after 12 hours",
+            "oauth2accesstoken" | "_dcgcloud_token" => "access tokens of Google Cloud expire after an hour",
+            "00000000-0000-0000-0000-000000000000" => "access tokens of Azure expire after 3 hours",
+            "gitlab-ci-token" => "job tokens of GitLab expire with their job",
+            _ if self.password.starts_with("ghs_") => "tokens of GitHub Actions expire with their job",
+            TOKEN => "identity tokens can expire, at Azure after 3 hours",
+            _ if self.helper.as_deref().is_some_and(is_created) => {
+                "logins from credential helpers usually expire within hours"
+            }
+            _ => return None,
+        })
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -42,16 +64,8 @@ struct Auth {
     identitytoken: String,
 }
 
-/// The output of a credential helper.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Answer {
-    username: String,
-    secret: Zeroizing<String>,
-}
-
 /// Returns the stored credentials for a registry; `None` if there are none.
-pub fn find(registry: &str) -> Result<Option<Login>, Failure> {
+pub async fn find(registry: &str) -> Result<Option<Login>, Failure> {
     for path in files() {
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => Zeroizing::new(text),
@@ -60,7 +74,7 @@ pub fn find(registry: &str) -> Result<Option<Login>, Failure> {
                 return Err(Failure::new(format!("cannot read {}", path.display())).caused_by(error));
             }
         };
-        if let Some(login) = find_in(&path, &text, registry)? {
+        if let Some(login) = find_in(&path, &text, registry).await? {
             return Ok(Some(login));
         }
     }
@@ -78,15 +92,16 @@ fn files() -> Vec<PathBuf> {
     [docker.join("config.json")].into_iter().chain(podman).chain([kept]).collect()
 }
 
-fn find_in(path: &Path, text: &str, registry: &str) -> Result<Option<Login>, Failure> {
+async fn find_in(path: &Path, text: &str, registry: &str) -> Result<Option<Login>, Failure> {
     let config: Config = serde_json::from_str(text)
         .or_fail(format!("{} is not a valid configuration file", path.display()))?;
     let is_docker = matches!(registry, "docker.io" | "index.docker.io");
-    let names = if is_docker { vec![DOCKER, "docker.io", "index.docker.io"] } else { vec![registry] };
+    let names =
+        if is_docker { vec![Helper::DOCKER_HUB, "docker.io", "index.docker.io"] } else { vec![registry] };
     let helper = names.iter().find_map(|name| Some((config.cred_helpers.get(*name)?.as_str(), *name)));
     let store = Some((config.creds_store.as_str(), names[0])).filter(|(store, _)| !store.is_empty());
     if let Some((helper, name)) = helper.or(store)
-        && let Some(login) = ask(helper, name)?
+        && let Some(login) = ask(helper, name).await?
     {
         return Ok(Some(login));
     }
@@ -108,9 +123,14 @@ impl Auth {
         let decoded = STANDARD.decode(self.auth.trim_end()).ok().map(String::from_utf8);
         let decoded = Zeroizing::new(decoded.and_then(Result::ok).ok_or_else(wrong)?);
         let (username, password) = decoded.split_once(':').ok_or_else(wrong)?;
-        Ok(Some(match self.identitytoken.as_str() {
-            "" => Login { username: username.to_owned(), password: Zeroizing::new(password.to_owned()) },
-            token => Login { username: TOKEN.to_owned(), password: Zeroizing::new(token.to_owned()) },
+        let (username, password) = match self.identitytoken.as_str() {
+            "" => (username, password),
+            token => (TOKEN, token),
+        };
+        Ok(Some(Login {
+            username: username.to_owned(),
+            password: Zeroizing::new(password.to_owned()),
+            helper: None,
         }))
     }
 }
@@ -119,40 +139,29 @@ impl Auth {
 const TOKEN: &str = registry::Credentials::IDENTITY_TOKEN;
 
 /// Runs a credential helper. Helpers fail if they have no credentials for the registry, so a failure is `None`.
-fn ask(helper: &str, registry: &str) -> Result<Option<Login>, Failure> {
-    let program = format!("docker-credential-{helper}");
-    let failed = |error| Failure::new(format!("cannot run the credential helper {program}")).caused_by(error);
-    let mut child = Command::new(&program)
-        .arg("get")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .spawn()
-        .map_err(failed)?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // Fails only if the helper has ended already; its exit status decides.
-        let _ = stdin.write_all(registry.as_bytes());
+async fn ask(helper: &str, registry: &str) -> Result<Option<Login>, Failure> {
+    match Helper::named(helper).ask(registry, HELPER_TIMEOUT).await {
+        Ok(registry::Credentials { username, password }) => {
+            Ok(Some(Login { username, password: Zeroizing::new(password), helper: Some(helper.to_owned()) }))
+        }
+        Err(HelperError::NoLogin { .. }) => Ok(None),
+        Err(error) => {
+            Err(Failure::new(format!("cannot get the credentials for {registry}")).caused_by(error))
+        }
     }
-    let output = child.wait_with_output().map_err(failed)?;
-    let answer = Zeroizing::new(output.stdout);
-    if !output.status.success() {
-        return Ok(None);
-    }
-    let Ok(Answer { username, secret }) = serde_json::from_slice(&answer) else { return Ok(None) };
-    Ok(Some(Login { username, password: secret }))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn found(text: &str, registry: &str) -> Option<(String, String)> {
-        let login = find_in(Path::new("config.json"), text, registry).expect("a valid file")?;
+    async fn found(text: &str, registry: &str) -> Option<(String, String)> {
+        let login = find_in(Path::new("config.json"), text, registry).await.expect("a valid file")?;
         Some((login.username, login.password.to_string()))
     }
 
-    #[test]
-    fn finds_credentials_in_the_formats_of_docker_and_podman() {
+    #[tokio::test]
+    async fn finds_credentials_in_the_formats_of_docker_and_podman() {
         // The encoded values are `me:secret` and `me:a:b`.
         let text = r#"{"auths":{
             "https://index.docker.io/v1/":{"auth":"bWU6c2VjcmV0"},
@@ -169,15 +178,30 @@ mod tests {
             ("azure.example", Some((TOKEN.to_owned(), "abc".to_owned()))),
             ("other.example", None),
         ] {
-            assert_eq!(found(text, registry), expected, "{registry}");
+            assert_eq!(found(text, registry).await, expected, "{registry}");
         }
-        assert_eq!(found("{}", "ghcr.io"), None);
+        assert_eq!(found("{}", "ghcr.io").await, None);
     }
 
     #[test]
-    fn errors_do_not_quote_damaged_credentials() {
+    fn recognizes_logins_that_expire() {
+        for (username, password, helper, expires) in [
+            ("AWS", "x", None, true),
+            ("me", "ghs_x", None, true),
+            ("_dcgcr_2_1_0_token", "x", Some("gcr"), true),
+            ("me", "ghp_x", Some("desktop.exe"), false),
+            ("_json_key", "{}", None, false),
+        ] {
+            let (password, helper) = (Zeroizing::new(password.to_owned()), helper.map(str::to_owned));
+            let login = Login { username: username.to_owned(), password, helper };
+            assert_eq!(login.expiry().is_some(), expires, "{username}");
+        }
+    }
+
+    #[tokio::test]
+    async fn errors_do_not_quote_damaged_credentials() {
         let text = r#"{"auths":{"ghcr.io":{"auth":"!secret!"}}}"#;
-        let error = find_in(Path::new("config.json"), text, "ghcr.io").expect_err("it is damaged");
+        let error = find_in(Path::new("config.json"), text, "ghcr.io").await.expect_err("it is damaged");
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
     }
 }

@@ -12,6 +12,7 @@ use crate::output::report;
 
 /// The character of Ctrl-C.
 const INTERRUPT: u8 = 3;
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// Reads a line of standard input, without its end. On a terminal, prints the prompt and hides the input.
 ///
@@ -51,6 +52,9 @@ fn read_to(ends: &[u8], mut input: impl BufRead) -> io::Result<Zeroizing<String>
         let length = end.map_or(available.len(), |end| end + 1);
         line.extend_from_slice(&available[..length]);
         input.consume(length);
+        if line.len() > MAX_LINE_BYTES {
+            return Err(io::Error::other(format!("the line has more than {MAX_LINE_BYTES} bytes")));
+        }
         if end.is_some() || length == 0 {
             break;
         }

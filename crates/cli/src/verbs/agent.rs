@@ -158,7 +158,16 @@ fn registries(args: args::Registries) -> Result<agent::Registries, Failure> {
         [none] if none == "none" => Some(Default::default()),
         domains => Some(domains.iter().cloned().collect()),
     };
-    Ok(agent::Registries { allowed, client })
+    let helper = |text: &String| match text.split_once('=') {
+        Some((domain, name)) if !domain.is_empty() && !domain.contains(['/', '*']) && !name.is_empty() => {
+            Ok((domain.to_ascii_lowercase(), registry::Helper::named(name)))
+        }
+        _ => Err(Failure::new(format!(
+            "--registry-helper {text:?} is invalid; expected DOMAIN=NAME, such as gcr.io=gcr"
+        ))),
+    };
+    let helpers = args.helpers.iter().map(helper).collect::<Result<_, _>>()?;
+    Ok(agent::Registries { allowed, client, helpers })
 }
 
 /// Returns the address that this host uses to reach a server, because other hosts probably reach it there too. Loopback

@@ -1,5 +1,7 @@
 //! `wharf registry`: manages the credentials with which nodes pull images.
 
+use std::io::{self, IsTerminal as _, Read};
+
 use client::views;
 use proto::v1;
 use zeroize::Zeroizing;
@@ -13,23 +15,16 @@ use crate::{
     },
     exit::{Code, Failure, OrFail as _},
     output::say,
+    verbs::apply::warn_of,
 };
+
+/// The limit of servers.
+const MAX_PASSWORD_BYTES: usize = 16 << 10;
 
 pub async fn run(global: &Global, verb: Registry) -> Result<Code, Failure> {
     let namespace = global.namespace.to_string();
     match verb {
-        Registry::Login(login) => {
-            let Login { username, password } = credentials(&login)?;
-            let registry = login.registry;
-            let login = v1::RegistryLogin { namespace, registry, username, password: password.to_string() };
-            let request = v1::PutRegistryLoginRequest { login: Some(login) };
-            let stored =
-                connect::connect(global).await?.cluster().put_registry_login(request).await?.into_inner();
-            say(format_args!(
-                "stored the credentials for {} in namespace {}",
-                stored.registry, global.namespace
-            ));
-        }
+        Registry::Login(login) => log_in(global, login).await?,
         Registry::Logout { registry } => {
             let request = v1::RemoveRegistryLoginRequest { namespace, registry: registry.clone() };
             connect::connect(global).await?.cluster().remove_registry_login(request).await?;
@@ -46,24 +41,78 @@ pub async fn run(global: &Global, verb: Registry) -> Result<Code, Failure> {
     Ok(Code::Done)
 }
 
-fn credentials(login: &RegistryLogin) -> Result<Login, Failure> {
+async fn log_in(global: &Global, args: RegistryLogin) -> Result<(), Failure> {
+    let found = credentials(&args).await?;
+    let login = v1::RegistryLogin {
+        namespace: global.namespace.to_string(),
+        registry: args.registry,
+        username: found.username.clone(),
+        password: found.password.to_string(),
+    };
+    let request = v1::PutRegistryLoginRequest { login: Some(login), verify: !args.no_verify };
+    let stored = connect::connect(global).await?.cluster().put_registry_login(request).await?.into_inner();
+    let v1::PutRegistryLoginResponse { registry, verified, unverified_because } = stored;
+    say(format_args!("stored the credentials for {registry} in namespace {}", global.namespace));
+    if !verified && !args.no_verify {
+        let reason =
+            if unverified_because.is_empty() { "the server is too old" } else { &unverified_because };
+        warn_of(&[format!("the credentials were not tried: {reason}")]);
+    }
+    if let Some(expiry) = found.expiry() {
+        let helper = found.helper.as_deref().unwrap_or("NAME");
+        warn_of(&[format!(
+            "{expiry}, and the cluster does not renew this one. Log in before each deploy, use a long-lived login, or \
+             install a credential helper on the nodes and start their agents with `--registry-helper {registry}={helper}`"
+        )]);
+    }
+    Ok(())
+}
+
+async fn credentials(login: &RegistryLogin) -> Result<Login, Failure> {
     if let Some(username) = &login.username {
-        return Ok(Login { username: username.clone(), password: read_password()? });
+        let password = match io::stdin().is_terminal() {
+            true => hidden_input::read_line("password: ").or_fail("the password cannot be read")?,
+            false => read_password(io::stdin())?,
+        };
+        if password.is_empty() {
+            let failure = Failure::new("standard input contains no password");
+            return Err(failure.help("for example: printf %s \"$PASSWORD\" | wharf registry login ..."));
+        }
+        return Ok(Login { username: username.clone(), password, helper: None });
     }
     let none = || {
         let failure = Failure::new(format!("Docker and Podman have no credentials for {}", login.registry));
         failure.help("use --username, and pass the password on standard input")
     };
-    docker_logins::find(&login.registry)?.ok_or_else(none)
+    docker_logins::find(&login.registry).await?.ok_or_else(none)
 }
 
-/// Reads the first line of standard input. On a terminal, the input is not echoed.
-fn read_password() -> Result<Zeroizing<String>, Failure> {
-    let read = hidden_input::read_line("password: ");
-    let password = read.or_fail("the password cannot be read")?;
-    if password.is_empty() {
-        let failure = Failure::new("standard input contains no password");
-        return Err(failure.help("for example: printf %s \"$PASSWORD\" | wharf registry login ..."));
+/// Reads all lines, because the keys of some clouds are JSON files. Removes a byte-order mark and final line breaks.
+fn read_password(input: impl Read) -> Result<Zeroizing<String>, Failure> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    input
+        .take(MAX_PASSWORD_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)
+        .or_fail("the password cannot be read")?;
+    if bytes.len() > MAX_PASSWORD_BYTES {
+        let failure = Failure::new(format!("standard input has more than {MAX_PASSWORD_BYTES} bytes"));
+        return Err(failure.help("pass only the password, or the file of one key"));
     }
-    Ok(password)
+    let text = std::str::from_utf8(&bytes).or_fail("the password is not text in UTF-8")?;
+    Ok(Zeroizing::new(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_are_read_whole_up_to_a_limit() {
+        for (input, expected) in
+            [("secret\r\n", "secret"), ("\u{feff}{\n  \"a\": 1\n}\n", "{\n  \"a\": 1\n}")]
+        {
+            assert_eq!(read_password(input.as_bytes()).unwrap().as_str(), expected);
+        }
+        assert!(read_password(io::repeat(b'x')).unwrap_err().render().contains("more than 16384 bytes"));
+    }
 }

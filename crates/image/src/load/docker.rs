@@ -92,6 +92,8 @@ fn candidate(
         arriving_bytes: 0,
         created: document.created,
         picked_from: None,
+        lists: Vec::new(),
+        variant: document.variant,
     })
 }
 

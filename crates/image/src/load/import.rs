@@ -62,6 +62,7 @@ impl Store {
         let mut candidates = Vec::new();
         for (name, config) in variants {
             let document = ConfigDocument {
+                variant: None,
                 created: None,
                 architecture: host_architecture().to_owned(),
                 os: "linux".to_owned(),
@@ -84,6 +85,8 @@ impl Store {
                 arriving_bytes: 0,
                 created: None,
                 picked_from: None,
+                lists: Vec::new(),
+                variant: None,
             });
         }
         self.commit(candidates)

@@ -9,6 +9,7 @@ use crate::document::{
     ConfigDocument, Descriptor, DocumentKind, IndexDocument, ListOrManifest, OCI_MANIFEST, Platform,
     host_architecture,
 };
+use crate::variant;
 use reference::Digest;
 use reference::TaggedName;
 
@@ -160,6 +161,8 @@ pub(crate) struct Chosen {
     /// The layers; their number and order match the diff ids of the configuration.
     pub(crate) layers: Vec<Descriptor>,
     pub(crate) picked_from: Option<Digest>,
+    /// The indexes that lead to the manifest.
+    lists: Vec<Staged>,
 }
 
 impl Chosen {
@@ -174,6 +177,8 @@ impl Chosen {
             config: self.config,
             created: self.document.created,
             picked_from: self.picked_from,
+            lists: self.lists,
+            variant: self.document.variant,
         }
     }
 
@@ -192,6 +197,8 @@ impl Chosen {
             arriving_bytes: 0,
             created: self.document.created,
             picked_from: self.picked_from,
+            lists: Vec::new(),
+            variant: self.document.variant,
         })
     }
 }
@@ -231,8 +238,8 @@ fn pick(
 /// How well a platform matches this host; the first variant is the best. An entry without a platform may match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Preference {
-    Plain,
-    Variant,
+    /// With the rank of its variant.
+    Own((u32, u32)),
     Unspecified,
     Foreign,
 }
@@ -242,11 +249,7 @@ fn preference(platform: Option<&Platform>) -> Preference {
     if platform.os != "linux" || platform.architecture != host_architecture() {
         return Preference::Foreign;
     }
-    match platform.variant.as_deref() {
-        // The baseline variants, which every processor of the architecture supports.
-        None | Some("" | "v1" | "v8") => Preference::Plain,
-        Some(_) => Preference::Variant,
-    }
+    Preference::Own(variant::rank(platform.variant.as_deref()))
 }
 
 fn offered(entries: &[&Descriptor]) -> String {
@@ -275,14 +278,19 @@ pub(crate) fn follow(
         // Without a media type, the content decides.
         (DocumentKind::Index | DocumentKind::Other, Some(entries), None, None) => {
             let list = picked_from.unwrap_or(&descriptor.digest);
-            pick(source, &file, &entries, Some(list), depth + 1)
+            let mut chosen = pick(source, &file, &entries, Some(list), depth + 1)?;
+            chosen.lists.push(staged);
+            Ok(chosen)
         }
         (DocumentKind::Manifest | DocumentKind::Other, None, Some(config), Some(layers)) => {
             let media_type = match descriptor.kind() {
                 DocumentKind::Manifest => descriptor.media_type.clone(),
                 DocumentKind::Index | DocumentKind::Other => OCI_MANIFEST.to_owned(),
             };
-            let chosen = image(source, &file, staged, media_type, &config, layers)?;
+            let mut chosen = image(source, &file, staged, media_type, &config, layers)?;
+            // Some builders state the variant only in the index.
+            let listed = descriptor.platform.as_ref().and_then(|platform| platform.variant.clone());
+            chosen.document.variant = listed.or(chosen.document.variant);
             Ok(Chosen { picked_from: picked_from.cloned(), ..chosen })
         }
         // The document is neither an index nor a manifest, or both, which two readers could interpret differently.
@@ -317,7 +325,16 @@ fn image(
     let (config_file, config) = take_blob(source, file, config)?;
     let document: ConfigDocument = parse_document(&config_file, &config)?;
     check_config(file, &document, layers.len())?;
-    Ok(Chosen { file: file.to_owned(), manifest, media_type, config, document, layers, picked_from: None })
+    Ok(Chosen {
+        file: file.to_owned(),
+        manifest,
+        media_type,
+        config,
+        document,
+        layers,
+        picked_from: None,
+        lists: Vec::new(),
+    })
 }
 
 /// Returns the file of a descriptor after comparing its digest and size.

@@ -7004,7 +7004,7 @@ pub struct Open {
     pub stream: u64,
     #[prost(
         oneof = "open::Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23"
     )]
     pub request: ::core::option::Option<open::Request>,
 }
@@ -7107,6 +7107,17 @@ pub mod open {
         /// Present if the part is complete after this call.
         #[prost(string, optional, tag = "3")]
         pub digest: ::core::option::Option<::prost::alloc::string::String>,
+        /// As in `PushPartRequest.Start`.
+        #[prost(bool, tag = "4")]
+        pub must_exist: bool,
+        #[prost(bool, tag = "5")]
+        pub cancel: bool,
+    }
+    /// The agent logs in at the registry. It sends no frame, or an error; `KIND_DENIED` if the registry rejects the login.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct TryLogin {
+        #[prost(message, optional, tag = "1")]
+        pub login: ::core::option::Option<super::RegistryLogin>,
     }
     /// The server sends the manifest in `load_chunk` frames, then `load_end`. The agent sends one `images` frame, and
     /// keeps the image until the server sends `load_end` again.
@@ -7140,11 +7151,17 @@ pub mod open {
         #[prost(string, tag = "1")]
         pub released: ::prost::alloc::string::String,
     }
-    /// The agent copies the image from another node.
+    /// The agent copies the image from another node, so that it can provide it in turn.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct CopyImage {
         #[prost(string, tag = "1")]
         pub digest: ::prost::alloc::string::String,
+        /// The name of the image in its registry, which is used if no node provides it. Empty if it has none.
+        #[prost(string, tag = "2")]
+        pub reference: ::prost::alloc::string::String,
+        /// Absent for anonymous access.
+        #[prost(message, optional, tag = "3")]
+        pub login: ::core::option::Option<super::RegistryLogin>,
     }
     /// The agent sends one `kept_logs` frame.
     #[derive(Clone, PartialEq, ::prost::Message)]
@@ -7190,6 +7207,8 @@ pub mod open {
         ReadVolume(ReadVolume),
         #[prost(message, tag = "19")]
         WriteVolume(WriteVolume),
+        #[prost(message, tag = "23")]
+        TryLogin(TryLogin),
     }
 }
 /// A port of a host.
@@ -7261,6 +7280,54 @@ pub mod relay_frame {
         /// A message for the user.
         #[prost(string, tag = "1")]
         pub message: ::prost::alloc::string::String,
+        #[prost(enumeration = "relay_error::Kind", tag = "2")]
+        pub kind: i32,
+    }
+    /// Nested message and enum types in `RelayError`.
+    pub mod relay_error {
+        /// The errors that servers distinguish.
+        #[derive(
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            Hash,
+            PartialOrd,
+            Ord,
+            ::prost::Enumeration
+        )]
+        #[repr(i32)]
+        pub enum Kind {
+            Unspecified = 0,
+            NotFound = 1,
+            OutOfRange = 2,
+            Denied = 3,
+        }
+        impl Kind {
+            /// String value of the enum field names used in the ProtoBuf definition.
+            ///
+            /// The values are not transformed in any way and thus are considered stable
+            /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+            pub fn as_str_name(&self) -> &'static str {
+                match self {
+                    Self::Unspecified => "KIND_UNSPECIFIED",
+                    Self::NotFound => "KIND_NOT_FOUND",
+                    Self::OutOfRange => "KIND_OUT_OF_RANGE",
+                    Self::Denied => "KIND_DENIED",
+                }
+            }
+            /// Creates an enum from field names used in the ProtoBuf definition.
+            pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+                match value {
+                    "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                    "KIND_NOT_FOUND" => Some(Self::NotFound),
+                    "KIND_OUT_OF_RANGE" => Some(Self::OutOfRange),
+                    "KIND_DENIED" => Some(Self::Denied),
+                    _ => None,
+                }
+            }
+        }
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct End {}
@@ -8931,6 +8998,12 @@ pub mod push_part_request {
         /// The part's digest, if it is complete after this call. Absent: another call continues the upload.
         #[prost(string, optional, tag = "4")]
         pub digest: ::core::option::Option<::prost::alloc::string::String>,
+        /// An unknown upload is refused with `NOT_FOUND` instead of being started.
+        #[prost(bool, tag = "5")]
+        pub must_exist: bool,
+        /// Discards the upload.
+        #[prost(bool, tag = "6")]
+        pub cancel: bool,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Part {
@@ -9981,12 +10054,21 @@ pub mod peers_server {
 pub struct PutRegistryLoginRequest {
     #[prost(message, optional, tag = "1")]
     pub login: ::core::option::Option<RegistryLogin>,
+    /// A node tries the login first. It is not stored if the registry rejects it.
+    #[prost(bool, tag = "2")]
+    pub verify: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutRegistryLoginResponse {
     /// The registry in the form that is used in image names.
     #[prost(string, tag = "1")]
     pub registry: ::prost::alloc::string::String,
+    /// Whether the registry has accepted the login.
+    #[prost(bool, tag = "2")]
+    pub verified: bool,
+    /// The reason why the login could not be tried, although `verify` was set.
+    #[prost(string, tag = "3")]
+    pub unverified_because: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRegistryLoginsRequest {

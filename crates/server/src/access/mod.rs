@@ -133,12 +133,12 @@ impl Authorizer {
         message: M,
         caller: &Caller,
     ) -> Result<(Authorized<M>, AuditedCall), Status> {
-        let mut write = AuditedCall {
-            audit: self.audit.clone(),
-            // Dry runs are not audited.
-            entry: message.is_audited().then(|| PendingEntry::new(caller, M::VERB, message.about())),
-        };
-        match check(&message, caller) {
+        let checked = check(&message, caller);
+        // A refusal is always recorded: a client that is refused at a preparatory step never sends the write itself.
+        let is_audited = checked.is_err() || message.is_audited();
+        let entry = is_audited.then(|| PendingEntry::new(caller, M::VERB, message.about()));
+        let mut write = AuditedCall { audit: self.audit.clone(), entry };
+        match checked {
             Ok(()) => Ok((Authorized { message, grant: caller.grant(), allows_stale: false }, write)),
             Err(status) => {
                 write.record(Outcome::Refused(&status));

@@ -41,6 +41,7 @@ pub(crate) trait AuditedRequest {
     /// The names of the objects that the call is about.
     fn about(&self) -> Vec<String>;
 
+    /// `false` for a step that only prepares a write. It is recorded only if it is refused.
     fn is_audited(&self) -> bool {
         true
     }

@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 use self::backup::Parts;
 use crate::{
     access::{Authorized, Authorizer, authorized_calls},
+    agents::relay::Relays,
     event_loop::EventLoopHandle,
     log::data_keys::DataKeys,
 };
@@ -32,6 +33,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterService {
     pub(crate) event_loop: EventLoopHandle,
+    relays: Relays,
     pub(crate) cluster: ClusterId,
     /// `None` in a cluster of one host.
     pub(crate) own: Option<MemberId>,
@@ -44,12 +46,13 @@ type Answer<T> = Result<Response<T>, Status>;
 impl ClusterService {
     pub(crate) fn new(
         event_loop: EventLoopHandle,
+        relays: Relays,
         cluster: ClusterId,
         own: Option<MemberId>,
         keys: DataKeys,
         authorizer: Authorizer,
     ) -> ClusterService {
-        ClusterService { event_loop, cluster, own, keys: Arc::new(Mutex::new(keys)), authorizer }
+        ClusterService { event_loop, relays, cluster, own, keys: Arc::new(Mutex::new(keys)), authorizer }
     }
 }
 

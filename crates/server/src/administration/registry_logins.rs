@@ -1,10 +1,10 @@
 //! Credentials for image registries, one per namespace and registry. Only nodes can read the passwords.
 
-use model::{Name, RegistryLogin, SecretText};
-use proto::v1;
+use model::{FeatureLevel, Name, RegistryLogin, SecretText};
+use proto::v1::{self, open};
 use reference::Reference;
 use store::TrustChange;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::{
     access::Authorized,
@@ -23,7 +23,8 @@ impl ClusterService {
         &self,
         asked: Authorized<v1::PutRegistryLoginRequest>,
     ) -> Result<v1::PutRegistryLoginResponse, Status> {
-        let wanted = asked.into_inner().login.ok_or_else(|| invalid("no login is given"))?;
+        let v1::PutRegistryLoginRequest { login, verify } = asked.into_inner();
+        let wanted = login.ok_or_else(|| invalid("no login is given"))?;
         let registry = domain(&wanted.registry)?;
         let login = RegistryLogin {
             namespace: namespace(&wanted.namespace)?,
@@ -46,8 +47,35 @@ impl ClusterService {
                 "a cluster can have at most {MAX_LOGINS} registry logins; remove one with `wharf registry logout`"
             )));
         }
+        let tried = if verify { Some(self.try_login(&login).await) } else { None };
+        let (verified, unverified_because) = match tried {
+            None => (false, String::new()),
+            Some(Ok(())) => (true, String::new()),
+            Some(Err(status)) if status.code() == Code::PermissionDenied => {
+                let reason = status.message();
+                return Err(Status::failed_precondition(format!(
+                    "{reason}; nothing was stored: correct the user name or the password, or pass --no-verify"
+                )));
+            }
+            // An outage of the registry must not keep a login from being renewed.
+            Some(Err(status)) => (false, status.message().to_owned()),
+        };
         self.change_trust(TrustChange::PutRegistryLogin { login }).await?;
-        Ok(v1::PutRegistryLoginResponse { registry })
+        Ok(v1::PutRegistryLoginResponse { registry, verified, unverified_because })
+    }
+
+    /// Has a node log in at the registry, because clients and servers may be unable to reach or trust it.
+    async fn try_login(&self, login: &RegistryLogin) -> Result<(), Status> {
+        let observed = self.event_loop.local_view().observed;
+        let can_try = |node: &model::NodeId| {
+            observed.is_ready(*node)
+                && observed.node(*node).is_some_and(|report| report.level >= FeatureLevel::REGISTRY_COPIES)
+        };
+        let node = self.relays.nodes(None)?.into_iter().map(|(node, _)| node).find(can_try);
+        let node =
+            node.ok_or_else(|| Status::unavailable("no ready node has an agent that can try logins"))?;
+        let request = open::Request::TryLogin(open::TryLogin { login: Some(login.into()) });
+        self.relays.request(node, request, |_| None::<()>).await.map(drop)
     }
 
     pub(crate) async fn do_list_registry_logins(

@@ -17,14 +17,17 @@ use std::{
 use model::{Name, NodeId};
 use proto::{
     reason::refuse,
-    v1::{self, Reason, relay_frame::Frame},
+    v1::{
+        self, Reason,
+        relay_frame::{Frame, relay_error::Kind},
+    },
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::timeout,
 };
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use crate::connections::identity::ConnectionIdentity;
 
@@ -238,6 +241,15 @@ async fn wait_until_hanging(health: &mut watch::Receiver<AgentHealth>) {
     }
 }
 
+fn code(kind: Kind) -> Code {
+    match kind {
+        Kind::Unspecified => Code::FailedPrecondition,
+        Kind::NotFound => Code::NotFound,
+        Kind::OutOfRange => Code::OutOfRange,
+        Kind::Denied => Code::PermissionDenied,
+    }
+}
+
 impl Relay {
     /// Returns the agent's next frame, or `None` after the last. Errors on the node are returned as errors.
     ///
@@ -252,7 +264,7 @@ impl Relay {
             let Ok(Some(frame)) = message else { return Err(self.gone()) };
             match frame.frame {
                 Some(Frame::End(_)) => return Ok(None),
-                Some(Frame::Error(error)) => return Err(Status::failed_precondition(error.message)),
+                Some(Frame::Error(error)) => return Err(Status::new(code(error.kind()), error.message)),
                 Some(frame) => return Ok(Some(frame)),
                 // A frame of a newer version.
                 None => {}

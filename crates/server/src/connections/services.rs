@@ -148,8 +148,14 @@ impl Services<'_> {
         tokio::spawn(copies::keep_enough(event_loop.clone(), relays.clone(), to_copy));
         let pushes = Pushes::new(event_loop.clone(), relays.clone(), authorizer.clone(), pushed);
         let pushes = ImageRegistryServer::new(pushes).max_decoding_message_size(MAX_PUSH_BYTES);
-        let members =
-            ClusterServer::new(ClusterService::new(event_loop.clone(), cluster, own, keys, authorizer));
+        let members = ClusterServer::new(ClusterService::new(
+            event_loop.clone(),
+            relays.clone(),
+            cluster,
+            own,
+            keys,
+            authorizer,
+        ));
         let agents = AgentsServer::new(AgentService::new(event_loop.clone(), relays, cluster, own));
         let agents =
             agents.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);

@@ -21,6 +21,7 @@ mod volumes;
 mod write;
 
 pub(crate) use images::on_node;
+pub(crate) use registries::login_for;
 
 use std::pin::Pin;
 

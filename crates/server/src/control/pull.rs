@@ -8,7 +8,7 @@ use reference::Reference;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::{Control, images::answered, pushed::check_namespaces};
+use super::{Control, images::answered, login_for, pushed::check_namespaces};
 use crate::{access::Authorized, grpc_errors::invalid};
 
 impl Control {
@@ -23,15 +23,13 @@ impl Control {
             self.resolve(&namespace, &reference, may_read.as_ref()).await?;
         let digest = digest.ok_or_else(|| Status::internal("the image has no digest"))?;
         let state = self.event_loop.local_view().state;
-        let registry =
-            reference.parse::<Reference>().ok().and_then(|name| name.registry().map(str::to_owned));
         let namespace = namespace.parse().map_err(invalid)?;
-        let login = registry.and_then(|registry| state.registry_login(&namespace, &registry).cloned());
+        let login = login_for(&state, &namespace, &reference);
         let wanted = open::PullImage {
             reference,
             digest: digest.to_string(),
             from_registry,
-            login: login.map(|login| v1::RegistryLogin::from(&*login)),
+            login,
             namespace: namespace.to_string(),
         };
         let mut asked = JoinSet::new();

@@ -82,8 +82,7 @@ impl Control {
                 found.insert(name, digest);
                 continue;
             }
-            let login = registry_of(&name.1).and_then(|registry| state.registry_login(&name.0, &registry));
-            let login = login.map(|login| v1::RegistryLogin::from(&**login));
+            let login = login_for(&state, &name.0, &name.1);
             let (relays, nodes) = (self.relays.clone(), nodes.clone());
             asked.spawn(async move {
                 match resolve(&relays, &nodes, &name.1, login).await {
@@ -163,6 +162,8 @@ async fn ask(relays: &Relays, node: NodeId, wanted: open::ResolveImage) -> Resul
     Err(refuse(Reason::NodeSilent, "the node ended its answer without the digest of the image"))
 }
 
-fn registry_of(reference: &str) -> Option<String> {
-    reference.parse::<Reference>().ok()?.registry().map(str::to_owned)
+/// Returns the login of a namespace for the registry in an image name.
+pub(crate) fn login_for(state: &store::State, namespace: &Name, image: &str) -> Option<v1::RegistryLogin> {
+    let image: Reference = image.parse().ok()?;
+    Some(v1::RegistryLogin::from(&**state.registry_login(namespace, image.registry()?)?))
 }

@@ -9,9 +9,9 @@ use std::{
     time::Duration,
 };
 
-use manager::Request;
+use manager::{Request, View};
 use model::{Digest, NodeId, Timestamp};
-use proto::v1::open;
+use proto::v1::{self, open};
 use store::{MissingCopy, PushChange, State, expired_images, missing_copies};
 use tokio::{
     sync::mpsc,
@@ -19,13 +19,14 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::{agents::relay::Relays, event_loop::EventLoopHandle};
+use crate::{agents::relay::Relays, control::login_for, event_loop::EventLoopHandle};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a copy has to be missing before it is replaced.
 ///
-/// A node that restarts, or that has not reported to a new leader yet, still has its images. New images, and those of a
-/// node that is being drained, are copied at once.
+/// A node that restarts, or that has not reported to a new leader yet, still has its images. Images are copied at once
+/// after a push, from a node that is being drained, and if all nodes are ready. An image that no node has waits in any
+/// case, because its first replicas are probably pulling it.
 const MISSING_FOR: Duration = Duration::from_secs(600);
 /// How long a node is not used again after a failed copy. Another node copies the image meanwhile.
 const FAILED_FOR: Duration = Duration::from_secs(600);
@@ -63,7 +64,7 @@ pub(crate) async fn keep_enough(
             last_check = now;
         }
         let failed = copies.failed.keys().cloned().collect();
-        copies.begin(&relays, missing_copies(&view.state, &view.observed, &failed));
+        copies.begin(&relays, &view, missing_copies(&view.state, &view.observed, &failed));
         match timeout(CHECK_INTERVAL, pushed.recv()).await {
             Ok(Some(image)) => drop(copies.new.insert(image)),
             Ok(None) => return,
@@ -74,19 +75,22 @@ pub(crate) async fn keep_enough(
 }
 
 impl Copies {
-    fn begin(&mut self, relays: &Relays, missing: Vec<MissingCopy>) {
+    fn begin(&mut self, relays: &Relays, view: &View, missing: Vec<MissingCopy>) {
         let now = Instant::now();
+        let are_all_ready = view.state.nodes().all(|node| view.observed.is_ready(node.info.id));
         let images: BTreeSet<&Digest> = missing.iter().map(|copy| &copy.image).collect();
         self.new.retain(|image| images.contains(image));
         self.missing_since.retain(|image, _| images.contains(image));
         for copy in missing {
             let since = *self.missing_since.entry(copy.image.clone()).or_insert(now);
-            let is_urgent = copy.is_leaving || self.new.contains(&copy.image);
+            let is_on_a_node = || view.observed.nodes().any(|(_, report)| report.has(&copy.image));
+            let is_urgent =
+                copy.is_leaving || self.new.contains(&copy.image) || are_all_ready && is_on_a_node();
             let is_due = is_urgent || now.duration_since(since) >= MISSING_FOR;
             if is_due && self.copying.len() < PARALLEL_COPIES && self.copying.insert(copy.image.clone()) {
-                let relays = relays.clone();
+                let (relays, wanted) = (relays.clone(), request(&view.state, &copy));
                 self.running.spawn(async move {
-                    let copied = make(&relays, &copy).await;
+                    let copied = make(&relays, copy.to, wanted).await;
                     (copy, copied)
                 });
             }
@@ -108,9 +112,17 @@ impl Copies {
     }
 }
 
-async fn make(relays: &Relays, copy: &MissingCopy) -> Result<(), tonic::Status> {
-    let wanted = open::CopyImage { digest: copy.image.to_string() };
-    let mut relay = relays.open(copy.to, open::Request::CopyImage(wanted)).await?;
+/// Returns the request for a copy. It has a login only if no node provides the image.
+fn request(state: &State, copy: &MissingCopy) -> open::CopyImage {
+    let pulled = copy.registry.as_ref().filter(|_| copy.is_first);
+    let login: Option<v1::RegistryLogin> =
+        pulled.and_then(|(namespace, name)| login_for(state, namespace, name));
+    let reference = copy.registry.as_ref().map(|(_, name)| name.clone()).unwrap_or_default();
+    open::CopyImage { digest: copy.image.to_string(), reference, login }
+}
+
+async fn make(relays: &Relays, to: NodeId, wanted: open::CopyImage) -> Result<(), tonic::Status> {
+    let mut relay = relays.open(to, open::Request::CopyImage(wanted)).await?;
     while relay.next().await?.is_some() {}
     Ok(())
 }

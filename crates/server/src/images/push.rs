@@ -87,8 +87,8 @@ impl Pushes {
         let Some(Part::Start(start)) = first.into_inner().part else {
             return Err(invalid("a part begins with start"));
         };
-        let v1::push_part_request::Start { repository, upload, offset, digest } = start;
-        let wanted = open::PushPart { upload, offset, digest };
+        let v1::push_part_request::Start { repository, upload, offset, digest, must_exist, cancel } = start;
+        let wanted = open::PushPart { upload, offset, digest, must_exist, cancel };
         let (_, mut relay) = self.open(&repository, open::Request::PushPart(wanted)).await?;
         let to_node = relay.sender();
         let send = async {
@@ -177,8 +177,8 @@ impl Pushes {
 #[tonic::async_trait]
 impl v1::image_registry_server::ImageRegistry for Pushes {
     async fn find_part(&self, request: Request<v1::FindPartRequest>) -> Answer<v1::FindPartResponse> {
-        let asked = self.authorizer.read(request)?;
-        self.do_find_part(asked).await.map(Response::new)
+        let (asked, write) = self.authorizer.write(request)?;
+        write.finish(self.do_find_part(asked).await)
     }
 
     async fn push_part(

@@ -287,6 +287,12 @@ async fn the_audit_log_has_writes_and_refusals_but_no_secrets() {
     let first = v1::ExecInput { input: Some(v1::exec_input::Input::Start(start)) };
     let request = with(tokio_stream::iter([first]), &[("authorization", &shown)]);
     control.exec(request).await.unwrap_err();
+    let mut images = v1::image_registry_client::ImageRegistryClient::new(founded.over_tls(&deployer).await);
+    let find = v1::FindPartRequest { repository: "bank/web".to_owned(), digest: String::new() };
+    images.find_part(with(find, &[("authorization", &shown)])).await.unwrap_err();
+    let start = v1::push_part_request::Start { repository: "bank/api".to_owned(), ..Default::default() };
+    let first = v1::PushPartRequest { part: Some(v1::push_part_request::Part::Start(start)) };
+    images.push_part(with(tokio_stream::iter([first]), &[("authorization", &shown)])).await.unwrap_err();
 
     let text = fs::read_to_string(founded.server.home.data.join("audit.log")).unwrap();
     assert!(!text.contains(secret) && !text.contains("wharf_access_"), "{text}");
@@ -305,7 +311,10 @@ async fn the_audit_log_has_writes_and_refusals_but_no_secrets() {
             "root create access token [ci,deployer,in default] done",
             "ci apply [default/web] done",
             "ci apply [shop/web] refused",
+            "ci apply [shop/web,dry run] refused",
             "ci exec [default/web,psql] failed",
+            "ci push image [bank/web] refused",
+            "ci push image [bank/api] refused",
         ],
         "{text}"
     );

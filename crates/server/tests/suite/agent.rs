@@ -234,7 +234,7 @@ impl Relay {
     }
 
     pub(crate) async fn fail(mut self, message: &str) {
-        self.send(Frame::Error(v1::relay_frame::RelayError { message: message.to_owned() })).await;
+        self.send(Frame::Error(v1::relay_frame::RelayError { message: message.to_owned(), kind: 0 })).await;
         self.closed().await;
     }
 

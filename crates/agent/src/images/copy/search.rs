@@ -10,8 +10,17 @@ use crate::core::ActionError;
 
 /// Retry period while all nodes with the image are busy or unreachable. The next attempt reuses complete layers.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
+/// The time after which no further node is asked if a registry has the image too.
+const SHORT_SEARCH: Duration = Duration::from_secs(3);
 /// Pause between retries, in milliseconds: about the transfer time of a small layer.
 const RETRY_PAUSE_MS: std::ops::Range<u64> = 100..500;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// There is another source.
+    Short,
+    Long,
+}
 
 /// The reason why a node did not serve an image.
 pub(super) struct Refusal {
@@ -37,13 +46,14 @@ pub(super) enum Step<G> {
 /// The search of one node for one image. `G` identifies a node that has it.
 pub(super) struct Search<G> {
     random: Rng,
+    patience: Patience,
     sources: Vec<G>,
     refusals: Vec<Refusal>,
 }
 
 impl<G> Search<G> {
-    pub(super) fn new(random: Rng) -> Search<G> {
-        Search { random, sources: Vec::new(), refusals: Vec::new() }
+    pub(super) fn new(random: Rng, patience: Patience) -> Search<G> {
+        Search { random, patience, sources: Vec::new(), refusals: Vec::new() }
     }
 
     /// Sets the nodes that currently have the image. Returns whether there are any. They are tried in random order,
@@ -61,11 +71,12 @@ impl<G> Search<G> {
 
     /// Returns the next step. `elapsed` is the time since the search began.
     pub(super) fn next(&mut self, image: &Digest, elapsed: Duration) -> Step<G> {
-        if let Some(source) = self.sources.pop() {
+        let has_time = self.patience == Patience::Long || elapsed <= SHORT_SEARCH;
+        if has_time && let Some(source) = self.sources.pop() {
             return Step::Ask(source);
         }
         let kind = self.refusals.iter().map(|refusal| refusal.kind).max().unwrap_or(RefusalKind::Unusable);
-        if kind > RefusalKind::Unusable && elapsed <= RETRY_PERIOD {
+        if has_time && kind > RefusalKind::Unusable && elapsed <= RETRY_PERIOD {
             return Step::Retry(Duration::from_millis(self.random.u64(RETRY_PAUSE_MS)));
         }
         let reasons: Vec<&str> = self.refusals.iter().map(|refusal| refusal.reason.as_str()).collect();
@@ -122,7 +133,7 @@ mod tests {
     impl Cluster {
         fn new(seed: u64) -> Cluster {
             let node = |number: usize| Node {
-                search: Search::new(Rng::with_seed(seed * 1_000 + number as u64)),
+                search: Search::new(Rng::with_seed(seed * 1_000 + number as u64), Patience::Long),
                 missing: LAYERS,
                 fetching: 0,
                 from: 0,

@@ -240,7 +240,7 @@ async fn push_missing(
     loop {
         let start = |offset, digest| {
             let (repository, upload) = (repository.clone(), upload.clone());
-            Start { repository, upload, offset, digest }
+            Start { repository, upload, offset, digest, ..Start::default() }
         };
         let whole = start(Some(offset), Some(digest.to_string()));
         let status = match registry.push_part(chunks(open(store, digest)?, whole, Arc::clone(sent))).await {

@@ -7,8 +7,8 @@ use tonic::Status;
 use trust::permissions::Permission;
 
 use super::{
-    AuditResult, AuditedRequest, MAX_AUDITED_OBJECTS, ReadCall, RequiredPermission, RequiresPermissions,
-    cluster_wide, in_namespaces, user_text,
+    AuditResult, AuditedRequest, MAX_AUDITED_OBJECTS, RequiredPermission, RequiresPermissions, cluster_wide,
+    in_namespaces, user_text,
 };
 use crate::{grpc_errors::invalid, images::push::namespace_of};
 
@@ -47,7 +47,18 @@ impl RequiresPermissions for v1::FindPartRequest {
     }
 }
 
-impl ReadCall for v1::FindPartRequest {}
+/// The first step of most pushes.
+impl AuditedRequest for v1::FindPartRequest {
+    const VERB: &'static str = "push image";
+
+    fn about(&self) -> Vec<String> {
+        user_text(&self.repository)
+    }
+
+    fn is_audited(&self) -> bool {
+        false
+    }
+}
 
 impl RequiresPermissions for v1::PushPartRequest {
     fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
@@ -58,12 +69,12 @@ impl RequiresPermissions for v1::PushPartRequest {
     }
 }
 
-/// Not audited, because the push of the whole image is.
 impl AuditedRequest for v1::PushPartRequest {
-    const VERB: &'static str = "push part";
+    const VERB: &'static str = "push image";
 
     fn about(&self) -> Vec<String> {
-        Vec::new()
+        let Some(push_part_request::Part::Start(start)) = &self.part else { return Vec::new() };
+        user_text(&start.repository)
     }
 
     fn is_audited(&self) -> bool {
@@ -132,6 +143,7 @@ impl AuditResult for v1::PullImageResponse {
     }
 }
 
+impl AuditResult for v1::FindPartResponse {}
 impl AuditResult for v1::PushPartResponse {}
 
 impl AuditResult for v1::PushImageResponse {

@@ -59,7 +59,7 @@ impl AuditedRequest for v1::ApplyRequest {
     const VERB: &'static str = "apply";
 
     fn about(&self) -> Vec<String> {
-        about(self.named_objects())
+        about(self.named_objects()).into_iter().chain(self.dry_run.then(|| "dry run".to_owned())).collect()
     }
 
     fn is_audited(&self) -> bool {

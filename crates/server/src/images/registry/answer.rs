@@ -35,8 +35,18 @@ fn with_body(code: StatusCode, headers: &[(&'static str, String)], body: Body) -
 }
 
 impl Refusal {
+    pub(super) fn of_upload(status: Status) -> Refusal {
+        let code =
+            if status.code() == Code::NotFound { "BLOB_UPLOAD_UNKNOWN" } else { "BLOB_UPLOAD_INVALID" };
+        Refusal { status, code }
+    }
+
     pub(super) fn into_response(self) -> Response<Body> {
-        let http = status_code(self.status.code());
+        let http = match self.status.code() {
+            // A chunk that does not continue the upload.
+            Code::OutOfRange => StatusCode::RANGE_NOT_SATISFIABLE,
+            code => status_code(code),
+        };
         let code = match self.status.code() {
             Code::Unauthenticated => "UNAUTHORIZED",
             Code::PermissionDenied => "DENIED",

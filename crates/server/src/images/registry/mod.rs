@@ -4,6 +4,7 @@
 //! `answer` creates the responses.
 
 mod answer;
+mod attachment;
 mod route;
 
 use std::{future::Future, time::Duration};
@@ -77,7 +78,9 @@ impl Tool {
                 }
             },
             Route::BeginUpload { repository, whole: Some(digest), .. } => {
-                self.upload(repository, new_upload()?, Some(digest), request).await
+                let start =
+                    Start { repository, upload: new_upload()?, digest: Some(digest), ..Start::default() };
+                self.upload(start, request).await
             }
             Route::BeginUpload { repository, whole: None, mount } => {
                 if let Some(digest) = mount
@@ -85,20 +88,23 @@ impl Tool {
                 {
                     return Ok(created(&format!("/v2/{repository}/blobs/{digest}"), digest));
                 }
-                self.check_token().await.map_err(|status| Refusal { status, code: "UNKNOWN" })?;
-                Ok(accepted(&repository, &new_upload()?, 0))
+                let start = Start { repository, upload: new_upload()?, ..Start::default() };
+                self.without_data(&start).await?;
+                Ok(accepted(&start, 0))
             }
             Route::Upload { repository, upload, digest } => {
-                self.upload(repository, upload, digest, request).await
+                self.upload(Start { digest, ..known_upload(repository, upload)? }, request).await
             }
             Route::UploadStatus { repository, upload } => {
-                let size_bytes = self.push(&repository, &upload, None, None, Body::empty()).await?;
-                let mut answer = accepted(&repository, &upload, size_bytes);
+                let start = known_upload(repository, upload)?;
+                let mut answer = accepted(&start, self.without_data(&start).await?);
                 *answer.status_mut() = StatusCode::NO_CONTENT;
                 Ok(answer)
             }
-            // The uploaded parts are garbage collected after a day.
-            Route::CancelUpload => Ok(done(StatusCode::NO_CONTENT, &[])),
+            Route::CancelUpload { repository, upload } => {
+                self.without_data(&Start { cancel: true, ..known_upload(repository, upload)? }).await?;
+                Ok(done(StatusCode::NO_CONTENT, &[]))
+            }
             Route::PutManifest { repository, reference } => {
                 self.put_manifest(repository, reference, request).await
             }
@@ -116,19 +122,23 @@ impl Tool {
         }
     }
 
-    async fn upload(
-        self,
-        repository: String,
-        upload: String,
-        digest: Option<String>,
-        request: http::Request<Body>,
-    ) -> Answer {
-        let offset = offset(request.headers());
-        let size_bytes = self.push(&repository, &upload, digest.clone(), offset, request.into_body()).await?;
-        Ok(match digest {
-            Some(digest) => created(&format!("/v2/{repository}/blobs/{digest}"), digest),
-            None => accepted(&repository, &upload, size_bytes),
+    /// Appends the body of a request to an upload.
+    async fn upload(self, start: Start, request: http::Request<Body>) -> Answer {
+        let start = Start { offset: offset(request.headers()), ..start };
+        let size_bytes = self.push(start.clone(), request.into_body()).await.map_err(Refusal::of_upload)?;
+        Ok(match &start.digest {
+            Some(digest) => created(&format!("/v2/{}/blobs/{digest}", start.repository), digest.clone()),
+            None => accepted(&start, size_bytes),
         })
+    }
+
+    /// Starts, queries or cancels an upload. Returns its size in bytes.
+    async fn without_data(&self, start: &Start) -> Result<u64, Refusal> {
+        let push = |tool: Tool| {
+            let start = start.clone();
+            async move { tool.push(start, Body::empty()).await }
+        };
+        self.with_retries(push).await.map_err(Refusal::of_upload)
     }
 
     async fn put_manifest(
@@ -151,6 +161,7 @@ impl Tool {
             let status = invalid(format!("the manifest has digest {found}, not {reference}"));
             return Err(Refusal { status, code: "DIGEST_INVALID" });
         }
+        let tag = tag.filter(|tag| !attachment::is_attachment(tag, &manifest));
         let pushed = v1::PushImageRequest { repository: repository.clone(), tag, manifest };
         let push = |tool: Tool| {
             let pushed = tool.0.request(pushed.clone());
@@ -181,23 +192,14 @@ impl Tool {
     }
 
     /// Uploads a part of a blob. Returns the total size of the upload so far, in bytes.
-    async fn push(
-        &self,
-        repository: &str,
-        upload: &str,
-        digest: Option<String>,
-        offset: Option<u64>,
-        body: Body,
-    ) -> Result<u64, Refusal> {
-        let start = Start { repository: repository.to_owned(), upload: upload.to_owned(), offset, digest };
+    async fn push(&self, start: Start, body: Body) -> Result<u64, Status> {
         let (parts, broken) = parts(start, body);
         let mut images = self.images();
         let pushed = tokio::select! {
             pushed = images.push_part(self.0.request(parts)) => pushed,
             Ok(why) = broken => Err(Status::aborted(format!("the upload was cut off: {why}"))),
         };
-        let pushed = pushed.map_err(|status| Refusal { status, code: "BLOB_UPLOAD_INVALID" })?;
-        Ok(pushed.into_inner().size_bytes)
+        Ok(pushed?.into_inner().size_bytes)
     }
 
     /// Retries a call while there is no leader or a node is disconnected, because not every container tool does.
@@ -271,13 +273,22 @@ fn new_upload() -> Result<String, Refusal> {
     drawn.map_err(|status| Refusal { status, code: "UNKNOWN" })
 }
 
+/// Returns the start of a request that continues an upload of [`new_upload`].
+fn known_upload(repository: String, upload: String) -> Result<Start, Refusal> {
+    if upload.len() != 32 || !upload.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
+        return Err(Refusal::of_upload(Status::not_found("the upload is unknown")));
+    }
+    Ok(Start { repository, upload, must_exist: true, ..Start::default() })
+}
+
 fn created(location: &str, digest: String) -> http::Response<Body> {
     let location = (header::LOCATION.as_str(), location.to_owned());
     done(StatusCode::CREATED, &[location, ("docker-content-digest", digest)])
 }
 
 /// The response for an upload that is not complete.
-fn accepted(repository: &str, upload: &str, size_bytes: u64) -> http::Response<Body> {
+fn accepted(start: &Start, size_bytes: u64) -> http::Response<Body> {
+    let Start { repository, upload, .. } = start;
     let location = format!("/v2/{repository}/blobs/uploads/{upload}");
     let range = format!("0-{}", size_bytes.saturating_sub(1));
     let id = ("docker-upload-uuid", upload.to_owned());

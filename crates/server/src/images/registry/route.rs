@@ -26,7 +26,10 @@ pub(super) enum Route {
         repository: String,
         upload: String,
     },
-    CancelUpload,
+    CancelUpload {
+        repository: String,
+        upload: String,
+    },
     /// `reference` is a tag or a digest.
     PutManifest {
         repository: String,
@@ -59,7 +62,7 @@ impl Route {
                     None => Route::Unsupported,
                 },
                 (&Method::GET, false) => Route::UploadStatus { repository, upload },
-                (&Method::DELETE, false) => Route::CancelUpload,
+                (&Method::DELETE, false) => Route::CancelUpload { repository, upload },
                 _ => Route::Unsupported,
             };
         }

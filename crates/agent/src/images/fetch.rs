@@ -1,0 +1,154 @@
+//! Brings a missing image to this node: from other nodes if they provide it (`copy.rs`), otherwise from its registry
+//! (`pull.rs`).
+//!
+//! Other nodes come first, because registries limit pulls and logins expire. Start at [`Fetcher::fetch`].
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
+
+use error_chain::chain;
+use image::{Keep, Store};
+use model::{Assignment, Digest};
+use tokio::task::spawn_blocking;
+
+use crate::{
+    core::{ActionError, Fault},
+    host::Host,
+    images::{
+        copy::{Copier, Patience},
+        pull::{self, InRegistry, Login},
+    },
+};
+
+#[derive(Debug)]
+pub(crate) struct Fetcher {
+    copier: Copier,
+    /// One lock for each image that is being fetched.
+    in_progress: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct WantedImage {
+    pub(crate) digest: Digest,
+    pub(crate) purpose: Purpose,
+    /// `None` for an image that was pushed or loaded.
+    pub(crate) registry: Option<InRegistry>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Run,
+    /// The node holds one of the cluster's copies, so it needs the compressed layers.
+    Provide,
+}
+
+impl Fetcher {
+    pub(crate) fn new(copier: Copier) -> Fetcher {
+        Fetcher { copier, in_progress: Mutex::default() }
+    }
+
+    /// Fetches the missing images of a replica. Returns whether there were any.
+    pub(crate) async fn fetch_missing(
+        &self,
+        host: &Host,
+        assignment: &Assignment,
+    ) -> Result<bool, ActionError> {
+        let mut any = false;
+        for container in assignment.template.containers() {
+            let Some(digest) = container.image.digest.clone() else { continue };
+            let registry = container.image.from_registry.then(|| InRegistry {
+                reference: container.image.reference.clone(),
+                login: Login::OfNamespace(assignment.service.namespace.clone()),
+            });
+            any |= self.fetch(host, &WantedImage { digest, purpose: Purpose::Run, registry }).await?;
+        }
+        Ok(any)
+    }
+
+    /// Returns whether the image was fetched. One that neither a node nor a registry has stays missing, and
+    /// `Host::prepare` reports it.
+    pub(crate) async fn fetch(&self, host: &Host, wanted: &WantedImage) -> Result<bool, ActionError> {
+        let has_source = wanted.registry.is_some() || self.copier.has_peers();
+        if !has_source || is_present(host, wanted).await? {
+            return Ok(false);
+        }
+        let lock = self.lock_for(&wanted.digest);
+        let _guard = lock.lock().await;
+        // Another task may have fetched the image in the meantime.
+        if is_present(host, wanted).await? {
+            return Ok(false);
+        }
+        match &wanted.registry {
+            Some(source) => self.copy_or_pull(host, wanted, source).await.map(|()| true),
+            None => self.copier.copy(host, &wanted.digest, Keep::All, Patience::Long).await,
+        }
+    }
+
+    async fn copy_or_pull(
+        &self,
+        host: &Host,
+        wanted: &WantedImage,
+        source: &InRegistry,
+    ) -> Result<(), ActionError> {
+        // The allowed registries also apply to copies.
+        host.puller.parse(&source.reference).map_err(|failure| failure.action_error())?;
+        let keep = match wanted.purpose {
+            Purpose::Provide => Keep::All,
+            Purpose::Run if self.copier.has_peers() && !host.is_disk_low() => Keep::Fetched,
+            Purpose::Run => Keep::Nothing,
+        };
+        let copied = self.copier.copy(host, &wanted.digest, keep, Patience::Short).await;
+        if matches!(copied, Ok(true)) {
+            return Ok(());
+        }
+        let refusal = match pull::pull(host, source, &wanted.digest, keep).await {
+            Ok(()) => return Ok(()),
+            Err(failure) => failure.action_error(),
+        };
+        if copied.is_ok() {
+            return Err(refusal);
+        }
+        // Other nodes have the image, and are now the only source.
+        match self.copier.copy(host, &wanted.digest, keep, Patience::Long).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(refusal),
+            Err(error) => {
+                let fault = if error.fault == Fault::Node { Fault::Node } else { refusal.fault };
+                Err(ActionError { reason: format!("{}; {}", refusal.reason, error.reason), fault })
+            }
+        }
+    }
+
+    /// Returns the lock of an image. Concurrent transfers of an image would each count against a registry's limit.
+    fn lock_for(&self, image: &Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut in_progress = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        in_progress.retain(|_, lock| lock.strong_count() > 0);
+        let known = in_progress.get(image).and_then(Weak::upgrade);
+        known.unwrap_or_else(|| {
+            let lock = Arc::default();
+            in_progress.insert(image.clone(), Arc::downgrade(&lock));
+            lock
+        })
+    }
+}
+
+async fn is_present(host: &Host, wanted: &WantedImage) -> Result<bool, ActionError> {
+    let (store, digest, purpose) = (host.images.clone(), wanted.digest.clone(), wanted.purpose);
+    let look = move || match purpose {
+        Purpose::Run => can_run(&store, &digest),
+        Purpose::Provide => store.is_copyable(&digest),
+    };
+    spawn_blocking(look).await.map_err(|panic| ActionError::of_node(chain(&panic)))
+}
+
+/// Whether an image can be used without fetching anything. Other errors occur again when the image is used.
+fn can_run(store: &Store, digest: &Digest) -> bool {
+    match store.prepare(digest) {
+        Ok(_) => true,
+        Err(error) => {
+            !matches!(error.cause(), image::Error::NoSuchImage { .. } | image::Error::DamagedBlob { .. })
+        }
+    }
+}
