@@ -47,7 +47,7 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
     let folder = folder.path();
     println!("making the image takes a few minutes");
     let archive = make_image(folder);
-    let registry = Registry::start(folder);
+    let registry = Registry::start_without_limits(folder);
     let image = registry.push(&format!("docker-archive:{archive}"), "system:1");
     let layout = format!("{}/layout:1", folder.display());
     succeeds(

@@ -1,10 +1,12 @@
 //! Images that nodes pull from a registry.
 
+use std::{fs::File, os::unix::fs::PermissionsExt as _};
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use tests::{
     Cluster, Registry,
-    cluster::{CommandOutput, output_of},
+    cluster::{CommandOutput, output_of, output_with_stdin},
 };
 
 use crate::images::{busybox_layout, run};
@@ -36,6 +38,7 @@ fn apply_resolves_tags_in_the_registry() {
     let applied = apply(&cluster, &image, "");
     assert_eq!(applied.code, 0, "{applied:#?}\n{}", cluster.log("agent.log"));
     assert_eq!(cluster.ok(&["logs", "web.1"]), "version yes\n");
+    assert_eq!(registry.pulls(), 1, "look-ups are free, and the replicas share one pull");
     let listed = |name: &str| {
         let images = cluster.ok(&["image", "ls"]);
         images.lines().find(|line| line.starts_with(name)).map(str::to_owned)
@@ -74,6 +77,11 @@ fn apply_resolves_tags_in_the_registry() {
     assert!(elsewhere.stderr.contains("does not pull from registry.invalid"), "{elsewhere:#?}");
     assert_eq!(cluster.pids("web"), before);
 
+    // At the pull limit, a change that needs no new image still works.
+    registry.reach_pull_limit();
+    let changed = apply(&cluster, &image, "  env: {A: b}\n");
+    assert_eq!(changed.code, 0, "{changed:#?}");
+
     // Restarts and additional replicas do not need the registry.
     drop(registry);
     cluster.ok(&["scale", "web", "--replicas", "4", "--wait"]);
@@ -82,17 +90,38 @@ fn apply_resolves_tags_in_the_registry() {
 }
 
 #[test]
-fn images_of_a_private_registry_need_the_login_of_their_namespace() {
+fn images_of_a_private_registry_need_the_login_of_their_namespace_or_node() {
     let mut cluster = Cluster::prepare(&[]);
-    let registry = Registry::start_private(cluster.folder(), "shop-bot", "a secret");
+    let registry = Registry::start(cluster.folder());
+    registry.require_login("shop-bot", "a secret");
+    // The registry does not accept the login of the node's helper yet.
+    let (helper, answer) =
+        (cluster.folder().join("helper"), json!({ "Username": "node", "Secret": "current" }));
+    std::fs::write(&helper, format!("#!/bin/sh\necho '{answer}'\n")).expect("a helper");
+    std::fs::set_permissions(&helper, std::fs::Permissions::from_mode(0o755)).expect("its mode");
+    cluster.registry_helpers = Some(format!("{}={}", registry.address, helper.display()));
     cluster.allow_registry(&registry.address);
     cluster.resume();
     let layout = busybox_layout(cluster.folder());
-    let login = ["--dest-creds", "shop-bot:a secret"];
-    let image = registry.push_as(&format!("oci:{layout}"), "team/box:1", &login);
+    let image = registry.push(&format!("oci:{layout}"), "team/box:1");
     let refused = apply(&cluster, &image, "");
     assert_ne!(refused.code, 0);
     assert!(refused.stderr.contains("wharf registry login"), "{refused:#?}");
+
+    // A wrong login is not stored. A key of several lines is used whole.
+    let (key, text) = (cluster.folder().join("key.json"), "{\n  \"private_key\": \"made-up\"\n}");
+    std::fs::write(&key, format!("{text}\n")).expect("a key");
+    let store_key = || {
+        let mut login = cluster.command(&["registry", "login", &registry.address, "-u", "_json_key"]);
+        output_with_stdin(&mut login, File::open(&key).expect("the key").into())
+    };
+    let rejected = store_key();
+    assert!(rejected.code == 1 && rejected.stderr.contains("rejects the login"), "{rejected:#?}");
+    assert!(!cluster.ok(&["registry", "ls"]).contains("_json_key"));
+    registry.require_login("_json_key", text);
+    let stored = store_key();
+    assert!(stored.code == 0 && stored.stderr.is_empty(), "{stored:#?}");
+    registry.require_login("shop-bot", "a secret");
 
     // The login as `docker login` stores it, first for another namespace.
     let docker = cluster.folder().join("docker");
@@ -118,6 +147,15 @@ fn images_of_a_private_registry_need_the_login_of_their_namespace() {
     }
     cluster.ok(&["registry", "logout", &registry.address]);
     assert_ne!(apply(&cluster, &image, "").code, 0);
+
+    // The stored login expires, and the node's helper has a valid one for a new image.
+    assert_eq!(store("default").code, 0);
+    registry.require_login("node", "current");
+    run("umoci", &["config", "--image", &layout, "--config.env", "FROM_IMAGE=two"]);
+    registry.push(&format!("oci:{layout}"), "team/box:1");
+    let applied = apply(&cluster, &image, "");
+    assert_eq!(applied.code, 0, "{applied:#?}");
+    assert_eq!(cluster.ok(&["logs", "web.1"]), "version two\n");
     drop(registry);
     cluster.ok(&["delete", "web"]);
     cluster.end();

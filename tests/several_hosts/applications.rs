@@ -9,7 +9,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 use tests::{
-    Hosts,
+    Hosts, Registry,
     application::{self, Application, Edition, Failure, Pace, Payments},
     cli::Cli,
     cluster::signal,
@@ -22,11 +22,12 @@ const SOON: Duration = Duration::from_secs(60);
 /// The longest time in which requests may fail because the database moves.
 const MOVE: Duration = Duration::from_secs(10);
 
-fn start() -> (Hosts, Application) {
-    let hosts = Hosts::start(3);
-    let application = Application::deploy(Cli::at_socket(&hosts.cluster.socket()), Edition::Full);
+fn start() -> (Hosts, Application, Registry) {
+    let (hosts, registry) = Registry::start_with_hosts(3);
+    let application =
+        Application::deploy_from(Some(&registry), Cli::at_socket(&hosts.cluster.socket()), Edition::Full);
     wait_for("the worker to create the table", SOON, || are(&hosts, "0 orders"));
-    (hosts, application)
+    (hosts, application, registry)
 }
 
 fn are(hosts: &Hosts, expected: &str) -> Result<(), Result<String, String>> {
@@ -37,7 +38,7 @@ fn are(hosts: &Hosts, expected: &str) -> Result<(), Result<String, String>> {
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn application_of_six_services_runs_on_three_hosts() {
-    let (hosts, _application) = start();
+    let (hosts, _application, _registry) = start();
     let ask = |host: u8, port: u16, path: &str| get_at(hosts.address(host), port, path);
     for host in hosts.all() {
         assert_eq!(ask(host, 8080, "/order").as_deref(), Ok("ordered"), "host {host}");
@@ -72,7 +73,7 @@ fn application_of_six_services_runs_on_three_hosts() {
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn no_acknowledged_payment_is_lost() {
-    let (mut hosts, application) = start();
+    let (mut hosts, application, _registry) = start();
     let payments = Payments::start(SocketAddr::new(hosts.address(1), application::PORT), Pace::FAST);
     let ok = |args: &[&str]| hosts.cluster.ok(args);
     let nothing_failed = |failed: Vec<Failure>| assert!(failed.is_empty(), "{failed:#?}");

@@ -1,9 +1,9 @@
-//! An image that is in no registry reaches all hosts.
+//! Images reach all hosts without a registry.
 
 use std::{fs, time::Duration};
 
 use serde_json::Value;
-use tests::{Hosts, busybox::busybox_archive, hosts::Cut, wait_for};
+use tests::{Hosts, Registry, busybox::busybox_archive, hosts::Cut, wait_for};
 
 const SERVICE: &str = "\
 apiVersion: wharf/v1
@@ -52,6 +52,31 @@ fn host_that_was_offline_copies_an_image_from_other_hosts() {
     let log = hosts.log(away, "agent");
     assert!(log.contains("copied an image from another node"), "{log}");
     // The copied image has no name, so it is removed with the last replica.
+    hosts.cluster.ok(&["delete", "box", "--wait"]);
+    hosts.end();
+}
+
+#[test]
+fn image_of_a_running_revision_is_copied_between_hosts_after_its_login_has_expired() {
+    let (hosts, registry) = Registry::start_with_hosts(3);
+    let archive = hosts.cluster.folder().join("box.tar");
+    fs::write(&archive, busybox_archive()).expect("the archive");
+    let image = registry.push(&format!("docker-archive:{}", archive.display()), "box:1");
+    let applied =
+        hosts.cluster.apply("box", &SERVICE.replace("box:1", &image).replace("replicas: 3", "replicas: 1"));
+    assert_eq!(applied.code, 0, "{applied:#?}");
+    registry.require_login("somebody", "else");
+    wait_for("a second copy", Duration::from_secs(60), || match crate::pushes::holders(&hosts, &image) {
+        holders if holders.len() == 2 => Ok(()),
+        holders => Err(holders),
+    });
+
+    // The remaining hosts are the one with the second copy, and one without the image.
+    let first = hosts.cluster.replicas("box")[0]["node"].as_str().expect("a node").to_owned();
+    hosts.cluster.ok(&["node", "drain", &first, "--wait"]);
+    hosts.cluster.ok(&["scale", "box", "--replicas", "2", "--wait"]);
+    assert_eq!(crate::pushes::holders(&hosts, &image).len(), 3);
+    assert_eq!(registry.pulls(), 1);
     hosts.cluster.ok(&["delete", "box", "--wait"]);
     hosts.end();
 }

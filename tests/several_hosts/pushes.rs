@@ -102,7 +102,7 @@ fn succeeds(command: &mut Command) -> String {
 }
 
 /// Returns the hosts that have an image.
-fn holders(hosts: &Hosts, image: &str) -> Vec<String> {
+pub(crate) fn holders(hosts: &Hosts, image: &str) -> Vec<String> {
     let images: Value =
         serde_json::from_str(&hosts.cluster.ok(&["image", "ls", "-o", "json"])).expect("JSON");
     let images = images.as_array().cloned().unwrap_or_default();
@@ -209,6 +209,8 @@ fn token_allows_pushing_only_into_its_namespace() {
     let unknown = push("shop/box:1", &job.credentials, hosts.cluster.folder());
     assert!(unknown.stderr.contains("certificate signed by unknown authority"), "{unknown:#?}");
 
+    check_protocol(&job);
+
     // The wharf program can push without any other tool.
     let archive = job.archive.to_str().expect("UTF-8");
     let pushed = hosts.cluster.ok(&["image", "push", archive, "--name", "box:2", "-n", "shop"]);
@@ -216,6 +218,34 @@ fn token_allows_pushing_only_into_its_namespace() {
     let again = hosts.cluster.ok(&["image", "push", archive, "--name", "box:3", "-n", "shop"]);
     assert!(again.contains("; sent 0 of 2 parts, 0\n"), "{again}");
     hosts.end();
+}
+
+/// Checks the answers that the distribution specification requires, and that the tools above do not depend on.
+fn check_protocol(job: &Job<'_>) {
+    let request = |method: &str, path: &str, more: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-si", "--http1.1", "--noproxy", "*", "-u", &job.credentials, "-X", method, "--cacert"]);
+        let url = format!("https://{}{path}", job.registry(1));
+        succeeds(curl.arg(job.certificates.join("ca.crt")).args(more).arg(url))
+    };
+    let begun = request("POST", "/v2/shop/box/blobs/uploads/", &[]);
+    let upload = begun.lines().find_map(|line| line.strip_prefix("location: ")).expect("an upload");
+    let sbom = format!("/v2/shop/box/manifests/sha256-{}.sbom", "0".repeat(64));
+    let chunk = |range| ["-H", range, "--data-binary", "hello"];
+    for (method, path, more, expected) in [
+        ("PATCH", upload, &chunk("Content-Range: 5-9")[..], "416"),
+        ("PATCH", upload, &chunk("Content-Range: 0-4"), "202"),
+        ("GET", upload, &[], "204"),
+        ("DELETE", upload, &[], "204"),
+        ("GET", upload, &[], "404"),
+        ("PATCH", upload, &chunk("Content-Range: 0-4"), "404"),
+        ("GET", "/v2/shop/box/blobs/uploads/nonsense", &[], "404"),
+        ("POST", "/v2/blog/box/blobs/uploads/", &[], "403"),
+        ("PUT", &sbom, &["--data-binary", r#"{"schemaVersion":2}"#], "201"),
+    ] {
+        let answer = request(method, path, more);
+        assert!(answer.starts_with(&format!("HTTP/1.1 {expected}")), "{method} {path}: {answer}");
+    }
 }
 
 /// Follows the documented steps with nothing but a token, like a CI job.

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 pub use payments::{Failure, Pace, Payments};
 
-use crate::{cli::Cli, cluster::CommandOutput, wait_for};
+use crate::{Registry, cli::Cli, cluster::CommandOutput, wait_for};
 
 const SOON: Duration = Duration::from_secs(120);
 
@@ -58,15 +58,27 @@ pub struct Application {
 }
 
 impl Application {
-    /// Pushes the images, sets the secrets, and waits until the services run.
+    /// Pushes the images into the cluster, sets the secrets, and waits until the services run.
     pub fn deploy(cli: Cli, edition: Edition) -> Application {
+        Application::deploy_from(None, cli, edition)
+    }
+
+    /// Like [`Application::deploy`], but with the images in a registry if there is one.
+    pub fn deploy_from(registry: Option<&Registry>, cli: Cli, edition: Edition) -> Application {
         let folder = tempfile::Builder::new().prefix("wharf-shop-").tempdir().expect("a temporary folder");
         let application = Application { cli, edition, folder };
         let archive = application.folder.path().join("images.tar");
         images::archive(&archive, edition);
-        let pushed = application.cli.ok(&["image", "push", archive.to_str().expect("UTF-8")]);
-        let count = pushed.lines().filter(|line| line.starts_with("pushed ")).count();
-        assert_eq!(count, edition.services().len(), "{pushed}");
+        if let Some(registry) = registry {
+            for name in edition.services() {
+                registry
+                    .push(&format!("docker-archive:{}:{name}:1", archive.display()), &format!("{name}:1"));
+            }
+        } else {
+            let pushed = application.cli.ok(&["image", "push", archive.to_str().expect("UTF-8")]);
+            let count = pushed.lines().filter(|line| line.starts_with("pushed ")).count();
+            assert_eq!(count, edition.services().len(), "{pushed}");
+        }
         std::fs::remove_file(&archive).expect("the archive is removed");
 
         let password = application.file("postgres-password", "correct horse");
@@ -74,8 +86,12 @@ impl Application {
         let set = application.cli.run_with_stdin(&["secret", "set", "postgres-password"], input);
         assert_eq!(set.code, 0, "{set:#?}");
         application.set_login("postgres", "correct horse");
-        let files = edition.manifests().iter().flat_map(|manifest| ["-f", *manifest]);
-        application.cli.ok(&["apply", "--wait"].into_iter().chain(files).collect::<Vec<_>>());
+        let read = |path: &&str| std::fs::read_to_string(path).expect("a manifest");
+        let manifests = edition.manifests().iter().map(read).collect::<Vec<_>>().join("---\n");
+        let prefix = registry.map(|registry| format!("{}/", registry.address)).unwrap_or_default();
+        let file =
+            application.file("all.yaml", &manifests.replace("  image: ", &format!("  image: {prefix}")));
+        application.cli.ok(&["apply", "--wait", "-f", &file]);
         application
     }
 

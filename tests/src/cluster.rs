@@ -38,6 +38,8 @@ pub struct Cluster {
     arguments: Vec<String>,
     /// The registries from which nodes may pull, for `WHARF_REGISTRIES`.
     registries: String,
+    /// The credential helpers of nodes, for `WHARF_REGISTRY_HELPERS`.
+    pub registry_helpers: Option<String>,
     folder: TempDir,
     run: TempDir,
     before: leftovers::Host,
@@ -85,6 +87,7 @@ impl Cluster {
             dev: None,
             arguments: Vec::new(),
             registries: NO_REGISTRY.to_owned(),
+            registry_helpers: None,
             folder,
             run,
             before,
@@ -102,6 +105,7 @@ impl Cluster {
         let child = command
             .args(&self.arguments)
             .env("WHARF_REGISTRIES", &self.registries)
+            .envs(self.registry_helpers.iter().map(|helpers| ("WHARF_REGISTRY_HELPERS", helpers)))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))
             .stderr(log)

@@ -46,7 +46,11 @@ pub enum Cut {
 impl Hosts {
     /// Starts the hosts, and waits until all servers are voters and all nodes are ready.
     pub fn start(count: u8) -> Hosts {
-        let cluster = Cluster::start_with(&["--nodes", &count.to_string()]);
+        Hosts::start_prepared(Cluster::prepare(&["--nodes", &count.to_string()]), count)
+    }
+
+    pub(crate) fn start_prepared(mut cluster: Cluster, count: u8) -> Hosts {
+        cluster.resume();
         let hosts = Hosts { cluster, count, small_disk: None };
         hosts.wait_until_up();
         hosts

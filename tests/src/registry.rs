@@ -1,43 +1,62 @@
-//! An image registry on this host: Debian's `docker-registry` on a loopback port.
+//! An image registry on this host: Debian's `docker-registry` on a loopback port, behind a proxy with the latency, the
+//! expiring tokens and the pull limit of a public registry (`front.rs`).
+
+mod front;
 
 use std::{
     fs::File,
+    net::TcpListener,
     path::Path,
     process::{Child, Command, Stdio},
     time::Duration,
 };
 
+use rustix::net::{Shutdown, shutdown};
 use serde_json::json;
 
-use crate::wait_for;
+use crate::{Hosts, in_network_of, wait_for};
+use front::Front;
 
 #[derive(Debug)]
 pub struct Registry {
     process: Child,
-    /// The registry's host and port.
+    /// The host and port in the names of images.
     pub address: String,
+    /// The host and port without the proxy.
+    backend: String,
+    front: Front,
+    listeners: Vec<TcpListener>,
 }
 
 impl Registry {
     /// Starts a registry that stores its images in `folder`.
     pub fn start(folder: &Path) -> Registry {
-        Registry::start_with(folder, json!({}))
+        let mut registry = Registry::start_without_limits(folder);
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        registry.address = listener.local_addr().expect("its address").to_string();
+        registry.serve(listener);
+        registry
     }
 
-    /// Starts a registry that requires this login.
-    pub fn start_private(folder: &Path, username: &str, password: &str) -> Registry {
-        let users = Command::new("htpasswd").args(["-nbB", username, password]).output();
-        let file = folder.join("registry.users");
-        std::fs::write(&file, users.expect("htpasswd is installed").stdout).expect("a file of users");
-        Registry::start_with(folder, json!({ "htpasswd": { "realm": "test", "path": file } }))
+    /// Starts hosts that pull only from a new registry. Each of them reaches it at its own loopback address.
+    pub fn start_with_hosts(count: u8) -> (Hosts, Registry) {
+        let mut cluster = crate::Cluster::prepare(&["--nodes", &count.to_string()]);
+        let mut registry = Registry::start(cluster.folder());
+        cluster.allow_registry(&registry.address);
+        let hosts = Hosts::start_prepared(cluster, count);
+        for host in hosts.all() {
+            let listener = in_network_of(hosts.agent(host).into(), || TcpListener::bind(&registry.address));
+            registry.serve(listener.expect("the port is free on the host"));
+        }
+        (hosts, registry)
     }
 
-    fn start_with(folder: &Path, auth: serde_json::Value) -> Registry {
+    /// Starts a registry without the proxy, for benchmarks.
+    pub fn start_without_limits(folder: &Path) -> Registry {
         let settings = json!({
             "version": "0.1",
             "storage": { "filesystem": { "rootdirectory": folder.join("registry") } },
             "http": { "addr": "127.0.0.1:0", "secret": "test" },
-            "auth": auth,
         });
         let path = |name: &str| folder.join(name);
         std::fs::write(path("registry.yml"), settings.to_string()).expect("its settings");
@@ -51,29 +70,49 @@ impl Registry {
             let address = said.and_then(|rest| rest.split(['"', ',']).next());
             address.map(str::to_owned).ok_or(log.clone())
         });
-        Registry { process, address }
+        let (backend, front) = (address.clone(), Front::new(address.clone()));
+        Registry { process, address, backend, front, listeners: Vec::new() }
+    }
+
+    fn serve(&mut self, listener: TcpListener) {
+        self.front.serve(listener.try_clone().expect("a second handle"));
+        self.listeners.push(listener);
+    }
+
+    /// Requires this login from now on. Earlier logins and their tokens expire.
+    pub fn require_login(&self, username: &str, password: &str) {
+        let mut state = self.front.state();
+        state.login = Some(format!("{username}:{password}"));
+        state.tokens.fill(0);
+    }
+
+    /// Returns the number of requests that counted against the pull limit.
+    pub fn pulls(&self) -> usize {
+        self.front.state().pulls
+    }
+
+    /// Refuses all further pulls.
+    pub fn reach_pull_limit(&self) {
+        self.front.state().pull_limit = 0;
     }
 
     /// Pushes an image with skopeo. `image` has skopeo's notation, such as `oci:folder:tag`. Returns the full image
     /// name.
     pub fn push(&self, image: &str, name: &str) -> String {
-        self.push_as(image, name, &[])
-    }
-
-    pub fn push_as(&self, image: &str, name: &str, options: &[&str]) -> String {
-        let name = format!("{}/{name}", self.address);
         let mut push = Command::new("skopeo");
-        push.args(["--insecure-policy", "copy", "--quiet", "--dest-tls-verify=false"])
-            .args(options)
-            .arg(image);
-        let output = push.arg(format!("docker://{name}")).output().expect("skopeo is installed");
+        push.args(["--insecure-policy", "copy", "--quiet", "--dest-tls-verify=false"]).arg(image);
+        let output =
+            push.arg(format!("docker://{}/{name}", self.backend)).output().expect("skopeo is installed");
         assert!(output.status.success(), "{output:?}");
-        name
+        format!("{}/{name}", self.address)
     }
 }
 
 impl Drop for Registry {
     fn drop(&mut self) {
+        for listener in &self.listeners {
+            let _ = shutdown(listener, Shutdown::Both);
+        }
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
