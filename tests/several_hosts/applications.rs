@@ -38,7 +38,7 @@ fn are(hosts: &Hosts, expected: &str) -> Result<(), Result<String, String>> {
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn application_of_six_services_runs_on_three_hosts() {
-    let (hosts, _application, _registry) = start();
+    let (hosts, _application, registry) = start();
     let ask = |host: u8, port: u16, path: &str| get_at(hosts.address(host), port, path);
     for host in hosts.all() {
         assert_eq!(ask(host, 8080, "/order").as_deref(), Ok("ordered"), "host {host}");
@@ -67,13 +67,14 @@ fn application_of_six_services_runs_on_three_hosts() {
     assert!(said.contains("finished"), "the worker was told to stop: {said}");
     let deleted = ["postgres", "redis", "web", "worker", "nginx", "java"];
     hosts.cluster.ok(&[&["delete"], &deleted[..], &["--wait"]].concat());
+    drop(registry);
     hosts.end();
 }
 
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn no_acknowledged_payment_is_lost() {
-    let (mut hosts, application, _registry) = start();
+    let (mut hosts, application, registry) = start();
     let payments = Payments::start(SocketAddr::new(hosts.address(1), application::PORT), Pace::FAST);
     let ok = |args: &[&str]| hosts.cluster.ok(args);
     let nothing_failed = |failed: Vec<Failure>| assert!(failed.is_empty(), "{failed:#?}");
@@ -143,6 +144,7 @@ fn no_acknowledged_payment_is_lost() {
         get_at(hosts.address(1), 8080, "/paid")
     });
     acknowledged.verify(&written);
+    drop(registry);
     hosts.end();
 }
 

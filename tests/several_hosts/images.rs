@@ -77,6 +77,7 @@ fn image_of_a_running_revision_is_copied_between_hosts_after_its_login_has_expir
     hosts.cluster.ok(&["scale", "box", "--replicas", "2", "--wait"]);
     assert_eq!(crate::pushes::holders(&hosts, &image).len(), 3);
     assert_eq!(registry.pulls(), 1);
+    drop(registry);
     hosts.cluster.ok(&["delete", "box", "--wait"]);
     hosts.end();
 }
