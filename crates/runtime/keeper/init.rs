@@ -33,7 +33,7 @@ pub fn run(args: &Args) -> ! {
             execute(args, failure, 3)
         }
         error if error < 0 => {
-            tell(failure, error);
+            tell(failure, error, None);
             sys::exit(71)
         }
         pid => pid as i32,
@@ -71,18 +71,32 @@ pub fn run_exec(args: &Args) -> ! {
 }
 
 fn execute(args: &Args, failure: i32, path_at: usize) -> ! {
-    let error = match args.get(path_at) {
-        Some(path) => sys::execute(path, args.rest(path_at + 1), args.environment()),
-        None => -22,
-    };
-    tell(failure, error);
+    match args.get(path_at) {
+        Some(path) => {
+            let error = sys::execute(path, args.rest(path_at + 1), args.environment());
+            tell(failure, error, Some(path));
+        }
+        None => tell(failure, -22, None),
+    }
     sys::exit(127)
 }
 
-fn tell(failure: i32, error: isize) {
-    let mut message = [EXEC_FAILED; 5];
-    message[1..].copy_from_slice(&(-error as i32).to_le_bytes());
-    sys::write(failure, &message);
+/// Reports an error, with the beginning of the program, which shows why a script cannot be executed. `program` comes
+/// from the argument vector, so it is null-terminated.
+fn tell(failure: i32, error: isize, program: Option<&'static [u8]>) {
+    /// The kernel reads this much to find the interpreter. Source: execve(2).
+    const HEAD_BYTES: usize = 256;
+    const AT_FDCWD: i32 = -100;
+    const ENOENT: isize = -2;
+    const ENOEXEC: isize = -8;
+    let mut message = [EXEC_FAILED; 5 + HEAD_BYTES];
+    message[1..5].copy_from_slice(&(-error as i32).to_le_bytes());
+    let mut length = 5;
+    if let (Some(program), ENOENT | ENOEXEC) = (program, error) {
+        let file = sys::open_at(AT_FDCWD, program, sys::O_CLOEXEC, 0) as i32;
+        length += sys::read(file, &mut message[5..]).max(0) as usize;
+    }
+    sys::write(failure, message.get(..length).unwrap_or_default());
 }
 
 impl Init {

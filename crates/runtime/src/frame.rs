@@ -45,6 +45,8 @@ pub(crate) struct ExecPlan {
     pub(crate) process: ProcessPlan,
     /// Rows and columns of a new terminal; otherwise, the request includes three descriptors for stdio.
     pub(crate) terminal: Option<(u16, u16)>,
+    /// Performed instead of the program of `process`.
+    pub(crate) file_operation: Option<crate::FileOperation>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -21,7 +21,7 @@
 //! * starting a container, from the caller to the application: [`Runtime::start`] in `runtime.rs`, `plan/mod.rs` (the
 //!   interpretation of an OCI spec), `launcher.rs`, `start/mod.rs` (the order of steps), `start/child.rs` (inside the
 //!   namespaces), `start/process.rs` (the last steps), `keeper/main.rs`
-//! * exec: `exec/mod.rs`
+//! * exec: `exec/mod.rs`; copying files from and to a container: `exec/files.rs`
 //! * operations on an existing container: `runtime/container.rs`
 //! * graceful stop, and the selection of processes to signal: `stop/mod.rs`, `stop/rules.rs`
 //! * freezing containers for a moment: `freeze.rs`
@@ -69,7 +69,9 @@ pub use id::{ContainerId, InvalidId};
 pub use nfs::NfsSource;
 pub use plan::PlanError;
 pub use record::{Ending, ExitRecord};
-pub use request::{ExecRequest, ExecStdio, LogTarget, Rootfs, StartRequest, TerminalSize, Trial};
+pub use request::{
+    ExecRequest, ExecStdio, FileOperation, LogTarget, Rootfs, StartRequest, TerminalSize, Trial,
+};
 pub use runtime::{
     Config, Container, Error, Exec, ExecStatus, ExitWatch, ForkError, LauncherWatch, Runtime, StartError,
     Started, Status,

@@ -74,6 +74,18 @@ pub struct ExecRequest {
     pub stdio: ExecStdio,
 }
 
+/// An operation on the files of a running container, which needs no program of its image. Paths are resolved inside
+/// the container. The exit code is 0 for success, and 2 for a failure, whose reason is written to standard error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileOperation {
+    /// Exits with 1 unless the path is a directory.
+    TestDirectory(String),
+    /// Writes a tar archive of an entry of a directory to standard output. The name `.` stands for its content.
+    Pack { directory: String, name: String },
+    /// Unpacks the tar archive from standard input in a directory.
+    Unpack(String),
+}
+
 #[derive(Debug)]
 pub enum ExecStdio {
     /// A new terminal of this size.

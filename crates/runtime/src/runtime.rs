@@ -29,7 +29,7 @@ use crate::frame::{self, Body, ExecPlan, Refusal, Reply, Request};
 use crate::id::ContainerId;
 use crate::launcher::{self, Context, Launcher};
 use crate::plan::{Plan, ProcessPlan};
-use crate::request::{ExecRequest, ExecStdio, StartRequest, Trial};
+use crate::request::{ExecRequest, ExecStdio, FileOperation, StartRequest, Trial};
 use crate::seccomp;
 
 /// The configuration of a runtime.
@@ -113,6 +113,24 @@ impl Runtime {
 
     /// Runs an additional process in a running container. Dropping the result kills it.
     pub fn exec(&self, request: &ExecRequest) -> Result<Exec, StartError> {
+        self.add_process(request, None)
+    }
+
+    /// Like [`Runtime::exec`], but the process performs an operation instead of executing a program. It needs
+    /// descriptors as its stdio.
+    pub fn operate_on_files(
+        &self,
+        request: &ExecRequest,
+        operation: FileOperation,
+    ) -> Result<Exec, StartError> {
+        self.add_process(request, Some(operation))
+    }
+
+    fn add_process(
+        &self,
+        request: &ExecRequest,
+        file_operation: Option<FileOperation>,
+    ) -> Result<Exec, StartError> {
         let process = ProcessPlan::of_exec(request)?;
         let (terminal, fds): (_, Vec<BorrowedFd<'_>>) = match &request.stdio {
             ExecStdio::Tty(size) => (Some((size.rows, size.columns)), Vec::new()),
@@ -120,7 +138,7 @@ impl Runtime {
                 (None, vec![stdin.as_fd(), stdout.as_fd(), stderr.as_fd()])
             }
         };
-        let plan = ExecPlan { id: request.id.clone(), process, terminal };
+        let plan = ExecPlan { id: request.id.clone(), process, terminal, file_operation };
         let reply = self.send(Request::Exec(Box::new(plan)), Vec::new(), &fds)?;
         match frame::receive_reply(reply.as_fd())? {
             Some((Reply::ExecStarted { pid }, fds)) => Exec::new(pid, reply, fds).ok_or(StartError::Lost),

@@ -126,6 +126,15 @@ fn close_range_on_exec(first: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Closes every descriptor from 3 on, and ends the process with the result of `work`.
+pub(crate) fn end_with_only_stdio(work: impl FnOnce() -> i32) -> io::Result<std::convert::Infallible> {
+    const PANICKED: i32 = 70;
+    // SAFETY: this function does not return afterwards, so the owners of the descriptors never use or close them.
+    check(unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, 0) })?;
+    let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+    exit_now(result.unwrap_or(PANICKED))
+}
+
 /// Whether the kernel can mark descriptors by range; tried for a range without descriptors.
 pub(crate) fn has_close_range() -> bool {
     close_range_on_exec(u32::MAX).is_ok()

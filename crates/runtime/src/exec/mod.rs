@@ -7,6 +7,7 @@
 //! The process has its own child cgroup, so all its descendants end with it. They are also killed when the caller drops
 //! its handle, because nothing else would track them.
 
+mod files;
 mod terminal;
 
 use std::convert::Infallible;
@@ -34,12 +35,12 @@ use crate::sys::{self, Cloned};
 /// Runs the process to its end, and reports its start and its end to the caller.
 pub(crate) fn run(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>, reply: &OwnedFd) -> ! {
     match launch(context, plan, stdio) {
-        Ok(Launched { child, terminal, group }) => {
+        Ok(Launched { child, terminal, group, container }) => {
             let pid = child.pid.as_raw_nonzero().get();
             let fds: Vec<_> = [&child.pidfd].into_iter().chain(&terminal).map(AsFd::as_fd).collect();
             let sent = frame::send_reply(reply.as_fd(), &Reply::ExecStarted { pid }, &fds);
             drop(terminal);
-            let status = supervise(&child, group.as_ref(), reply, sent.is_ok());
+            let status = supervise(&child, group.as_ref(), container.as_ref(), reply, sent.is_ok());
             // A group that cannot be removed now is removed with the container.
             let _left = group.map_or(Ok(()), |group| group.end());
             let _ignored = frame::send_reply(reply.as_fd(), &Reply::ExecEnded { status }, &[]);
@@ -52,8 +53,14 @@ pub(crate) fn run(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>, reply
     sys::exit_now(0)
 }
 
-/// Waits for the process. Kills it with all its descendants as soon as the caller is gone.
-fn supervise(child: &Cloned, group: Option<&ChildGroup>, reply: &OwnedFd, caller: bool) -> i32 {
+/// Waits for the process. Kills it with all its descendants as soon as the caller is gone, or `container` has ended.
+fn supervise(
+    child: &Cloned,
+    group: Option<&ChildGroup>,
+    container: Option<&OwnedFd>,
+    reply: &OwnedFd,
+    caller: bool,
+) -> i32 {
     let mut caller = caller;
     loop {
         if !caller {
@@ -63,7 +70,7 @@ fn supervise(child: &Cloned, group: Option<&ChildGroup>, reply: &OwnedFd, caller
         }
         let mut wait = vec![PollFd::new(&child.pidfd, PollFlags::IN)];
         if caller {
-            wait.push(PollFd::new(reply, PollFlags::IN));
+            wait.extend([reply].into_iter().chain(container).map(|fd| PollFd::new(fd, PollFlags::IN)));
         }
         if rustix::event::poll(&mut wait, None).is_err() {
             continue; // Interrupted; every other error would be our bug, and the loop sees the same state again.
@@ -72,7 +79,7 @@ fn supervise(child: &Cloned, group: Option<&ChildGroup>, reply: &OwnedFd, caller
             let ended = rustix::process::waitpid(Some(child.pid), WaitOptions::empty());
             return ended.ok().flatten().map_or(0, |(_, status)| status.as_raw());
         }
-        caller = caller && wait[1].revents().is_empty();
+        caller = caller && wait[1..].iter().all(|fd| fd.revents().is_empty());
     }
 }
 
@@ -82,6 +89,8 @@ struct Launched {
     /// The terminal's master, if a terminal was requested.
     terminal: Option<OwnedFd>,
     group: Option<ChildGroup>,
+    /// The container's first process, if the kernel does not end the added process with it.
+    container: Option<OwnedFd>,
 }
 
 fn launch(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>) -> Result<Launched, Refusal> {
@@ -112,9 +121,11 @@ struct Inside {
 
 impl Inside {
     fn launch(&self, context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>) -> Result<Launched, Failure> {
+        let container = plan.file_operation.as_ref().map(|_| self.target.try_clone()).transpose();
+        let container = container.at(Step::Namespaces, "descriptor")?;
         let group = self.state.groups.add(&format!("exec-{}", std::process::id()))?;
         match self.launch_in(group.as_ref(), context, plan, stdio) {
-            Ok((child, terminal)) => Ok(Launched { child, terminal, group }),
+            Ok((child, terminal)) => Ok(Launched { child, terminal, group, container }),
             Err(failure) => {
                 let _left = group.map_or(Ok(()), |group| group.end());
                 Err(failure)
@@ -137,12 +148,14 @@ impl Inside {
         let (ours, theirs) = frame::packet_pair().at(Step::Namespaces, "socket pair")?;
         // Joining a PID namespace affects only children. Other namespaces take effect at once, so the child joins them
         // itself.
-        join(&self.target, libc::CLONE_NEWPID)?;
+        if plan.file_operation.is_none() {
+            join(&self.target, libc::CLONE_NEWPID)?;
+        }
         let cloned = sys::clone3(0, group.as_ref().map(AsFd::as_fd)).at(Step::Namespaces, "clone")?;
         let Some(child) = cloned else {
             drop(ours);
             let given = Inherited { tasks_files, stdio, channel: theirs };
-            let Err(failure) = self.enter(context, plan.terminal, &process, &given);
+            let Err(failure) = self.enter(context, plan, &process, &given);
             sync::send_failure(&given.channel, &failure);
             sys::exit_now(1)
         };
@@ -222,7 +235,7 @@ impl Inside {
     fn enter(
         &self,
         context: &Context,
-        terminal: Option<(u16, u16)>,
+        plan: &ExecPlan,
         process: &ProcessPlan,
         given: &Inherited,
     ) -> Result<Infallible, Failure> {
@@ -249,7 +262,11 @@ impl Inside {
         rustix::thread::set_thread_groups(&[]).at(Step::User, "groups")?;
         rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT).at(Step::User, "root")?;
         rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT).at(Step::User, "root")?;
-        let stdio = match terminal {
+        if let Some(operation) = &plan.file_operation {
+            let process = files::choose_user(process, &self.container.process);
+            return files::perform(operation, &process, plain_stdio(&given.stdio)?, &given.channel);
+        }
+        let stdio = match plan.terminal {
             Some((rows, columns)) => terminal::open(&given.channel, rows, columns, process)?,
             None => plain_stdio(&given.stdio)?,
         };

@@ -17,6 +17,9 @@ pub(crate) struct MountPlan {
     /// The MOUNT_ATTR flags to set and to clear.
     pub(crate) set: u64,
     pub(crate) clear: u64,
+    /// Whether mount points may be created in the source although the mount is read-only.
+    #[serde(default)]
+    pub(crate) takes_mount_points: bool,
 }
 
 impl MountPlan {
@@ -85,7 +88,7 @@ fn plan_one(mount: &Mount, namespaces: &Namespaces) -> Result<MountPlan, PlanErr
         return Err(wrong("mappings of one mount are not supported; the container's own are applied".into()));
     }
     let (mut set, mut clear, mut bind, mut mapped) = (0, 0, None, None);
-    let mut parameters = Vec::new();
+    let (mut parameters, mut takes_mount_points) = (Vec::new(), false);
     for option in mount.options().as_deref().unwrap_or_default() {
         if let Some((_, sets, clears)) = ATTRIBUTES.iter().find(|(name, ..)| name == option) {
             // The last option takes precedence.
@@ -98,6 +101,7 @@ fn plan_one(mount: &Mount, namespaces: &Namespaces) -> Result<MountPlan, PlanErr
             "rbind" => bind = Some(true),
             "idmap" => mapped = Some(false),
             "ridmap" => mapped = Some(true),
+            "x-mount-points" => takes_mount_points = true,
             // All mounts of a container are private; its own mounts never reach the host.
             "private" | "rprivate" => {}
             "shared" | "rshared" | "slave" | "rslave" | "unbindable" | "runbindable" => {
@@ -131,7 +135,7 @@ fn plan_one(mount: &Mount, namespaces: &Namespaces) -> Result<MountPlan, PlanErr
         (None, Some("nfs")) => nfs_kind(mount, &parameters),
         (None, kind) => Err(format!("type {:?} is not supported", kind.unwrap_or_default())),
     };
-    Ok(MountPlan { target, kind: kind.map_err(wrong)?, set, clear })
+    Ok(MountPlan { target, kind: kind.map_err(wrong)?, set, clear, takes_mount_points })
 }
 
 /// Normalises a path, for example by removing a slash at its end, so that `/dev` is recognised.

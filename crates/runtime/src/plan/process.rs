@@ -81,6 +81,11 @@ impl ProcessPlan {
 }
 
 impl ProcessPlan {
+    /// Whether the process, or a setuid program that it executes, can become another user.
+    pub(crate) fn may_change_user(&self) -> bool {
+        self.permitted & CapabilitySet::SETUID.bits() != 0 || !self.no_new_privileges
+    }
+
     /// Returns the plan of a process that is added to a container.
     pub(crate) fn of_exec(request: &ExecRequest) -> Result<ProcessPlan, PlanError> {
         let asked = &request.process;

@@ -28,6 +28,7 @@ mod child_setup;
 pub(crate) mod filesystems;
 mod handover;
 mod masks;
+mod mount_points;
 mod mounts;
 mod overlay;
 mod prepare;
@@ -219,6 +220,10 @@ impl Pipes {
             // The user may open /dev/stdout again, which checks the owner of the pipe.
             rustix::fs::fchown(write, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
                 .at(Step::Log, "pipe")?;
+            // Entrypoints change to another user, as `su` and `gosu` do. Only processes with the descriptor can open it.
+            if plan.process.may_change_user() {
+                rustix::fs::fchmod(write, Mode::from_raw_mode(0o666)).at(Step::Log, "pipe")?;
+            }
         }
         if let Some((read, _)) = &pipes.report {
             rustix::fs::fcntl_setfl(read, OFlags::NONBLOCK).at(Step::Log, "pipe")?;

@@ -3,16 +3,19 @@
 //! A target path is resolved as if the root were `/` (openat2 with RESOLVE_IN_ROOT) and opened as a descriptor, and the
 //! mount is attached to that descriptor. A symlink in the image, even one that is exchanged during setup, can therefore
 //! only select another path inside the root.
+//!
+//! A file is mounted on a link itself, instead of on the file to which it leads. Other paths often lead there too:
+//! `/etc/localtime` is a link to the zone UTC, and most commands of small images are links to busybox.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-use super::attributes;
 use super::filesystems::{self, attach};
 use super::prepare::comes_prepared;
+use super::{attributes, mount_points};
 use crate::cgroup::VisibleHierarchy;
 use crate::failure::{At, Failure, Step};
 use crate::plan::{MountKind, Plan};
@@ -26,23 +29,26 @@ pub(super) fn attach_all(
     prepared: Vec<OwnedFd>,
 ) -> Result<(), Failure> {
     let mut prepared = prepared.into_iter();
+    let mut taking_mount_points = Vec::new();
     for mount in &plan.mounts {
         let target = mount.target.as_str();
         if comes_prepared(plan, mount) {
             let source =
                 prepared.next().ok_or_else(|| Failure::new(Step::Mount, target, "was not prepared"))?;
-            let place = mount_point(root.as_fd(), target, &source).at(Step::Mount, target)?;
-            attach(&source, &place).at(Step::Mount, target)?;
+            let open = if is_directory(&source).at(Step::Mount, target)? { directory } else { file };
+            let place = mount_point(root.as_fd(), target, open, &taking_mount_points)?;
+            attach(&source, &place).map_err(|error| explain_attach(&source, &place, target, &error))?;
             if let MountKind::Bind { recursive, .. } = mount.kind {
                 let attr = MountAttr { set: mount.set, clear: mount.clear, ..MountAttr::default() };
                 attributes::complete(&source, recursive, attr).at(Step::Mount, target)?;
             }
+            taking_mount_points.extend(mount.takes_mount_points.then_some(source));
             continue;
         }
         match &mount.kind {
             MountKind::Cgroup => filesystems::mount_cgroups(root, target, hierarchies, mount.set)?,
             MountKind::Filesystem { kind, parameters } => {
-                let place = directory(root.as_fd(), target).at(Step::Mount, target)?;
+                let place = mount_point(root.as_fd(), target, directory, &taking_mount_points)?;
                 let made = filesystems::make(kind, parameters, mount.set).at(Step::Mount, target)?;
                 attach(&made, &place).at(Step::Mount, target)?;
                 if mount.is_dev() {
@@ -55,15 +61,58 @@ pub(super) fn attach_all(
     Ok(())
 }
 
-/// Opens the mount point at `path` in the root, and creates a directory or file of the same type as `source` if it is
-/// missing.
-fn mount_point(root: BorrowedFd<'_>, path: &str, source: &OwnedFd) -> io::Result<OwnedFd> {
-    let stat = rustix::fs::fstat(source)?;
-    if rustix::fs::FileType::from_raw_mode(stat.st_mode).is_dir() {
-        directory(root, path)
-    } else {
-        file(root, path)
+/// Opens the mount point at `path` in the root with `open`, which is [`directory`] or [`file`].
+fn mount_point(
+    root: BorrowedFd<'_>,
+    path: &str,
+    open: fn(BorrowedFd<'_>, &str) -> io::Result<OwnedFd>,
+    taking_mount_points: &[OwnedFd],
+) -> Result<OwnedFd, Failure> {
+    let error = match open(root, path) {
+        Ok(place) => return Ok(place),
+        Err(error) => error,
+    };
+    let Some((existing, found)) = deepest_existing(root, path) else {
+        return Err(error).at(Step::Mount, path);
+    };
+    match error.raw_os_error() {
+        Some(libc::EROFS) => {
+            let create = |writable: BorrowedFd<'_>| open(writable, &path[existing.len()..]).map(drop);
+            let created = mount_points::create_in_read_only(&found, taking_mount_points, create);
+            created.and_then(|()| open(root, path)).at(Step::Mount, path)
+        }
+        Some(libc::ENOTDIR) if existing == path => {
+            Err(wrong_type(path, "is a file, but the source is a directory", libc::ENOTDIR))
+        }
+        Some(libc::ENOTDIR) => Err(Failure::new(
+            Step::Mount,
+            path,
+            format_args!("{existing} is a file, so nothing can be inside it"),
+        )),
+        _ => Err(error).at(Step::Mount, path),
     }
+}
+
+/// Opens the longest beginning of a path that exists. It is empty for the root.
+fn deepest_existing<'a>(root: BorrowedFd<'_>, path: &'a str) -> Option<(&'a str, OwnedFd)> {
+    let mut beginnings = std::iter::successors(Some(path), |path| Some(path.rsplit_once('/')?.0));
+    beginnings.find_map(|path| Some((path, sys::open_in_root(root, &format!("/{path}"), OFlags::PATH).ok()?)))
+}
+
+/// The kernel answers a file on a directory with "Invalid argument".
+fn explain_attach(source: &OwnedFd, place: &OwnedFd, target: &str, error: &io::Error) -> Failure {
+    match (is_directory(source), is_directory(place)) {
+        (Ok(false), Ok(true)) => wrong_type(target, "is a directory, but the source is a file", libc::EISDIR),
+        _ => Failure::of(Step::Mount, target, error),
+    }
+}
+
+fn wrong_type(target: &str, reason: &str, errno: i32) -> Failure {
+    Failure { errno: Some(errno), ..Failure::new(Step::Mount, target, reason) }
+}
+
+fn is_directory(file: &OwnedFd) -> io::Result<bool> {
+    Ok(FileType::from_raw_mode(rustix::fs::fstat(file)?.st_mode).is_dir())
 }
 
 /// Opens the directory at `path` in the root, and creates it with its parents if it is missing.
@@ -96,18 +145,21 @@ pub(crate) fn directory(root: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd>
     Ok(at)
 }
 
-/// Opens the file at `path` in the root, and creates an empty one if it is missing.
+/// Opens the file or link at `path` in the root, and creates an empty one if it is missing.
 fn file(root: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd> {
-    match sys::open_in_root(root, path, OFlags::PATH) {
+    // Most paths have no links, and need only this call.
+    let without_links = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
+    let found = rustix::fs::openat2(root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), without_links)
+        // A link to a directory counts as a directory.
+        .or_else(|_| sys::open_in_root(root, path, OFlags::PATH | OFlags::DIRECTORY))
+        .or_else(|_| sys::open_in_root(root, path, OFlags::PATH | OFlags::NOFOLLOW));
+    match found {
         Err(Errno::NOENT) => {}
         other => return Ok(other?),
     }
     let (parent, name) = path.trim_end_matches('/').rsplit_once('/').unwrap_or(("", path));
     let parent = directory(root, if parent.is_empty() { "/" } else { parent })?;
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    match rustix::fs::openat(&parent, name, flags, Mode::from_raw_mode(0o644)) {
-        Err(Errno::EXIST) => Err(io::Error::other("is a symlink that leads nowhere")),
-        Err(error) => Err(error.into()),
-        Ok(_) => Ok(sys::open_in_root(root, path, OFlags::PATH)?),
-    }
+    rustix::fs::openat(&parent, name, flags, Mode::from_raw_mode(0o644))?;
+    Ok(sys::open_in_root(root, path, OFlags::PATH | OFlags::NOFOLLOW)?)
 }

@@ -85,7 +85,7 @@ fn arguments(plan: &ProcessPlan, path: &str, entry: &Entry, channel: &OwnedFd) -
 }
 
 /// Moves the descriptors to 0, 1 and 2. They are duplicated first, because they may already have these numbers.
-fn move_stdio(stdio: [OwnedFd; 3]) -> io::Result<()> {
+pub(crate) fn move_stdio(stdio: [OwnedFd; 3]) -> io::Result<()> {
     let [stdin, stdout, stderr] = stdio.map(|fd| rustix::io::fcntl_dupfd_cloexec(&fd, 3));
     rustix::stdio::dup2_stdin(stdin?)?;
     rustix::stdio::dup2_stdout(stdout?)?;
@@ -116,7 +116,7 @@ pub(crate) fn make_working_directory(root: BorrowedFd<'_>, cwd: &str) -> Result<
 
 /// Enters the working directory without following magic links (such as /proc/self/fd), and checks afterwards that it is
 /// inside the root (CVE-2024-21626).
-fn enter_working_directory(cwd: &str) -> Result<(), Failure> {
+pub(crate) fn enter_working_directory(cwd: &str) -> Result<(), Failure> {
     let root = rustix::fs::open("/", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
         .at(Step::WorkingDirectory, "/")?;
     let directory = sys::open_in_root(root.as_fd(), cwd, OFlags::PATH | OFlags::DIRECTORY)
@@ -133,7 +133,7 @@ fn enter_working_directory(cwd: &str) -> Result<(), Failure> {
 
 /// Drops the bounding set first (which needs a capability), then changes the user, then sets the remaining
 /// capabilities.
-fn drop_privileges(plan: &ProcessPlan) -> Result<(), Failure> {
+pub(crate) fn drop_privileges(plan: &ProcessPlan) -> Result<(), Failure> {
     for number in 0..64 {
         if plan.bounding & (1 << number) != 0 {
             continue;

@@ -1,8 +1,8 @@
 //! The setup channel from the container's first process to the launcher's fork.
 //!
-//! Packets: 1 and JSON: setup failed; 2 and an errno: exec failed (also sent by the child of init); 3: setup is
-//! complete and exec follows; 4: the master of a new terminal. Both ends close on exec, so the end of the channel after
-//! packet 3 means that the application runs.
+//! Packets: 1 and JSON: setup failed; 2, an errno and the beginning of the program: exec failed (also sent by the
+//! child of init); 3: setup is complete and exec follows; 4: the master of a new terminal. Both ends close on exec, so
+//! the end of the channel after packet 3 means that the application runs.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -45,7 +45,7 @@ pub(crate) fn await_exec(channel: &OwnedFd, program: &str) -> Result<Option<Owne
             Some((&READY, _)) => ready = true,
             Some((&TERMINAL, _)) => terminal = fds.into_iter().next(),
             Some((&FAILED, json)) => return Err(decode_failure(json)),
-            Some((&EXEC_FAILED, errno)) => return Err(exec_failure(program, errno)),
+            Some((&EXEC_FAILED, report)) => return Err(exec_failure(program, report)),
             Some(_) => {
                 return Err(Failure::new(Step::Exec, program, "an unknown packet on the setup channel"));
             }
@@ -63,9 +63,27 @@ fn decode_failure(json: &[u8]) -> Failure {
         .unwrap_or_else(|error| Failure::new(Step::Exec, "setup", io::Error::other(error)))
 }
 
-fn exec_failure(program: &str, errno: &[u8]) -> Failure {
-    let errno = <[u8; 4]>::try_from(errno).map_or(libc::EINVAL, i32::from_le_bytes);
-    explain(program, errno)
+fn exec_failure(program: &str, report: &[u8]) -> Failure {
+    let Some((errno, head)) = report.split_first_chunk() else { return explain(program, libc::EINVAL) };
+    let mut failure = explain(program, i32::from_le_bytes(*errno));
+    if let Some(fault) = script_fault(head) {
+        fault.clone_into(&mut failure.reason);
+    }
+    failure
+}
+
+/// Recognizes what editors on Windows do to the first line of a script.
+fn script_fault(head: &[u8]) -> Option<&'static str> {
+    let line = head.split(|byte| *byte == b'\n').next()?;
+    if line.starts_with("\u{feff}#!".as_bytes()) {
+        return Some(
+            "the script begins with a byte order mark; save it as UTF-8 without one, and with LF line ends",
+        );
+    }
+    (line.starts_with(b"#!") && line.ends_with(b"\r")).then_some(
+        "the script has Windows line ends (CRLF), so its interpreter is not found; save it with LF, for example with \
+         dos2unix",
+    )
 }
 
 /// Returns the reason why a program in an image cannot be executed, with a hint at the cause.

@@ -40,7 +40,9 @@ fn errors_explain_why_a_program_does_not_execute(host: &Host) {
     fs::write(bin.join("plain"), "text").unwrap();
     fs::write(bin.join("script"), "#!/no/such/interpreter\n").unwrap();
     fs::write(bin.join("garbage"), "\u{7f}ELF but not really").unwrap();
-    for name in ["script", "garbage"] {
+    fs::write(bin.join("crlf"), "#!/bin/sh\r\ntrue\r\n").unwrap();
+    fs::write(bin.join("bom"), "\u{feff}#!/bin/sh\n").unwrap();
+    for name in ["script", "garbage", "crlf", "bom"] {
         use std::os::unix::fs::PermissionsExt;
         fs::set_permissions(bin.join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
@@ -52,6 +54,14 @@ fn errors_explain_why_a_program_does_not_execute(host: &Host) {
         ("plain", "exec plain: found, but not executable by this user, in $PATH (/bin:/usr/bin)"),
         ("/bin/script", "exec /bin/script: its interpreter or dynamic loader does not exist in the image"),
         ("garbage", "exec garbage: no program for this machine (wrong architecture, or a script without #!)"),
+        (
+            "crlf",
+            "exec crlf: the script has Windows line ends (CRLF), so its interpreter is not found; save it with LF, for example with dos2unix",
+        ),
+        (
+            "bom",
+            "exec bom: the script begins with a byte order mark; save it as UTF-8 without one, and with LF line ends",
+        ),
     ];
     for (program, expected) in cases {
         check(host, |spec| spec["process"]["args"] = json!([program]), expected);
@@ -76,6 +86,17 @@ fn errors_name_the_failed_step_and_its_subject(host: &Host) {
     );
     let missing = mount(json!({ "destination": "/data", "source": "/no/such/path", "options": ["bind"] }));
     check(host, missing, "mount /no/such/path: No such file or directory");
+    for (target, source, expected) in [
+        ("/etc", "/bin/busybox", "mount /etc: is a directory, but the source is a file"),
+        ("/bin/sh", "/bin", "mount /bin/sh: is a file, but the source is a directory"),
+        (
+            "/etc/passwd/a/b",
+            "/bin",
+            "mount /etc/passwd/a/b: /etc/passwd is a file, so nothing can be inside it",
+        ),
+    ] {
+        check(host, mount(json!({ "destination": target, "source": source, "options": ["bind"] })), expected);
+    }
     let strange = mount(json!({ "destination": "/data", "type": "tmpfs", "options": ["colour=red"] }));
     check(host, strange, "mount /data: Invalid argument");
     let namespace =

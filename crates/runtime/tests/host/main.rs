@@ -12,6 +12,7 @@ mod adopt;
 mod errors;
 mod exec;
 mod exits;
+mod files;
 mod fixture;
 mod freezes;
 mod hostile;
@@ -19,6 +20,7 @@ mod isolation;
 mod kernels;
 mod limits;
 mod logs;
+mod mounts;
 #[cfg(target_arch = "x86_64")]
 mod programs;
 mod stops;
@@ -47,7 +49,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let is_selected = |name: &str| if has_flag("--exact") { name == filter } else { name.contains(&filter) };
-    let suites: [&[Test]; 14] = [
+    let suites: [&[Test]; 16] = [
         isolation::TESTS,
         limits::TESTS,
         exits::TESTS,
@@ -55,6 +57,8 @@ fn main() -> ExitCode {
         freezes::TESTS,
         logs::TESTS,
         exec::TESTS,
+        files::TESTS,
+        mounts::TESTS,
         adopt::TESTS,
         hostile::TESTS,
         errors::TESTS,

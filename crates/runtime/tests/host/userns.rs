@@ -34,6 +34,11 @@ fn supported(host: &Host) -> bool {
     expected
 }
 
+/// Returns the usual spec, and one with a user namespace if this kernel supports it.
+pub(crate) fn with_and_without(host: &Host, args: &[&str]) -> Vec<Value> {
+    [spec(args)].into_iter().chain(supported(host).then(|| mapped(args))).collect()
+}
+
 fn mapped(args: &[&str]) -> Value {
     let mut spec = spec(args);
     spec["linux"]["namespaces"].as_array_mut().unwrap().push(json!({ "type": "user" }));

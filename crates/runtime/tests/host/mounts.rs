@@ -1,0 +1,83 @@
+//! Mounts on links and inside read-only mounts, and the standard streams after a change of the user.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::fixture::{Host, await_some, read_log};
+use crate::userns::with_and_without;
+use crate::{Test, kernels};
+
+pub(crate) const TESTS: &[Test] = &[
+    ("mounts::a_file_replaces_a_link_and_not_its_target", a_file_replaces_a_link_and_not_its_target),
+    ("mounts::read_only_sources_get_no_mount_points", read_only_sources_get_no_mount_points),
+    ("mounts::sources_that_take_mount_points_show_new_files", sources_that_take_mount_points_show_new_files),
+    ("mounts::other_users_can_open_stdout", other_users_can_open_stdout),
+];
+
+/// Returns a new directory with the files `top` and `sub/inner`, and `link`.
+fn source(host: &Host) -> PathBuf {
+    let path = host.dir.path().join(format!("source-{}", host.id()));
+    fs::create_dir_all(path.join("sub")).unwrap();
+    fs::write(path.join("top"), "top\n").unwrap();
+    fs::write(path.join("sub/inner"), "inner\n").unwrap();
+    std::os::unix::fs::symlink("top", path.join("link")).unwrap();
+    path
+}
+
+fn bind(spec: &mut Value, target: &str, source: &Path, more: &[&str]) {
+    let mut options = [&["rbind", "ro"], more].concat();
+    options.extend(spec["linux"].get("uidMappings").map(|_| "ridmap"));
+    let mount = json!({ "destination": target, "source": source, "options": options });
+    spec["mounts"].as_array_mut().unwrap().push(mount);
+}
+
+fn a_file_replaces_a_link_and_not_its_target(host: &Host) {
+    // All commands of the image are links to one file.
+    for mut spec in with_and_without(host, &["/bin/sh", "-c", "/bin/cat /bin/date"]) {
+        bind(&mut spec, "/bin/date", &source(host).join("top"), &[]);
+        assert_eq!(host.run_spec(spec).1, ["top"]);
+    }
+}
+
+fn read_only_sources_get_no_mount_points(host: &Host) {
+    let script = "cd /data; cat link sub/inner sub/file new/deep/top; touch scratch/x && echo written; \
+                  for f in x top sub/x sub/inner new/x; do touch $f 2>/dev/null && echo $f is writable; done";
+    for mut spec in with_and_without(host, &["/bin/sh", "-c", script]) {
+        let (outer, inner) = (source(host), source(host));
+        bind(&mut spec, "/data", &outer, &[]);
+        bind(&mut spec, "/data/sub/file", &inner.join("top"), &[]);
+        bind(&mut spec, "/data/new/deep", &inner, &[]);
+        spec["mounts"]
+            .as_array_mut()
+            .unwrap()
+            .push(json!({ "destination": "/data/scratch", "type": "tmpfs" }));
+        assert_eq!(host.run_spec(spec).1, ["top", "inner", "top", "top", "written"]);
+        assert_eq!([outer.join("sub"), outer].map(|path| fs::read_dir(path).unwrap().count()), [1, 3]);
+    }
+}
+
+fn sources_that_take_mount_points_show_new_files(host: &Host) {
+    if kernels::without("mount-setattr") {
+        return;
+    }
+    let script =
+        "touch /data/x 2>/dev/null || cat /data/file; until cat /data/later 2>/dev/null; do sleep 0.01; done";
+    for mut spec in with_and_without(host, &["/bin/sh", "-c", script]) {
+        let outer = source(host);
+        bind(&mut spec, "/data", &outer, &["x-mount-points"]);
+        bind(&mut spec, "/data/file", &outer.join("top"), &[]);
+        let request = host.request_for(spec);
+        host.start(&request);
+        await_some("the first line", || read_log(&request.log.path).pop());
+        fs::rename(outer.join("sub/inner"), outer.join("later")).unwrap();
+        assert_eq!(host.finish(&request).1, ["top", "inner"]);
+    }
+}
+
+fn other_users_can_open_stdout(host: &Host) {
+    for spec in with_and_without(host, &["/bin/su", "user", "-c", "id -u >/dev/stdout; id -u >/dev/stderr"]) {
+        assert_eq!(host.run_spec(spec).1, ["1000", "1000"]);
+    }
+}
