@@ -14,7 +14,7 @@ use model::{
     waiting::roughly,
 };
 
-use super::WaitTarget;
+use super::{WaitTarget, hints};
 use crate::{
     output::progress::Progress,
     wait::last_log_lines::{self, LogSource},
@@ -41,6 +41,7 @@ struct Reported {
     last: Vec<String>,
     /// A node did not return log lines. Later exits are reported without them, to avoid further delays.
     is_unreadable: bool,
+    has_hint: bool,
 }
 
 /// An exit that has not been reported yet.
@@ -81,6 +82,11 @@ impl ExitReporter {
             };
             told.is_unreadable |= lines.is_err();
             progress.note(&text(&heading, lines, &mut told.last));
+            if !told.has_hint
+                && let Some(found) = answer.service(&service)
+            {
+                told.has_hint = note_hint(&told.last, found, progress);
+            }
         }
     }
 
@@ -96,7 +102,8 @@ impl ExitReporter {
             if let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(to)).await
                 && !lines.is_empty()
             {
-                progress.note(&text(&format!("revision {to} of {key}"), Ok(lines), &mut Vec::new()));
+                progress.note(&text(&format!("revision {to} of {key}"), Ok(lines.clone()), &mut Vec::new()));
+                note_hint(&lines, found, progress);
             }
         }
     }
@@ -141,6 +148,12 @@ impl ExitReporter {
         }
         new
     }
+}
+
+/// Prints the advice for these log lines. Returns whether there is any.
+fn note_hint(lines: &[String], found: &ServiceView, progress: &mut Progress) -> bool {
+    let hint = hints::of(lines, &found.service.spec.template);
+    hint.inspect(|hint| progress.note(&format!("  help: {hint}"))).is_some()
 }
 
 /// Whether the replica belongs to the awaited revision. That is assumed for replicas that were removed.

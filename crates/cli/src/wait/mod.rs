@@ -5,6 +5,7 @@
 //! scaling down, a target is reached only when the processes of surplus replicas have ended ([`leftovers`]).
 
 mod exits;
+mod hints;
 pub mod last_log_lines;
 mod leftovers;
 mod verdict;
