@@ -19,7 +19,7 @@ pub fn busybox_layout(folder: &Path) -> String {
     let rootfs = folder.join("busybox");
     std::fs::create_dir_all(rootfs.join("bin")).expect("a folder");
     std::fs::copy("/bin/busybox", rootfs.join("bin/busybox")).expect("busybox-static is installed");
-    for applet in ["sh", "sleep", "echo", "cat", "id", "hostname", "tail", "tar", "test"] {
+    for applet in ["sh", "sleep", "echo", "cat", "id", "hostname", "tail", "test"] {
         std::os::unix::fs::symlink("busybox", rootfs.join("bin").join(applet)).expect("a link");
     }
     let image = format!("{layout}:latest");

@@ -71,6 +71,27 @@ fn data_outlives_replicas_revisions_and_services() {
 }
 
 #[test]
+fn a_volume_belongs_to_the_main_container_until_its_owner_is_changed() {
+    let cluster = start_with_busybox();
+    let init =
+        "{name: check, image: 'box:1', command: [/bin/echo], mounts: [{target: /bin/data, volume: db-data}]}";
+    let first = format!("{MANIFEST}  initContainers: [{init}]\n");
+    apply(&cluster, &first);
+    let owners = || sh(&cluster, "db", "echo row >>/data/table && stat -c %u:%g /data /data/table");
+    assert_eq!(owners(), "1234:5678\n1234:5678");
+
+    let changed = first
+        .replace("1234:5678", "7:8")
+        .replace("/data, volume: db-data}]\n", "/data, volume: db-data, owner: '7:8'}]\n");
+    let failed = cluster.apply("db", &changed.replace("/bin/sleep", "/bin/missing"));
+    assert_eq!(failed.code, 3, "{failed:#?}");
+    assert_eq!(owners(), "1234:5678\n1234:5678", "the rollback returns the files");
+    apply(&cluster, &changed);
+    assert_eq!(owners(), "7:8\n7:8");
+    cluster.end();
+}
+
+#[test]
 fn a_backup_after_a_command_has_its_result_and_stops_nothing() {
     let cluster = start_with_busybox();
     apply(&cluster, &MANIFEST.replace("spec:\n", "spec:\n  replicas: 2\n"));

@@ -284,7 +284,12 @@ fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecError> {
                 bind(target, Path::new(source), &writable(asked_by, *read_only))?
             }
             Mount::Volume { target, read_only, .. } => match asked_by.values.mounts.get(target) {
-                Some(source) => bind(target, source, &writable(asked_by, *read_only))?,
+                Some(source) => {
+                    let mut options = writable(asked_by, *read_only);
+                    // Unlike a host path, a volume may get mount points. Files of other containers then stay visible.
+                    options.extend(read_only.then_some("x-mount-points"));
+                    bind(target, source, &options)?
+                }
                 None => continue,
             },
             Mount::Nfs { export, target } => nfs(asked_by, export, target)?,

@@ -14,6 +14,7 @@ pub(crate) mod firewalls;
 pub(crate) mod freezes;
 mod guard;
 pub(crate) mod kept_logs;
+mod mount_errors;
 pub(crate) mod network_problems;
 mod networking;
 mod nfs;
@@ -28,6 +29,7 @@ mod tunnel_keys;
 mod usage;
 mod users;
 mod values;
+mod volume_owners;
 mod volumes;
 pub(crate) mod zone;
 
@@ -132,6 +134,8 @@ pub(crate) struct Sandbox {
     copies: BTreeSet<CopyId>,
     /// Notes for users about the volumes.
     volume_notes: Vec<String>,
+    /// The ports at which callers and probes expect a program.
+    pub(crate) ports: Vec<(model::Protocol, u16)>,
 }
 
 pub(crate) struct Startable {

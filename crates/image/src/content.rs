@@ -1,60 +1,101 @@
 //! Copies a directory of an image, for a volume that is mounted there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Gid, Mode, OFlags, Timespec, Timestamps, Uid};
+use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use crate::durable::names_in;
 use crate::merged::{self, Found, MergedDir};
 use crate::prepare::Prepared;
+use crate::unpack::is_kept_xattr;
+
+/// The kernel's limit for a value, and for the list of names (xattr(7)).
+const MAX_XATTR_BYTES: usize = 64 << 10;
+
+/// The owner and permissions of a directory of an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectoryAccess {
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+}
 
 impl Prepared {
-    /// Copies the entries of a directory into an empty one, with their owners, permissions and times. Returns the owner
-    /// of the directory, or `None` if the image has none at this path.
-    pub fn copy_directory(&self, path: &str, to: &Path) -> io::Result<Option<(u32, u32)>> {
+    /// Makes an empty directory a copy of one of the image, with owners, permissions, times, extended attributes and
+    /// hard links. Does nothing if the image has no directory at this path.
+    pub fn copy_directory(&self, path: &str, to: &Path) -> io::Result<()> {
         copy_directory(&self.layers, path, to)
+    }
+
+    /// Returns `None` if the image has no directory at this path.
+    pub fn directory_access(&self, path: &str) -> io::Result<Option<DirectoryAccess>> {
+        let Found::Directory(directory) = merged::find(&self.layers, path)? else { return Ok(None) };
+        let stat = directory.first().map(rustix::fs::fstat).transpose()?;
+        Ok(stat.map(|stat| DirectoryAccess {
+            uid: stat.st_uid,
+            gid: stat.st_gid,
+            mode: stat.st_mode & 0o7777,
+        }))
     }
 }
 
-fn copy_directory(layers: &[PathBuf], path: &str, to: &Path) -> io::Result<Option<(u32, u32)>> {
-    let Found::Directory(directory) = merged::find(layers, path)? else { return Ok(None) };
-    copy(&directory, to)?;
-    let Some(top) = directory.first() else { return Ok(None) };
-    let stat = rustix::fs::fstat(top)?;
-    Ok(Some((stat.st_uid, stat.st_gid)))
+fn copy_directory(layers: &[PathBuf], path: &str, to: &Path) -> io::Result<()> {
+    let Found::Directory(directory) = merged::find(layers, path)? else { return Ok(()) };
+    copy(&directory, to, &mut HashMap::new())
 }
 
-fn copy(from: &MergedDir, to: &Path) -> io::Result<()> {
+/// `linked` has the first copies of files with several names, by device and inode.
+fn copy(from: &MergedDir, to: &Path, linked: &mut HashMap<(u64, u64), PathBuf>) -> io::Result<()> {
     for name in names(from)? {
         let path = to.join(OsStr::from_bytes(&name));
+        let stat = topmost(from, &name)?;
         match merged::look_up(from, &name)? {
+            Found::Nothing if FileType::from_raw_mode(stat.st_mode) == FileType::Fifo => {
+                rustix::fs::mknodat(CWD, &path, FileType::Fifo, Mode::empty(), 0)?;
+                rustix::fs::chmod(&path, Mode::from_raw_mode(stat.st_mode))?;
+                copy_owner_and_time(&stat, &path)?;
+            }
             // Removed by a later layer, or a device.
             Found::Nothing => {}
-            Found::Link(target) => symlink(OsStr::from_bytes(&target), &path)?,
+            Found::Link(target) => {
+                symlink(OsStr::from_bytes(&target), &path)?;
+                copy_owner_and_time(&stat, &path)?;
+            }
+            Found::File(_) if let Some(first) = linked.get(&(stat.st_dev, stat.st_ino)) => {
+                fs::hard_link(first, &path)?
+            }
             Found::File(file) => {
                 let file = File::from(file);
                 let mut new = File::create_new(&path)?;
                 io::copy(&mut &file, &mut new)?;
                 copy_attributes(&file.into(), &new)?;
+                linked.extend((stat.st_nlink > 1).then_some(((stat.st_dev, stat.st_ino), path)));
             }
             Found::Directory(directory) => {
                 fs::create_dir(&path)?;
-                copy(&directory, &path)?;
-                if let Some(top) = directory.first() {
-                    copy_attributes(top, &File::open(&path)?)?;
-                }
+                copy(&directory, &path, linked)?;
             }
         }
     }
+    if let Some(top) = from.first() {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        copy_attributes(&rustix::fs::openat(top, ".", flags, Mode::empty())?, &File::open(to)?)?;
+    }
     Ok(())
+}
+
+/// Returns the status of an entry in the uppermost layer that has it.
+fn topmost(directory: &MergedDir, name: &[u8]) -> Result<Stat, Errno> {
+    let mut found = directory.iter().map(|layer| rustix::fs::statat(layer, name, AtFlags::SYMLINK_NOFOLLOW));
+    found.find(|stat| !matches!(stat, Err(Errno::NOENT))).unwrap_or(Err(Errno::NOENT))
 }
 
 /// Returns the names in all layers of a directory.
@@ -69,7 +110,31 @@ fn names(directory: &MergedDir) -> io::Result<BTreeSet<Vec<u8>>> {
 }
 
 fn copy_attributes(from: &OwnedFd, to: &File) -> Result<(), Errno> {
-    rustix::fs::futimens(to, &copy_owner_and_mode(from, to)?)
+    let times = copy_owner_and_mode(from, to)?;
+    // After the owner, whose change removes file capabilities.
+    match copy_xattrs(from, to) {
+        // One of the file systems has no extended attributes.
+        Err(Errno::OPNOTSUPP) => {}
+        other => other?,
+    }
+    rustix::fs::futimens(to, &times)
+}
+
+fn copy_xattrs(from: &OwnedFd, to: &File) -> Result<(), Errno> {
+    let mut names = vec![0; MAX_XATTR_BYTES];
+    let length = rustix::fs::flistxattr(from, &mut names[..])?;
+    for name in names[..length].split(|byte: &u8| *byte == 0).filter(|name| is_kept_xattr(name)) {
+        let mut value = vec![0; MAX_XATTR_BYTES];
+        let length = rustix::fs::fgetxattr(from, name, &mut value[..])?;
+        rustix::fs::fsetxattr(to, name, &value[..length], XattrFlags::empty())?;
+    }
+    Ok(())
+}
+
+/// For links and fifos, which cannot be opened.
+fn copy_owner_and_time(from: &Stat, to: &Path) -> io::Result<()> {
+    lchown(to, Some(from.st_uid), Some(from.st_gid))?;
+    Ok(rustix::fs::utimensat(CWD, to, &times(from), AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 /// Returns the times of `from`, which callers set when the content of `to` is complete.
@@ -78,8 +143,12 @@ pub(crate) fn copy_owner_and_mode(from: &OwnedFd, to: impl AsFd) -> Result<Times
     rustix::fs::fchown(&to, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
     // The mode is set last, because changing the owner clears some of its bits.
     rustix::fs::fchmod(&to, Mode::from_raw_mode(stat.st_mode))?;
+    Ok(times(&stat))
+}
+
+fn times(stat: &Stat) -> Timestamps {
     let time = Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as _ };
-    Ok(Timestamps { last_access: time, last_modification: time })
+    Timestamps { last_access: time, last_modification: time }
 }
 
 #[cfg(test)]
@@ -104,14 +173,40 @@ mod tests {
 
         let to = dir.path().join("to");
         fs::create_dir(&to).unwrap();
-        assert_eq!(copy_directory(&layers, "/linked", &to).unwrap(), Some((0, 0)));
+        copy_directory(&layers, "/linked", &to).unwrap();
         assert_eq!(fs::read_to_string(to.join("both")).unwrap(), "top");
         assert_eq!(fs::read_to_string(to.join("sub/below")).unwrap(), "below");
         assert_eq!(fs::metadata(to.join("sub/below")).unwrap().mode() & 0o777, 0o640);
         let sub = fs::metadata(to.join("sub")).unwrap();
         assert_eq!((sub.uid(), sub.gid()), (7, 8));
         assert_eq!(fs::read_link(to.join("link")).unwrap(), Path::new("../secret"));
-        assert_eq!(copy_directory(&layers, "/none", &to).unwrap(), None);
-        assert_eq!(copy_directory(&layers, "/data/both", &to).unwrap(), None);
+        for no_directory in ["/none", "/data/both"] {
+            copy_directory(&layers, no_directory, &dir.path().join("unused")).unwrap();
+        }
+    }
+
+    #[test]
+    fn the_copy_has_all_attributes_and_links_of_the_original() {
+        let dir = tempfile::tempdir().unwrap();
+        let [layer, from, to] = ["layer", "layer/data", "to"].map(|name| dir.path().join(name));
+        fs::create_dir_all(&from).and_then(|()| fs::create_dir(&to)).unwrap();
+        fs::write(from.join("file"), "text").unwrap();
+        fs::hard_link(from.join("file"), from.join("same")).unwrap();
+        rustix::fs::setxattr(from.join("file"), "user.kind", b"table", XattrFlags::empty()).unwrap();
+        symlink("file", from.join("link")).unwrap();
+        rustix::fs::mknodat(CWD, from.join("fifo"), FileType::Fifo, Mode::from_raw_mode(0o640), 0).unwrap();
+        let names = ["", "file", "same", "link", "fifo"];
+        for name in names {
+            lchown(from.join(name), Some(7), Some(8)).unwrap();
+        }
+        fs::set_permissions(&from, fs::Permissions::from_mode(0o1770)).unwrap();
+
+        copy_directory(&[layer], "/data", &to).unwrap();
+        let look = |path: PathBuf| {
+            let found = path.symlink_metadata().unwrap();
+            (found.mode(), found.uid(), found.gid(), found.nlink(), found.modified().unwrap())
+        };
+        assert_eq!(names.map(|name| look(to.join(name))), names.map(|name| look(from.join(name))));
+        assert_eq!(rustix::fs::getxattr(to.join("file"), "user.kind", &mut [0_u8; 8]), Ok(5));
     }
 }

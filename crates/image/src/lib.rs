@@ -51,6 +51,7 @@ mod variant;
 mod volumes;
 mod written;
 
+pub use content::DirectoryAccess;
 pub use digest::Hasher;
 pub use document::{Healthcheck, ImageConfig};
 pub use durable::IoError;

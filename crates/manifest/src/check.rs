@@ -35,6 +35,7 @@ pub(crate) fn service(spec: &ServiceSpec) -> Vec<Violation> {
         mounts(&path, container, &mut violations);
         capabilities(&path, container, &mut violations);
     }
+    volume_owners(spec, &mut violations);
     update(spec, &mut violations);
     backoff(spec, &mut violations);
     allow_from(spec, &mut violations);
@@ -260,6 +261,26 @@ fn mounts(path: &Path, container: &ContainerSpec, violations: &mut Vec<Violation
                     "`/`, `/dev`, `/proc` and `/sys` are made by wharf; choose another target".to_owned(),
                 ),
             });
+        }
+    }
+}
+
+fn volume_owners(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
+    let mut named: BTreeMap<&Name, (Path, &String)> = BTreeMap::new();
+    for (path, container) in containers(spec) {
+        for (i, mount) in container.mounts.iter().enumerate() {
+            let Mount::Volume { name, owner: Some(owner), .. } = mount else { continue };
+            let at = path.at("mounts").at(i).at("owner");
+            let (first_at, first) = named.entry(name).or_insert((at.clone(), owner));
+            if *first != owner {
+                violations.push(Violation {
+                    at,
+                    involves: vec![first_at.clone()],
+                    label: Some("the other owner"),
+                    message: format!("the volume `{name}` has two owners"),
+                    help: Some("write `owner` at one of its mounts only".to_owned()),
+                });
+            }
         }
     }
 }

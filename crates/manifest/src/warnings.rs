@@ -1,6 +1,7 @@
 //! Warnings about values that are valid, but most likely not what was meant.
 
 use crate::characters::{corrected, describe, is_quote, is_stray, look_alike};
+use crate::describe::value::{decimal_mode, decimal_mode_fix};
 use crate::path::Path;
 use crate::reader::Fault;
 use crate::tree::{Kind, Node, Scalar, Value};
@@ -48,6 +49,7 @@ fn visit(node: &Node, path: &mut Path, values: Values, is_exact: bool, found: &m
                 .or_else(|| hidden(scalar, path, is_exact))
                 .or_else(|| dash(scalar, path).filter(|_| is_exact))
                 .or_else(|| undeclared_variable(scalar, path).filter(|_| values == Values::Hidden))
+                .or_else(|| mode(scalar, path))
                 .or_else(|| cores(scalar, path));
             found.extend(warning.map(|(message, help)| Fault {
                 message,
@@ -104,6 +106,17 @@ fn undeclared_variable(scalar: &Scalar, path: &Path) -> Warning {
         let message = format!("`{path}` looks like a variable, but is stored as text");
         (message, "declare the variable in this document: `variables: { NAME: }`".to_owned())
     })
+}
+
+fn mode(scalar: &Scalar, path: &Path) -> Warning {
+    let meant = decimal_mode(&scalar.text)?;
+    let (shown, digits) = (path.to_string(), &scalar.text);
+    let is_mode = shown.starts_with("spec.") && shown.contains(".mounts[") && shown.ends_with("].mode");
+    let mode = u16::from_str_radix(digits, 8).ok().filter(|_| is_mode)?;
+    let letter = |(bit, letter): (usize, char)| if mode & (0o400 >> bit) == 0 { '-' } else { letter };
+    let letters: String = "rwxrwxrwx".char_indices().map(letter).collect();
+    let message = format!("`{path}` is octal, so {digits} gives the files the permissions {letters}");
+    Some((message, format!("{}; to keep them, write `0{digits}`", decimal_mode_fix(meant))))
 }
 
 fn cores(scalar: &Scalar, path: &Path) -> Warning {

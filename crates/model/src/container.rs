@@ -77,6 +77,8 @@ impl ContainerSpec {
         // Also without a config or secret, older servers cannot read these forms.
         let has_values = env.values().any(|value| matches!(value, EnvValue::Template(_)))
             || mounts.iter().any(|mount| matches!(mount, Mount::Values { .. }));
+        let has_volume_owner =
+            mounts.iter().any(|mount| matches!(mount, Mount::Volume { owner: Some(_), .. }));
         let needs = [
             (ephemeral_storage.is_some(), FeatureLevel::EPHEMERAL_STORAGE),
             (image.from_registry, FeatureLevel::REGISTRY_IMAGES),
@@ -86,6 +88,7 @@ impl ContainerSpec {
             (self.has_url_encoding(), FeatureLevel::URL_ENCODING),
             (self.volumes().next().is_some(), FeatureLevel::VOLUMES),
             (self.has_nfs(), FeatureLevel::NFS),
+            (has_volume_owner, FeatureLevel::VOLUME_OWNERS),
         ];
         needs.into_iter().filter(|(is_used, _)| *is_used).map(|(_, level)| level).max().unwrap_or_default()
     }
@@ -193,6 +196,8 @@ pub enum Mount {
         read_only: bool,
         /// The size limit, if the file system of the node has project quotas. `None` means no limit.
         size: Option<Bytes>,
+        /// The user to whom the node gives all files, like [`ContainerSpec::user`]. `None`: they keep their owners.
+        owner: Option<String>,
     },
     /// A directory that all replicas on all nodes share.
     Nfs { export: NfsExport, target: String },
@@ -215,6 +220,14 @@ impl Mount {
             | Mount::Volume { target, .. }
             | Mount::Nfs { target, .. }
             | Mount::Values { target, .. } => target,
+        }
+    }
+
+    /// Returns the owner that the manifest names for the files.
+    pub fn owner(&self) -> Option<&str> {
+        match self {
+            Mount::Volume { owner, .. } | Mount::Values { owner, .. } => owner.as_deref(),
+            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } => None,
         }
     }
 

@@ -35,7 +35,7 @@ impl FeatureLevel {
         "IPv6 addresses in `allowFrom`, mounts from NFS servers",
         "stored virtual addresses, `dualStack`",
         "copies of volumes that nodes report, moves of unused volumes, backups without a stop",
-        "`preferLocal`, `| url` in templates, copies of images from registries",
+        "`preferLocal`, `| url` in templates, copies of images from registries, `owner` of volumes",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -61,6 +61,7 @@ impl FeatureLevel {
     pub const EXTRA_HOSTS: FeatureLevel = FeatureLevel(10);
     pub const NETWORK_POLICY: FeatureLevel = FeatureLevel(11);
     pub const VOLUMES: FeatureLevel = FeatureLevel(11);
+    pub const VOLUME_OWNERS: FeatureLevel = FeatureLevel(16);
     pub const ENCRYPTION: FeatureLevel = FeatureLevel(12);
     pub const PAUSES_BY_USERS: FeatureLevel = FeatureLevel(12);
     /// Only servers need this level. Agents of lower levels distribute connections without affinity.

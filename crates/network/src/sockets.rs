@@ -24,8 +24,8 @@ pub struct Listener {
     pub port: u16,
     /// The inode of the socket, by which `/proc/PID/fd` shows its owner.
     pub inode: u32,
-    /// Whether other hosts can connect over IPv6.
-    accepts_ipv6: bool,
+    /// The address to which the socket is bound.
+    pub address: IpAddr,
 }
 
 mod uapi {
@@ -63,7 +63,7 @@ pub fn listeners() -> Result<Vec<Listener>, crate::Error> {
 
 /// Returns the ports of the calling thread's network namespace at which other hosts can connect over IPv6.
 pub(crate) fn ipv6_ports() -> Result<BTreeSet<(Protocol, u16)>, crate::Error> {
-    let accepting = listeners()?.into_iter().filter(|listener| listener.accepts_ipv6);
+    let accepting = listeners()?.into_iter().filter(|listener| is_ipv6(listener.address));
     Ok(accepting.map(|listener| (listener.protocol, listener.port)).collect())
 }
 
@@ -87,12 +87,9 @@ fn list(socket: &mut Socket, family: u8, protocol: Protocol, states: u32) -> Res
 fn parse(protocol: Protocol, body: &[u8]) -> Option<Listener> {
     let port = body.get(uapi::SOURCE_PORT..).and_then(read_u16).map(u16::from_be_bytes)?;
     let inode = body.get(uapi::INODE..).and_then(read_u32).map(u32::from_ne_bytes)?;
-    let accepts_ipv6 = body.get(uapi::FAMILY) == Some(&uapi::AF_INET6)
-        && body
-            .get(uapi::SOURCE_ADDRESS..uapi::SOURCE_ADDRESS + 16)
-            .and_then(parse_address)
-            .is_some_and(is_ipv6);
-    Some(Listener { protocol, port, inode, accepts_ipv6 })
+    let length = if body.get(uapi::FAMILY) == Some(&uapi::AF_INET6) { 16 } else { 4 };
+    let address = body.get(uapi::SOURCE_ADDRESS..uapi::SOURCE_ADDRESS + length).and_then(parse_address)?;
+    Some(Listener { protocol, port, inode, address })
 }
 
 /// Whether a socket with this address is open to other hosts over IPv6. Sockets for IPv6 can have an IPv4 address.

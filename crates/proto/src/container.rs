@@ -88,11 +88,12 @@ impl From<&Mount> for v1::Mount {
                 target: target.clone(),
                 read_only: *read_only,
             }),
-            Mount::Volume { name, target, read_only, size } => Kind::Volume(v1::MountedVolume {
+            Mount::Volume { name, target, read_only, size, owner } => Kind::Volume(v1::MountedVolume {
                 name: name.to_string(),
                 target: target.clone(),
                 read_only: *read_only,
                 size_bytes: size.map(|size| size.0),
+                owner: owner.clone(),
             }),
             Mount::Nfs { export: NfsExport { server, path, read_only, create }, target } => {
                 Kind::Nfs(v1::NfsExport {
@@ -128,6 +129,7 @@ impl TryFrom<v1::Mount> for Mount {
                 target: volume.target,
                 read_only: volume.read_only,
                 size: volume.size_bytes.map(Bytes),
+                owner: volume.owner,
             },
             Kind::Nfs(v1::NfsExport { server, path, target, read_only, create }) => {
                 Mount::Nfs { export: NfsExport { server, path, read_only, create }, target }

@@ -169,5 +169,11 @@ impl World {
 /// Returns the mount of a service's volume. The rules for read-only ones are the same.
 pub(crate) fn mount(service: &model::ServiceKey) -> Mount {
     let read_only = service.name.as_str().ends_with('3');
-    Mount::Volume { name: service.name.clone(), target: "/data".to_owned(), read_only, size: None }
+    Mount::Volume {
+        name: service.name.clone(),
+        target: "/data".to_owned(),
+        read_only,
+        size: None,
+        owner: None,
+    }
 }

@@ -1,8 +1,8 @@
 //! Runs additional processes in a container, for probes and for users.
 
 use error_chain::chain;
-use proto::v1::ExecSettings;
-use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, StartError};
+use proto::v1::{ExecSettings, file_operation::Operation};
+use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, FileOperation, StartError};
 use tokio::io::Interest;
 
 use crate::{
@@ -67,10 +67,23 @@ pub(crate) async fn start(
 ) -> Result<Exec, NotStarted> {
     let (host, id) = (host.clone(), id.clone());
     let started = tokio::task::spawn_blocking(move || {
+        let operation = file_operation(&command.settings);
         let (id, process) = process::compile(&host, &id, command)?;
-        Ok(host.runtime.exec(&ExecRequest { id, process, stdio })?)
+        let request = ExecRequest { id, process, stdio };
+        Ok(match operation {
+            Some(operation) => host.runtime.operate_on_files(&request, operation)?,
+            None => host.runtime.exec(&request)?,
+        })
     });
     started.await.map_err(|error| ActionError::of_node(chain(&error)))?
+}
+
+fn file_operation(settings: &ExecSettings) -> Option<FileOperation> {
+    Some(match settings.file_operation.clone()?.operation? {
+        Operation::TestDirectory(path) => FileOperation::TestDirectory(path),
+        Operation::Pack(pack) => FileOperation::Pack { directory: pack.directory, name: pack.name },
+        Operation::Unpack(directory) => FileOperation::Unpack(directory),
+    })
 }
 
 /// Waits for the exit without blocking a thread.

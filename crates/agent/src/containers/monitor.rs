@@ -1,5 +1,5 @@
 //! Monitors a running container: reports its exit, and until then its limits, the size of its writable layer and the
-//! ports that it opens for IPv6.
+//! ports that it opens.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tokio::{io::Interest, task::spawn_blocking, time::sleep};
 
 use crate::{
     async_fd,
-    containers::{ipv6, limits, storage},
+    containers::{ipv6, limits, loopback, storage},
     core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::{Host, exit_of, runtime_id, unknown_exit},
@@ -23,6 +23,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
         let exit = tokio::select! {
             exit = ended(&host, &id) => exit,
             never = limits::report(&host, &id, &events) => match never {},
+            never = loopback::report(&host, &id, &events) => match never {},
             never = storage::report(&host, &id, &events) => match never {},
             never = ipv6::report(&host, &id, &events) => match never {},
         };

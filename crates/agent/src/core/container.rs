@@ -40,6 +40,8 @@ pub(super) struct Live {
     pub(super) written: Option<Bytes>,
     /// The last observation while the container runs.
     pub(super) ipv6: Option<ObservedIpv6>,
+    /// The addresses of ports that are open only inside the replica.
+    pub(super) loopback_only: Vec<std::net::SocketAddr>,
 }
 
 #[derive(Clone, Debug)]

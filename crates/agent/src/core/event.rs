@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{Ipv4Addr, SocketAddr},
 };
 
 use model::{
@@ -40,6 +40,8 @@ pub enum Event {
     StorageMeasured { id: ContainerId, written: Bytes },
     /// How others reach the replica of a running container over IPv6, with all ports that are open.
     Ipv6Observed { id: ContainerId, ipv6: ObservedIpv6 },
+    /// The loopback addresses at which the replica of a running container listens, for ports without another listener.
+    LoopbackObserved { id: ContainerId, addresses: Vec<SocketAddr> },
     /// The result of `Probe`.
     Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
     /// The `Balance` order with this serial number is in effect.
@@ -93,6 +95,7 @@ impl Event {
             | Event::LimitHits { .. }
             | Event::StorageMeasured { .. }
             | Event::Ipv6Observed { .. }
+            | Event::LoopbackObserved { .. }
             | Event::Probed { .. }
             | Event::Cleaned { .. }
             | Event::Wake => false,
@@ -116,6 +119,7 @@ impl Event {
             Event::LimitHits { .. } => "limits reached",
             Event::StorageMeasured { .. } => "storage measured",
             Event::Ipv6Observed { .. } => "IPv6 observed",
+            Event::LoopbackObserved { .. } => "loopback observed",
             Event::Probed { .. } => "probed",
             Event::Balanced { .. } => "balanced",
             Event::Cleaned { .. } => "cleaned",

@@ -280,6 +280,9 @@ impl Core {
             Event::Ipv6Observed { id, ipv6 } => self.with_container(&id, out, |r, _, _| {
                 r.live.iter_mut().for_each(|live| live.ipv6 = Some(ipv6.clone()));
             }),
+            Event::LoopbackObserved { id, addresses } => {
+                self.with_container(&id, out, |r, index, _| r.live[index].loopback_only = addresses)
+            }
             Event::Probed { id, kind, result } => {
                 self.with_container(&id, out, |r, index, _| r.probed(now, index, kind, result))
             }

@@ -97,7 +97,23 @@ impl Replica {
         if let Some(writer) = &self.other_writer {
             return Some(writer.to_string());
         }
-        (0..self.record.containers.len()).find_map(|index| self.container_problem(index))
+        let of_container = (0..self.record.containers.len()).find_map(|index| self.container_problem(index));
+        of_container
+            .into_iter()
+            .chain(self.loopback_problem())
+            .reduce(|first, second| format!("{first}; {second}"))
+    }
+
+    fn loopback_problem(&self) -> Option<String> {
+        let containers = self.record.containers.iter().zip(&self.live);
+        let mut running =
+            containers.filter(|(container, _)| matches!(container.stage, Stage::Running { .. }));
+        let (_, live) = running.find(|(_, live)| !live.loopback_only.is_empty())?;
+        let addresses: Vec<String> = live.loopback_only.iter().map(ToString::to_string).collect();
+        Some(format!(
+            "the program listens on {} only, which callers and probes cannot reach; let it listen on 0.0.0.0",
+            addresses.join(" and ")
+        ))
     }
 
     fn container_problem(&self, index: usize) -> Option<String> {

@@ -8,6 +8,7 @@ use model::{Assignment, ContainerSpec, ReplicaId};
 use super::{Host, Sandbox, Startable, error::Failure};
 use crate::{
     compile::{self, entrypoint},
+    containers::loopback,
     core::{self, ActionError},
 };
 
@@ -56,7 +57,7 @@ impl Host {
         let mut owners = Vec::new();
         for container in assignment.template.containers() {
             let Some((image, _)) = images.get(&container.name) else { continue };
-            owners.append(&mut self.owners_of_values(container, image)?);
+            owners.append(&mut self.owners_of_mounts(container, image)?);
         }
         let all_users: Vec<&User> = images.values().map(|(_, user)| user).chain(&owners).collect();
         let location = (self.subnet, address);
@@ -66,16 +67,12 @@ impl Host {
         self.names.add_caller(address, &assignment.service.namespace);
         self.make_log_dir(assignment)?;
         let files = self.write_etc(assignment, address, &users)?;
-        let (mut containers, mut volume_notes) = (HashMap::new(), Vec::new());
+        let volume_notes = self.create_volumes(assignment, &images)?;
+        let mut containers = HashMap::new();
         for container in assignment.template.containers() {
             let Some((image, user)) = images.remove(&container.name) else { continue };
             let mut values = self.container_values(assignment, container, (&image, &user), &users)?;
-            volume_notes.extend(self.container_volumes(
-                assignment,
-                container,
-                (&image, &user),
-                &mut values,
-            )?);
+            self.container_volumes(assignment, container, &mut values)?;
             let spec = compile::compile(&compile::Source {
                 assignment,
                 container,
@@ -97,6 +94,7 @@ impl Host {
         let (service, slot) = (assignment.service.clone(), assignment.slot);
         let stop_grace = Duration::from_millis(assignment.template.stop_grace.0);
         let copies = assignment.volumes.values().copied().collect();
+        let ports = loopback::expected_ports(&assignment.template);
         let publishes_ports = assignment.template.ports.iter().any(|port| port.publish.is_some());
         let sandbox = Sandbox {
             service,
@@ -108,6 +106,7 @@ impl Host {
             users,
             copies,
             volume_notes,
+            ports,
         };
         let sandbox = Arc::new(sandbox);
         let mut state = self.state();

@@ -6,7 +6,7 @@ use error_chain::chain;
 use model::{Assignment, Name, OnPartition, ReplicaId};
 use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
 
-use super::{Host, Sandbox, Startable, clean::is_of, make_dir, runtime_id};
+use super::{Host, Sandbox, Startable, clean::is_of, make_dir, mount_errors, runtime_id};
 use crate::{
     compile::SIGTERM,
     core::{ActionError, ContainerId, StopSignal},
@@ -40,6 +40,7 @@ impl Host {
     ) -> Result<u32, ActionError> {
         let sandbox = self.startable(assignment, address)?;
         let _copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
+        self.give_volumes(assignment, &sandbox).map_err(|failure| failure.action_error())?;
         // Repeated before each start, because a symbolic link may have changed.
         self.guard_host_paths(&assignment.template).map_err(|error| classify(&error))?;
         // Repeated before each start, because a crash of the host can leave empty files.
@@ -86,7 +87,10 @@ impl Host {
             Ok(started) => Ok(u32::try_from(started.pid).unwrap_or_default()),
             Err(StartError::Exists(_)) => self.take_over(&rid),
             Err(error) => {
-                let error = classify_start(&error);
+                let container =
+                    assignment.template.containers().find(|container| container.name == id.container);
+                let explained = container.and_then(|container| mount_errors::explain(&error, container));
+                let error = explained.map_or_else(|| classify_start(&error), ActionError::of_replica);
                 let removed = self.keep_volumes(id).and_then(|()| Ok(self.images.remove_snapshot(name)?));
                 if let Err(error) = removed {
                     tracing::warn!(%id, error = chain(&*error), "cannot remove the snapshot of a failed start");

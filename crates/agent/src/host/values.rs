@@ -81,16 +81,13 @@ impl Host {
         Ok(values)
     }
 
-    /// Returns the owners that a container names for files with values.
-    pub(super) fn owners_of_values(
+    /// Returns the owners that a container names for its mounts.
+    pub(super) fn owners_of_mounts(
         &self,
         container: &ContainerSpec,
         image: &Prepared,
     ) -> Result<Vec<User>, Failure> {
-        let owners = container.mounts.iter().filter_map(|mount| match mount {
-            Mount::Values { owner, .. } => owner.as_ref(),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Volume { .. } | Mount::Nfs { .. } => None,
-        });
+        let owners = container.mounts.iter().filter_map(Mount::owner);
         owners.map(|owner| self.resolve_user(container, image, owner)).collect()
     }
 

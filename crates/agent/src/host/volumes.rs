@@ -1,56 +1,76 @@
 //! The directories of volumes on this host.
 
 use std::{
+    collections::HashMap,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use error_chain::chain;
 use image::{Prepared, User};
-use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, VolumeKey};
-use volumes::{CopyName, Error, Limit, Listed, LocalVolume, Owner, Stage, Temporary, Writers};
+use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, Name, VolumeKey};
+use volumes::{CopyName, Error, Limit, Listed, LocalVolume, Stage, Temporary, Writers};
 
-use super::{CopyLock, Host, copy_locks::Access, error::Failure};
+use super::{
+    CopyLock, Host,
+    copy_locks::Access,
+    error::Failure,
+    volume_owners::{Origin, first_owner},
+};
 use crate::compile::ContainerValues;
 
-/// The permissions of a new volume, which images expect of a directory of their own.
-const MODE: u32 = 0o755;
 /// The longest wait for the other users of a copy. Callers try again later: the stops of a replica wait for its starts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Host {
-    /// Adds the directories of a container's volumes to its mounts. Returns notes for users.
-    ///
-    /// New volumes start with the files that the image has there, as in Docker. They belong to the user of the
-    /// container, or if that is root, to the owner of the image's directory: the program may change to that user.
-    pub(super) fn container_volumes(
+    /// Creates the volumes of a replica that do not exist yet, and sets their size limits. Returns notes for users.
+    /// `images` has the image and the user of each container.
+    pub(super) fn create_volumes(
         &self,
         assignment: &Assignment,
-        container: &ContainerSpec,
-        (image, user): (&Prepared, &User),
-        values: &mut ContainerValues,
+        images: &HashMap<Name, (Prepared, User)>,
     ) -> Result<Vec<String>, Failure> {
         let mut notes = Vec::new();
-        for mount in &container.mounts {
-            let Mount::Volume { name, target, .. } = mount else { continue };
-            let id =
-                assignment.volumes.get(name).ok_or_else(|| Failure::NoCopy { volume: name.to_string() })?;
+        for (name, id) in &assignment.volumes {
+            let Some(origin) = Origin::of(&assignment.template, name) else { continue };
+            let (Some((image, _)), Some((_, user))) =
+                (images.get(origin.container), images.get(origin.writer))
+            else {
+                continue;
+            };
             let key = VolumeKey::of_slot(&assignment.service, assignment.slot, name);
             // The successor of a moving replica can be prepared before the first pass, and must not make a new volume.
             let is_incoming = self.volume_orders.borrow().incoming.iter().any(|copy| copy.id == *id);
             if is_incoming {
                 self.create_partial_copy(&key, *id)?;
             }
-            let path = self.volumes.create_with(&copy_name(&key, *id)?, |new| {
-                let of_image = image.copy_directory(target, new)?;
-                let of_user = (user.uid, user.gid);
-                let (uid, gid) = of_image.filter(|_| of_user == (0, 0)).unwrap_or(of_user);
-                Ok(Owner { uid, gid, mode: MODE })
+            self.volumes.create_with(&copy_name(&key, *id)?, |new| {
+                image.copy_directory(origin.target, new)?;
+                Ok(first_owner(image.directory_access(origin.target)?, (user.uid, user.gid)))
             })?;
             notes.extend(self.limit_volume(&key, *id, assignment.template.volume_size(name))?);
-            values.mounts.insert(target.clone(), path);
         }
         Ok(notes)
+    }
+
+    /// Adds the directories of a container's volumes to its mounts.
+    pub(super) fn container_volumes(
+        &self,
+        assignment: &Assignment,
+        container: &ContainerSpec,
+        values: &mut ContainerValues,
+    ) -> Result<(), Failure> {
+        for mount in &container.mounts {
+            let Mount::Volume { name, target, .. } = mount else { continue };
+            values.mounts.insert(target.clone(), self.volume_path(assignment, name)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn volume_path(&self, assignment: &Assignment, name: &Name) -> Result<PathBuf, Failure> {
+        let id = assignment.volumes.get(name).ok_or_else(|| Failure::NoCopy { volume: name.to_string() })?;
+        let key = VolumeKey::of_slot(&assignment.service, assignment.slot, name);
+        Ok(self.volumes.path(&copy_name(&key, *id)?))
     }
 
     /// Sets the size limit of a volume. Returns the reason if the file system does not enforce it.
@@ -70,7 +90,7 @@ impl Host {
 
     /// Records that a replica uses its copies, and keeps backups from freezing it during the start of a container.
     pub(super) fn lock_for_start(&self, assignment: &Assignment) -> Result<Vec<CopyLock<'_>>, Error> {
-        let lock = |(name, id): (&model::Name, &CopyId)| {
+        let lock = |(name, id): (&Name, &CopyId)| {
             let key = VolumeKey::of_slot(&assignment.service, assignment.slot, name);
             let lock = self.lock_copy(&key, *id, Access::Start)?;
             self.set_stage(&key, *id, Stage::Used)?;

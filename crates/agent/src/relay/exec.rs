@@ -53,6 +53,8 @@ pub(super) async fn serve(
     let container = container_name(&start)?;
     let id = running(host, replica, container.clone()).await?;
     let started = started(host, replica, &container);
+    // The output of a file operation always ends with its process, and a slow client must get all of it.
+    let drain_timeout = if settings.file_operation.is_some() { Duration::MAX } else { OUTPUT_DRAIN_TIMEOUT };
     let (mut command, pipes) = match begin(host, &id, &start, settings).await {
         Ok(started_command) => started_command,
         Err(NotStarted { error, code: None }) => return Err(StreamError::Failed(error.reason)),
@@ -71,7 +73,7 @@ pub(super) async fn serve(
     let ended = forward_input(&mut command, stream, Some(input)).await;
     feeding.abort();
     let status = ended?;
-    let drained = timeout(OUTPUT_DRAIN_TIMEOUT, async { while outputs.join_next().await.is_some() {} }).await;
+    let drained = timeout(drain_timeout, async { while outputs.join_next().await.is_some() {} }).await;
     if drained.is_err() {
         outputs.abort_all();
     }
@@ -185,8 +187,11 @@ async fn begin(
     Ok((command, Pipes { stdin, outputs: vec![(stdout, false), (stderr, true)] }))
 }
 
+/// Creates a pipe that any user of the container can open again as `/dev/stdout` or `/dev/stdin`.
 fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    Ok(rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?)
+    let (read, write) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
+    rustix::fs::fchmod(&write, rustix::fs::Mode::from_raw_mode(0o666))?;
+    Ok((read, write))
 }
 
 fn pollable(fd: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {

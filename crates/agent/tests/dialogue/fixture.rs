@@ -74,6 +74,7 @@ fn template(options: &[&str]) -> ReplicaTemplate {
                 target: format!("/{value}"),
                 read_only: false,
                 size: None,
+                owner: None,
             }),
             "reset" => *reset_after = ms(),
             other => panic!("{other}"),

@@ -104,6 +104,11 @@ impl Dialogue {
                 let ipv6 = ObservedIpv6 { address: Ipv6Addr::LOCALHOST, ports };
                 self.send(Event::Ipv6Observed { id: container(rest[0]), ipv6 })
             }
+            // loopback ID ADDRESS...: only these loopback addresses have listeners for their ports.
+            "loopback" => {
+                let addresses = rest[1..].iter().map(|address| address.parse().unwrap()).collect();
+                self.send(Event::LoopbackObserved { id: container(rest[0]), addresses })
+            }
             // written ID MEBIBYTES
             "written" => {
                 let written = Bytes(number(rest[1]) << 20);

@@ -1,4 +1,7 @@
-//! `wharf cp`: copies files between this host and a replica, as an archive through `tar` in its container.
+//! `wharf cp`: copies files between this host and a replica, as a tar archive.
+//!
+//! The agent packs and unpacks it inside the container. Each request also has a command with the same effect, which
+//! older agents run instead.
 
 mod archive;
 
@@ -13,6 +16,7 @@ use client::{
 use proto::v1::{
     self, ReplicaSelector,
     exec_output::{Output, exited::How},
+    file_operation::{Operation, Pack},
     replica_selector::Replica,
 };
 use tokio::sync::mpsc;
@@ -104,11 +108,18 @@ impl Container {
         Ok(Container { start: v1::ExecStart { container, ..exec_stream::start(&key, replica) } })
     }
 
-    /// Runs a command as root, which can read and set all owners.
-    async fn exec(&self, client: &mut Client, command: &[&str]) -> Result<ExecStream, Failure> {
+    /// Performs an operation as root, which can read and set all owners.
+    async fn exec(&self, client: &mut Client, operation: Operation) -> Result<ExecStream, Failure> {
+        let command: &[&str] = match &operation {
+            Operation::TestDirectory(path) => &["test", "-d", path],
+            Operation::Pack(Pack { directory, name }) => &["tar", "-cf", "-", "-C", directory, "--", name],
+            Operation::Unpack(directory) => &["tar", "-xf", "-", "-C", directory],
+        };
         let command = command.iter().map(|&word| word.to_owned()).collect();
         let start = v1::ExecStart { command, stdin: true, ..self.start.clone() };
-        let settings = v1::ExecSettings { user: Some("0:0".to_owned()), ..Default::default() };
+        let file_operation = Some(v1::FileOperation { operation: Some(operation) });
+        let settings =
+            v1::ExecSettings { user: Some("0:0".to_owned()), file_operation, ..Default::default() };
         Ok(exec_stream::open(client, proto::exec::first(start, settings)).await?)
     }
 
@@ -139,8 +150,8 @@ impl Container {
         path: &str,
         renamed: Renamed,
     ) -> Result<std::io::Result<()>, Failure> {
-        let ExecStream { input, output } =
-            self.exec(client, &["tar", "-cf", "-", "-C", parent, "--", name]).await?;
+        let pack = Pack { directory: parent.to_owned(), name: name.to_owned() };
+        let ExecStream { input, output } = self.exec(client, Operation::Pack(pack)).await?;
         let (send, receive) = mpsc::channel(16);
         let unpacking = tokio::task::spawn_blocking(move || unpack(Chunks::new(receive), &renamed));
         let ended = finish(output, Some(send)).await?;
@@ -152,7 +163,7 @@ impl Container {
 
     async fn copy_in(&self, client: &mut Client, from: PathBuf, path: &str) -> Result<(), Failure> {
         std::fs::symlink_metadata(&from).or_cannot("read", &from)?;
-        let is_folder = self.exec(client, &["test", "-d", path]).await?;
+        let is_folder = self.exec(client, Operation::TestDirectory(path.to_owned())).await?;
         let is_folder = match finish(is_folder.output, None).await? {
             Ended { code: 0, .. } => true,
             Ended { code: 1, .. } => false,
@@ -165,12 +176,12 @@ impl Container {
         };
         let name = name.or(own_name).ok_or_else(|| Failure::new("a file system cannot be copied"))?;
         let folder = folder.to_string_lossy().into_owned();
-        let ExecStream { input, output } = self.exec(client, &["tar", "-xf", "-", "-C", &folder]).await?;
+        let ExecStream { input, output } = self.exec(client, Operation::Unpack(folder)).await?;
         let source = from.clone();
         let packing = tokio::task::spawn_blocking(move || pack(&source, &name, input));
         let ended = finish(output, None).await?;
         let packed = packing.await.or_fail("copying has failed")?;
-        // If tar has failed, it has also stopped to read.
+        // After a failure, the container has also stopped to read.
         check(&ended, path)?;
         packed.or_cannot("read", &from)
     }
@@ -245,10 +256,11 @@ fn check(ended: &Ended, path: &str) -> Result<(), Failure> {
     match ended.code {
         0 => Ok(()),
         126 | 127 => {
-            let failure =
-                Failure::new("the image does not contain the programs `tar` and `test`, which copy files")
-                    .because(ended.reason());
-            Err(failure.help("use a mount or a config for files of services: `wharf explain mounts`"))
+            let failure = Failure::new(
+                "older servers and agents need the programs `tar` and `test` in the image to copy files",
+            )
+            .because(ended.reason());
+            Err(failure.help("upgrade them; `wharf version` shows their versions"))
         }
         _ => Err(Failure::new(format!("cannot copy {path}")).because(ended.reason())),
     }

@@ -85,7 +85,12 @@ fn settings(args: &args::Exec) -> Result<v1::ExecSettings, Failure> {
         };
         env.extend(value.map(|value| format!("{name}={value}")));
     }
-    Ok(v1::ExecSettings { user: args.user.clone(), env, working_dir: args.workdir.clone() })
+    Ok(v1::ExecSettings {
+        user: args.user.clone(),
+        env,
+        working_dir: args.workdir.clone(),
+        file_operation: None,
+    })
 }
 
 /// Returns the value of a variable in this program's environment; `None` if it is not set.

@@ -84,6 +84,7 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             target: format!("/{value}"),
             size: None,
             read_only: false,
+            owner: None,
         }),
         "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,
         "from" => declaration.spec.allow_from = Some(rules(value)),

@@ -74,7 +74,8 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
         .include(value::fields(), lens!(values))
         .optional(
             "owner",
-            "The owner of files with values: `name`, `uid`, `name:group` or `uid:gid`. By default the user of the container.",
+            "The owner of files with values, by default the user of the container. Or the owner of a volume, to whom the node \
+             gives all its files.",
             USER,
             lens!(owner),
         )
@@ -125,13 +126,13 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
         && written.volume.is_none()
         && written.nfs.is_none();
     match written {
-        Written { owner: Some(_), .. } if !has_files => Some("owner"),
-        Written { mode: Some(_), .. } if !has_files => Some("mode"),
+        Written { owner: Some(_), volume: None, .. } if !has_files => {
+            Some("has `owner`, which only volumes and files with values have")
+        }
+        Written { mode: Some(_), .. } if !has_files => Some("has `mode`, which only files with values have"),
         _ => return value::fault(&written.values),
     }
-    .map(|field| {
-        (format!("has `{field}`, which only files with values have"), "remove it; other files keep their own")
-    })
+    .map(|message| (message.to_owned(), "remove it; other files keep their own"))
 }
 
 impl Written {
@@ -144,8 +145,9 @@ impl Written {
             Mount::HostPath { source: path, read_only, .. } => {
                 Written { target, host_path: Some(HostPath { path, read_only }), ..Written::default() }
             }
-            Mount::Volume { name, read_only, size, .. } => Written {
+            Mount::Volume { name, read_only, size, owner, .. } => Written {
                 target,
+                owner,
                 volume: Some(name),
                 size,
                 read_only: Some(true).filter(|_| read_only),
@@ -168,7 +170,7 @@ impl Written {
         let Written { target, tmpfs, host_path, volume, size, read_only, nfs, values, owner, mode } = self;
         if let Some(name) = volume {
             let read_only = read_only.unwrap_or(false);
-            return Some(Mount::Volume { name, target, read_only, size });
+            return Some(Mount::Volume { name, target, read_only, size, owner });
         }
         if let Some(export) = nfs {
             return Some(Mount::Nfs { export, target });

@@ -132,7 +132,10 @@ pub(crate) const MODE: Leaf<u16> = Leaf {
         };
         let is_octal = (1..=4).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_digit());
         let mode = if is_octal { u16::from_str_radix(digits, 8).ok() } else { None };
-        mode.filter(|mode| *mode <= 0o777).ok_or(Invalid::Value)
+        mode.filter(|mode| *mode <= 0o777).ok_or_else(|| match decimal_mode(&scalar.text) {
+            Some(meant) => Invalid::Fix(decimal_mode_fix(meant)),
+            None => Invalid::Value,
+        })
     },
     write: |mode| json!(format!("{mode:04o}")),
     schema: || {
@@ -142,3 +145,41 @@ pub(crate) const MODE: Leaf<u16> = Leaf {
         ] })
     },
 };
+
+/// Returns the permissions that digits most likely stand for if they are decimal, as kubectl prints them: the decimal
+/// number is a usual mode, and the octal one is not.
+pub(crate) fn decimal_mode(digits: &str) -> Option<u16> {
+    // In a usual mode, every class with any permission can read, and none has one that the class before it lacks.
+    let is_usual = |mode: &u16| {
+        let [user, group, other] = [6, 3, 0].map(|shift| mode >> shift & 0o7);
+        let can_read = |class: u16| class == 0 || class & 0o4 != 0;
+        (0o400..=0o777).contains(mode)
+            && can_read(group)
+            && can_read(other)
+            && group & !user == 0
+            && other & !group == 0
+    };
+    let is_octal =
+        digits.starts_with('0') || u16::from_str_radix(digits, 8).is_ok_and(|mode| is_usual(&mode));
+    digits.parse().ok().filter(|mode| !is_octal && is_usual(mode))
+}
+
+pub(crate) fn decimal_mode_fix(meant: u16) -> String {
+    format!("write `{meant:04o}`, which kubectl prints as the decimal number {meant}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usual_modes_are_recognized_in_decimal_and_never_suspected_in_octal() {
+        for mode in
+            [0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o700, 0o755, 0o777]
+        {
+            assert_eq!(decimal_mode(&mode.to_string()), Some(mode), "{mode:o}");
+            assert_eq!(decimal_mode(&format!("{mode:o}")), None, "{mode:o}");
+        }
+        assert_eq!(["0256", "711", "0", "x"].map(decimal_mode), [None; 4]);
+    }
+}

@@ -403,9 +403,13 @@ fn mounts() -> BoxedStrategy<Vec<Mount>> {
             target: String::new(),
             read_only
         }),
-        (name(), any::<bool>(), option::of((1u64 << 20)..(1 << 60))).prop_map(|(name, read_only, size)| {
-            Mount::Volume { name, target: String::new(), read_only, size: size.map(Bytes) }
-        }),
+        (name(), any::<bool>(), option::of((1u64 << 20)..(1 << 60)), any::<bool>()).prop_map(
+            |(name, read_only, size, is_owned)| {
+                // All mounts of a volume have to agree on its owner.
+                let owner = is_owned.then(|| "101:adm".to_owned());
+                Mount::Volume { name, target: String::new(), read_only, size: size.map(Bytes), owner }
+            }
+        ),
         (select(vec!["nas.lan", "10.0.0.5", "fd00::5"]), path, any::<bool>(), any::<bool>()).prop_map(
             |(server, path, read_only, create)| Mount::Nfs {
                 export: NfsExport { server: server.to_owned(), path, read_only, create },

@@ -342,6 +342,9 @@ pub struct MountedVolume {
     /// Absent: no limit.
     #[prost(uint64, optional, tag = "4")]
     pub size_bytes: ::core::option::Option<u64>,
+    /// The user to whom the node gives all files: `user`, `uid`, `user:group` or `uid:gid`. Absent: they keep their owners.
+    #[prost(string, optional, tag = "11")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A directory of an NFS server.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3335,6 +3338,39 @@ pub struct ExecSettings {
     /// An absolute path.
     #[prost(string, optional, tag = "3")]
     pub working_dir: ::core::option::Option<::prost::alloc::string::String>,
+    /// An operation that the agent performs instead of the command, so that the image needs no programs for it. Older servers
+    /// and agents ignore it, so the command must have the same effect.
+    #[prost(message, optional, tag = "4")]
+    pub file_operation: ::core::option::Option<FileOperation>,
+}
+/// Paths are resolved inside the container. The exit code is 0 for success, and 2 for a failure.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FileOperation {
+    #[prost(oneof = "file_operation::Operation", tags = "1, 2, 3")]
+    pub operation: ::core::option::Option<file_operation::Operation>,
+}
+/// Nested message and enum types in `FileOperation`.
+pub mod file_operation {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Pack {
+        #[prost(string, tag = "1")]
+        pub directory: ::prost::alloc::string::String,
+        /// An entry of the directory, or `.` for its content.
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Operation {
+        /// Exits with 1 unless this path is a directory.
+        #[prost(string, tag = "1")]
+        TestDirectory(::prost::alloc::string::String),
+        /// Writes a tar archive to `stdout`.
+        #[prost(message, tag = "2")]
+        Pack(Pack),
+        /// Unpacks the tar archive from `stdin` in this directory.
+        #[prost(string, tag = "3")]
+        Unpack(::prost::alloc::string::String),
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecStart {

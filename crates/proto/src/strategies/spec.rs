@@ -198,8 +198,9 @@ fn resources() -> impl Strategy<Value = Resources> {
 fn mount() -> impl Strategy<Value = Mount> {
     prop_oneof![
         (text(), size()).prop_map(|(target, size)| Mount::Tmpfs { target, size }),
-        (name(), text(), any::<bool>(), option::of(size()))
-            .prop_map(|(name, target, read_only, size)| Mount::Volume { name, target, read_only, size }),
+        (name(), text(), any::<bool>(), option::of(size()), option::of(text())).prop_map(
+            |(name, target, read_only, size, owner)| Mount::Volume { name, target, read_only, size, owner }
+        ),
         (text(), text(), any::<bool>()).prop_map(|(source, target, read_only)| Mount::HostPath {
             source,
             target,

@@ -31,8 +31,8 @@ pub(crate) fn template() -> ReplicaTemplate {
     let target = "/var/lib/data".to_owned();
     let (size, read_only) = (Some(Bytes(10 << 30)), true);
     template.main.mounts = vec![
-        Mount::Volume { name: name("db-data"), target, size, read_only },
-        Mount::Volume { name: name("wal"), target: "/wal".into(), size: None, read_only: false },
+        Mount::Volume { name: name("db-data"), target, size, read_only, owner: None },
+        Mount::Volume { name: name("wal"), target: "/wal".into(), size: None, read_only: false, owner: None },
     ];
     template
 }

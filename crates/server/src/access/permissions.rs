@@ -170,6 +170,12 @@ impl AuditedRequest for v1::ExecInput {
         if let Some(v1::exec_input::Input::Connect(connect)) = &self.input {
             about.push(format!("port {}", connect.port));
         }
+        // Agents perform the operation instead of the program.
+        if let Some(v1::exec_input::Input::StartWith(with)) = &self.input
+            && with.settings.as_ref().is_some_and(|settings| settings.file_operation.is_some())
+        {
+            about.push("cp".to_owned());
+        }
         about
     }
 }

@@ -1,4 +1,4 @@
-//! The archives in which `wharf cp` transfers files: written to the `tar` in a container, and read from it.
+//! The archives in which `wharf cp` transfers files: written to a container, and read from it.
 
 use std::{
     io::{Read, Write},
