@@ -13,8 +13,9 @@
 //! ends changes only elements of these sets. Packets of the host itself do not pass the hook forward, so its probes
 //! always reach sandboxes.
 //!
-//! `leaving` comes before the translation of virtual addresses, so that a refusal has the address that the caller
-//! knows. With br_netfilter, the kernel would not translate the address of a reset that `arriving` sends.
+//! A refusal must come from the address that the caller knows. With br_netfilter, the kernel sends resets directly to
+//! the port of the bridge, without translating them. So `refused` first restores the destination of a translated
+//! packet. `leaving` comes before the translation, and so needs virtual addresses in `guarded`.
 //!
 //! New sandboxes are in the set `undecided` until policies mention them: packets to them are dropped. The set is
 //! checked first. A packet that passes while a transaction moves an address from there to `guarded` therefore finds one
@@ -75,6 +76,8 @@ pub(super) fn static_rules(names: &Names, version: IpVersion) -> Table<'_> {
     for from in [from_bridge(names, version), from_tunnel(names, version)] {
         table.rule(REFUSED, from.source_not_in(KNOWN).drop());
     }
+    let translated = Rule::of(version).protocol(Protocol::Tcp).destination_translated(Want::Is);
+    table.rule(REFUSED, translated.restore_tcp_destination());
     table.rule(REFUSED, Rule::of(version).protocol(Protocol::Tcp).reject_with_reset());
     table.rule(REFUSED, Rule::of(version).reject_as_unreachable());
 

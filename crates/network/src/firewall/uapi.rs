@@ -84,10 +84,12 @@ pub(super) mod attr {
     pub(crate) const PAYLOAD_SREG: u16 = 5;
     pub(crate) const PAYLOAD_CSUM_TYPE: u16 = 6;
     pub(crate) const PAYLOAD_CSUM_OFFSET: u16 = 7;
+    pub(crate) const PAYLOAD_CSUM_FLAGS: u16 = 8;
     pub(crate) const META_DREG: u16 = 1;
     pub(crate) const META_KEY: u16 = 2;
     pub(crate) const CT_DREG: u16 = 1;
     pub(crate) const CT_KEY: u16 = 2;
+    pub(crate) const CT_DIRECTION: u16 = 3;
     pub(crate) const REJECT_TYPE: u16 = 1;
     pub(crate) const REJECT_ICMP_CODE: u16 = 2;
     pub(crate) const NAT_TYPE: u16 = 1;

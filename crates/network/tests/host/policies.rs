@@ -156,6 +156,27 @@ fn only_allowed_sandboxes_connect_and_only_to_allowed_ports() {
 }
 
 #[test]
+fn sandboxes_are_refused_at_once_at_published_ports_of_their_host() {
+    with_and_without_bridge_netfilter(|test_host| {
+        answer_all();
+        let network = test_host.open();
+        let sandboxes = test_host.sandboxes_with_servers(&network, 3);
+        let [db, friend, stranger] = &sandboxes[..] else { unreachable!() };
+        let both = [Protocol::Tcp, Protocol::Udp].map(|protocol| published(protocol, &sandboxes[..1]));
+        network.publish(&both, &[]).unwrap();
+        let held = enter(&stranger.netns, || connect((HOST, OUTER))).unwrap().0;
+        network
+            .restrict(&guard(&[db], vec![rule(friends(), None)], &[friend], &[db, friend, stranger]))
+            .unwrap();
+        assert_eq!(end_of(&held), ErrorKind::ConnectionReset);
+        for address in [IpAddr::from(HOST), GATEWAY.into(), HOST_IPV6.into()] {
+            let seen = [friend, stranger].map(|caller| enter(&caller.netns, || attempt_at(address, OUTER)));
+            assert_eq!(seen, [OPEN, CLOSED], "{address}");
+        }
+    });
+}
+
+#[test]
 fn callers_on_other_hosts_and_outside_are_checked() {
     with_test_host(|test_host| {
         answer_all();

@@ -8,6 +8,8 @@ use crate::{
     ip::IpVersion,
 };
 
+const INTERNET_CHECKSUM: u32 = 1;
+
 impl Rule {
     /// `numgen inc mod count map @turns`: takes the next backend from an anonymous map of this batch, round-robin.
     pub(crate) fn next_backend(self, count: u32, map: &str, map_id: u32) -> Rule {
@@ -92,15 +94,56 @@ impl Rule {
 
     /// `udp dport set port`
     pub(crate) fn set_destination_port(self, port: u16) -> Rule {
-        const INTERNET_CHECKSUM: u32 = 1;
         const UDP_CHECKSUM_OFFSET: u32 = 6;
-        self.load(&port.to_be_bytes()).expression("payload", |payload| {
+        self.load(&port.to_be_bytes()).store_destination_port(UDP_CHECKSUM_OFFSET)
+    }
+
+    /// `ip daddr set ct original ip daddr tcp dport set ct original proto-dst`: undoes the translation of a TCP packet.
+    pub(crate) fn restore_tcp_destination(self) -> Rule {
+        const TCP_CHECKSUM_OFFSET: u32 = 16;
+        const IPV4_CHECKSUM_OFFSET: u32 = 10;
+        const IN_PSEUDO_HEADER: u32 = 1;
+        // `NFT_CT_PROTO_DST`, `NFT_CT_DST_IP` and `NFT_CT_DST_IP6`.
+        const PORT: u32 = 12;
+        let version = self.version;
+        let address = match version {
+            IpVersion::V4 => 20,
+            IpVersion::V6 => 22,
+        };
+        let (offset, length) = End::Destination.position(version);
+        let rule = self.load_original(address).expression("payload", |payload| {
+            payload.be32(attr::PAYLOAD_SREG, reg::REG_1);
+            payload.be32(attr::PAYLOAD_BASE, NETWORK_HEADER);
+            payload.be32(attr::PAYLOAD_OFFSET, offset);
+            payload.be32(attr::PAYLOAD_LEN, length);
+            payload.be32(attr::PAYLOAD_CSUM_FLAGS, IN_PSEUDO_HEADER);
+            if version == IpVersion::V4 {
+                payload.be32(attr::PAYLOAD_CSUM_TYPE, INTERNET_CHECKSUM);
+                payload.be32(attr::PAYLOAD_CSUM_OFFSET, IPV4_CHECKSUM_OFFSET);
+            }
+        });
+        rule.load_original(PORT).store_destination_port(TCP_CHECKSUM_OFFSET)
+    }
+
+    /// Loads a property that the first packet of the connection had before any translation into register 1.
+    fn load_original(self, key: u32) -> Rule {
+        const ORIGINAL: u8 = 0;
+        self.expression("ct", |ct| {
+            ct.be32(attr::CT_KEY, key);
+            ct.be32(attr::CT_DREG, reg::REG_1);
+            ct.u8(attr::CT_DIRECTION, ORIGINAL);
+        })
+    }
+
+    /// Writes register 1 to the destination port, and corrects the checksum at this offset of the transport header.
+    fn store_destination_port(self, checksum_offset: u32) -> Rule {
+        self.expression("payload", |payload| {
             payload.be32(attr::PAYLOAD_SREG, reg::REG_1);
             payload.be32(attr::PAYLOAD_BASE, TRANSPORT_HEADER);
             payload.be32(attr::PAYLOAD_OFFSET, 2);
             payload.be32(attr::PAYLOAD_LEN, 2);
             payload.be32(attr::PAYLOAD_CSUM_TYPE, INTERNET_CHECKSUM);
-            payload.be32(attr::PAYLOAD_CSUM_OFFSET, UDP_CHECKSUM_OFFSET);
+            payload.be32(attr::PAYLOAD_CSUM_OFFSET, checksum_offset);
         })
     }
 
