@@ -21,17 +21,18 @@ use crate::{
     tcp::{read_message, write_message},
 };
 
-/// The time for an answer, after which another upstream or transport is tried.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for opening a connection, after which UDP has to suffice. Some firewalls drop DNS over TCP.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends the query to `server` and returns the answer, which is truncated only if the server does not answer over TCP.
-pub async fn ask(server: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
-    if query.transport == Transport::Tcp
+/// The caller limits the time.
+pub async fn ask(server: SocketAddr, query: &Query, transport: Transport) -> io::Result<Vec<u8>> {
+    if transport == Transport::Tcp
         && let Ok(answer) = ask_over_tcp(server, query).await
     {
         return Ok(answer);
     }
-    let (answer, is_truncated) = timeout(TIMEOUT, ask_over_udp(server, query)).await??;
+    let (answer, is_truncated) = ask_over_udp(server, query).await?;
     if !is_truncated {
         return Ok(answer);
     }
@@ -67,11 +68,7 @@ async fn ask_over_udp(server: SocketAddr, query: &Query) -> io::Result<(Vec<u8>,
 }
 
 async fn ask_over_tcp(server: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
-    timeout(TIMEOUT, exchange_over_tcp(server, query)).await?
-}
-
-async fn exchange_over_tcp(server: SocketAddr, query: &Query) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(server).await?;
+    let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(server)).await??;
     let id = random_id()?;
     write_message(&mut stream, &query.for_upstream(id)).await?;
     let answer = read_message(&mut stream, usize::from(u16::MAX)).await?;

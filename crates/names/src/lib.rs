@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `SERVICE.NAMESPACE.wharf.internal` | A: the virtual address, or those of all ready replicas |
 //! | `SLOT.SERVICE.NAMESPACE.wharf.internal` | A: the ready replicas of one slot |
+//! | `SERVICE-SLOT.NAMESPACE.wharf.internal` | the same, by the host name of these replicas |
 //! | `_PORT._tcp.SERVICE.NAMESPACE.wharf.internal`, or `_udp` | SRV: one for each slot with a ready replica |
 //! | an address of a service or replica in `in-addr.arpa` or `ip6.arpa` | PTR |
 //!
@@ -14,10 +15,18 @@
 
 mod core;
 mod exchange;
+mod failover;
 mod forward;
+mod queue;
 mod server;
 mod tcp;
 mod upstreams;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use core::zone::{ServicePort, ServiceRecords, Zone};
 pub use server::{Server, Sockets, serve};
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -10,6 +10,7 @@ use std::{
 };
 
 use error_chain::chain;
+use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 use tokio::{
     net::{TcpListener, UdpSocket},
     sync::watch,
@@ -26,6 +27,8 @@ use crate::{
 pub const MAX_QUERY_LEN: usize = 4096;
 /// The pause after an error of a socket, so that a persistent error does not cause a busy loop.
 pub const ERROR_PAUSE: Duration = Duration::from_millis(100);
+/// The buffer for queries that are not read yet. The kernel's default holds only 256, and drops the rest of a burst.
+const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
 
 /// The sockets of a resolver. Queries wait in them until [`serve`] is called.
 #[derive(Debug)]
@@ -99,6 +102,9 @@ pub fn serve(
     let SocketAddr::V4(address) = udp.local_addr()? else {
         return Err(io::Error::other("the resolver needs an IPv4 address"));
     };
+    // Only privileged processes may exceed `net.core.rmem_max`.
+    set_socket_recv_buffer_size_force(&udp, RECEIVE_BUFFER_BYTES)
+        .or_else(|_| set_socket_recv_buffer_size(&udp, RECEIVE_BUFFER_BYTES))?;
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
     let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);

@@ -10,8 +10,9 @@ use std::{
 
 use error_chain::chain;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    sync::mpsc,
     task::{Id, JoinSet},
     time::timeout,
 };
@@ -22,9 +23,11 @@ use crate::{
 };
 
 /// The limit of open connections. Further ones wait until one is closed.
-const MAX_CONNECTIONS: usize = 128;
+const MAX_CONNECTIONS: usize = 1024;
 /// The per-client limit, so that one replica cannot use all connections.
-const MAX_CONNECTIONS_PER_CLIENT: usize = 16;
+const MAX_CONNECTIONS_PER_CLIENT: usize = 128;
+/// The unanswered queries of one connection. Further ones are read later.
+const MAX_PIPELINED: usize = 16;
 /// The time for one whole query to arrive, and for the client to accept the reply.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -54,21 +57,36 @@ pub async fn serve(listener: TcpListener, resolver: Arc<Resolver>) {
     }
 }
 
-/// Answers the queries of one connection in their order, until it is closed or idle.
+/// Answers the queries of one connection until it is closed or idle. A slow answer does not delay later ones (RFC 7766,
+/// section 6.2.1.1).
 async fn serve_connection(mut stream: TcpStream, client: Ipv4Addr, resolver: Arc<Resolver>) {
-    while let Ok(Ok(message)) = timeout(IDLE_TIMEOUT, read_message(&mut stream, MAX_QUERY_LEN)).await {
-        let reply = match resolver.decide(client, &message, Transport::Tcp) {
-            Decision::Reply(reply) => reply,
-            Decision::Forward(query) => resolver.forward(client, &query).await,
-            Decision::Ignore => return,
-        };
-        if !matches!(timeout(IDLE_TIMEOUT, write_message(&mut stream, &reply)).await, Ok(Ok(()))) {
-            return;
+    let (mut reader, mut writer) = stream.split();
+    let (replies, mut finished) = mpsc::channel(MAX_PIPELINED);
+    let read = async move {
+        while let Ok(Ok(message)) = timeout(IDLE_TIMEOUT, read_message(&mut reader, MAX_QUERY_LEN)).await {
+            let Ok(reply_to) = replies.clone().reserve_owned().await else { return };
+            match resolver.decide(client, &message, Transport::Tcp) {
+                Decision::Reply(reply) => drop(reply_to.send(reply)),
+                Decision::Forward(query) => {
+                    let resolver = Arc::clone(&resolver);
+                    // The task outlives a closed connection, because other clients may share its answer.
+                    tokio::spawn(async move { drop(reply_to.send(resolver.forward(client, &query).await)) });
+                }
+                Decision::Ignore => return,
+            }
         }
-    }
+    };
+    let write = async move {
+        while let Some(reply) = finished.recv().await {
+            if !matches!(timeout(IDLE_TIMEOUT, write_message(&mut writer, &reply)).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    };
+    tokio::join!(read, write);
 }
 
-pub async fn read_message(stream: &mut TcpStream, max_len: usize) -> io::Result<Vec<u8>> {
+pub async fn read_message(stream: &mut (impl AsyncRead + Unpin), max_len: usize) -> io::Result<Vec<u8>> {
     let len = usize::from(stream.read_u16().await?);
     if len > max_len {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the DNS message is too long"));
@@ -79,7 +97,7 @@ pub async fn read_message(stream: &mut TcpStream, max_len: usize) -> io::Result<
 }
 
 /// Sends length and message together, because some clients expect both in one packet.
-pub async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+pub async fn write_message(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let len = u16::try_from(message.len()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     stream.write_all(&[&len.to_be_bytes(), message].concat()).await
 }

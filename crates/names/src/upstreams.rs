@@ -5,14 +5,14 @@ use std::{
     net::{SocketAddr, SocketAddrV4},
     os::unix::fs::MetadataExt,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant, SystemTime},
 };
 
 use error_chain::chain;
 use nix::net::if_::if_nametoindex;
 
-use crate::core::resolv_conf::name_servers;
+use crate::{core::resolv_conf::ResolvConf, lock};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,11 +24,11 @@ pub struct Upstreams {
     current: Mutex<Current>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Current {
     checked_at: Option<Instant>,
     version: Option<Version>,
-    servers: Arc<[SocketAddr]>,
+    conf: Arc<ResolvConf>,
 }
 
 /// Detects changes of the file by modification time, size and inode, because a new file can have an old time.
@@ -36,14 +36,15 @@ type Version = (SystemTime, u64, u64);
 
 impl Upstreams {
     pub fn new(own: SocketAddrV4, path: PathBuf) -> Upstreams {
-        Upstreams { path, own: own.into(), current: Mutex::default() }
+        let (own, conf) = (own.into(), read("", own.into()));
+        Upstreams { path, own, current: Mutex::new(Current { checked_at: None, version: None, conf }) }
     }
 
     /// Returns the current resolvers, and looks for changes of the file at most once a second.
     ///
     /// Reading blocks, but only briefly: the file is small, and the kernel has it in memory.
-    pub fn get(&self) -> Arc<[SocketAddr]> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn get(&self) -> Arc<ResolvConf> {
+        let mut current = lock(&self.current);
         if current.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= CHECK_INTERVAL) {
             let is_first = current.checked_at.replace(Instant::now()).is_none();
             // The previous resolvers stay after an error, because programs may replace the file in two steps.
@@ -54,19 +55,23 @@ impl Upstreams {
                 tracing::warn!(%path, error = chain(&error), "cannot read the host's DNS resolvers");
             }
         }
-        Arc::clone(&current.servers)
+        Arc::clone(&current.conf)
     }
 
     fn refresh(&self, current: &mut Current) -> io::Result<()> {
         let metadata = fs::metadata(&self.path)?;
         let version = (metadata.modified()?, metadata.len(), metadata.ino());
         if current.version != Some(version) {
-            let text = String::from_utf8_lossy(&fs::read(&self.path)?).into_owned();
-            let servers = name_servers(&text, |link| if_nametoindex(link).ok());
-            current.servers = servers.into_iter().filter(|server| *server != self.own).collect();
+            current.conf = read(&String::from_utf8_lossy(&fs::read(&self.path)?), self.own);
             current.version = Some(version);
-            tracing::debug!(servers = ?current.servers, "DNS resolvers of the host");
+            tracing::debug!(conf = ?current.conf, "DNS resolvers of the host");
         }
         Ok(())
     }
+}
+
+fn read(text: &str, own: SocketAddr) -> Arc<ResolvConf> {
+    let mut conf = ResolvConf::parse(text, |link| if_nametoindex(link).ok());
+    conf.servers.retain(|server| *server != own);
+    Arc::new(conf)
 }

@@ -3,10 +3,10 @@
 #![allow(clippy::unwrap_used)] // Clippy exempts tests, but not the functions around them.
 
 mod client;
+mod forwarding;
 mod upstream;
 
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -24,8 +24,9 @@ async fn services_are_answered_from_the_current_zone() {
     let reply = resolver.udp("web").await;
     assert_eq!((reply.id, reply.code, reply.addresses.len()), (1, RCODE::NoError, 3));
     resolver.zone.send_replace(Arc::new(Zone::default()));
-    assert_eq!(resolver.udp("web").await.code, RCODE::NameError);
+    assert_eq!(resolver.udp("web.wharf.internal").await.code, RCODE::NameError);
     assert_eq!(upstream.queries(), Vec::<String>::new());
+    assert_eq!(resolver.udp("web").await.last_bytes(), [1], "the name is that of a host now");
 }
 
 #[tokio::test]
@@ -85,22 +86,6 @@ async fn truncated_upstream_answers_are_fetched_over_tcp() {
 }
 
 #[tokio::test]
-async fn other_upstreams_replace_silent_and_failing_ones() {
-    for bad in
-        [Behavior::Silent, Behavior::Fail, Behavior::WrongId, Behavior::WrongQuestion, Behavior::OtherPort]
-    {
-        let (bad_upstream, good) = (Upstream::start(bad).await, Upstream::start(Behavior::Answer).await);
-        let resolver = Resolver::start(&[&bad_upstream, &good]);
-        let reply = resolver.udp("example.com").await;
-        assert_eq!((reply.code, reply.last_bytes()), (RCODE::NoError, vec![1]), "{bad:?}");
-        assert_eq!(bad_upstream.queries(), ["udp example.com"], "{bad:?}");
-        // The upstream that answered is preferred.
-        assert_eq!(resolver.udp("example.org").await.last_bytes(), [1]);
-        assert_eq!(bad_upstream.queries().len(), 1, "{bad:?}");
-    }
-}
-
-#[tokio::test]
 async fn a_failure_of_all_upstreams_is_reported_without_a_retry() {
     let upstream = Upstream::start(Behavior::Fail).await;
     let resolver = Resolver::start(&[&upstream]);
@@ -121,8 +106,6 @@ async fn clients_get_an_error_without_reachable_upstreams() {
 #[tokio::test]
 async fn the_resolver_does_not_forward_to_itself() {
     let resolver = Resolver::start(&[]);
-    let own = format!("nameserver 127.0.0.1#{}\n", resolver.server.address().port());
-    std::fs::write(resolver.resolv_conf.path(), own).unwrap();
     let started = Instant::now();
     assert_eq!(resolver.udp("example.com").await.code, RCODE::ServerFailure);
     assert!(started.elapsed() < Duration::from_secs(1), "a loop ends only after a timeout");
@@ -146,38 +129,6 @@ async fn changes_of_the_upstreams_are_noticed() {
 }
 
 #[tokio::test]
-async fn identical_queries_share_one_and_others_are_limited() {
-    let upstream = Upstream::start(Behavior::Hold).await;
-    let resolver = Resolver::start(&[&upstream]);
-    // The limit is 32 waiting queries of one client, and 256 of all.
-    let mut clients = Vec::new();
-    for number in 2..10 {
-        let address = [127, 0, 0, number];
-        let client = Client::at(resolver.server.address(), address).await;
-        for id in 0..32 {
-            client.send(id, "example.com").await;
-        }
-        let another = Client::at(resolver.server.address(), address).await;
-        another.send(1, "example.com").await;
-        assert_eq!(another.receive().await.code, RCODE::ServerFailure);
-        clients.push(client);
-    }
-    assert_eq!(resolver.udp("example.com").await.code, RCODE::ServerFailure);
-    upstream.release();
-    for client in clients {
-        let mut ids = BTreeSet::new();
-        for _ in 0..32 {
-            let reply = client.receive().await;
-            assert_eq!(reply.code, RCODE::NoError);
-            ids.insert(reply.id);
-        }
-        assert_eq!(ids, (0..32).collect());
-    }
-    let queries = upstream.queries();
-    assert!(queries.len() <= 2, "one query, and at most one retry: {}", queries.len());
-}
-
-#[tokio::test]
 async fn the_address_is_free_after_a_stop() {
     let resolver = Resolver::start(&[]);
     let mut open = resolver.tcp().await;
@@ -195,7 +146,7 @@ async fn the_address_is_free_after_a_stop() {
 async fn one_client_has_a_limited_number_of_connections() {
     let resolver = Resolver::start(&[]);
     let mut streams = Vec::new();
-    for id in 0..16 {
+    for id in 0..128 {
         let mut stream = resolver.tcp().await;
         ask_over_tcp(&mut stream, id, "web").await;
         streams.push(stream);
@@ -208,14 +159,14 @@ async fn one_client_has_a_limited_number_of_connections() {
     assert!(is_closed(resolver.tcp().await).await);
     // Idle connections make room after a while.
     assert!(is_closed(streams.remove(0)).await);
-    ask_over_tcp(&mut resolver.tcp().await, 17, "web").await;
+    ask_over_tcp(&mut resolver.tcp().await, 129, "web").await;
 }
 
 #[tokio::test]
 async fn queries_wait_in_kept_sockets_for_the_next_resolver() {
     let sockets = bind();
     let kept = Sockets { udp: sockets.udp.try_clone().unwrap(), tcp: sockets.tcp.try_clone().unwrap() };
-    let Resolver { server, zone, resolv_conf } = Resolver::start_on(sockets, &[]);
+    let Resolver { server, zone, resolv_conf } = Resolver::start_on(sockets, &[], "");
     let address = server.address();
     server.stop().await;
     let client = Client::at(address, [127, 0, 0, 1]).await;

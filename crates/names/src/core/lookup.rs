@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use model::{Protocol, ipv4_address};
+use model::{Name, Protocol, ipv4_address};
 
 use super::zone::{Owner, Service, ServicePort, Zone};
 
@@ -28,8 +28,7 @@ pub enum Subject<'z> {
 /// Finds the subject of a name. `labels` are in lower case; `namespace` is that of the caller.
 ///
 /// Names of services are recognized in the domain of the cluster and as short names, because musl, Go and Java do not
-/// always apply search domains. A short name belongs to the cluster only if the service exists. Other names of one
-/// label do not exist: they are never forwarded.
+/// always apply search domains. A short name belongs to the cluster only if the service exists.
 pub fn find<'z>(zone: &'z Zone, namespace: &str, labels: &[&str]) -> Subject<'z> {
     if let Some(address) = reverse_address(labels) {
         return zone.owner(address).map_or(Subject::Foreign, Subject::Address);
@@ -46,21 +45,35 @@ pub fn find<'z>(zone: &'z Zone, namespace: &str, labels: &[&str]) -> Subject<'z>
     match relative {
         [] if is_in_domain => Subject::Domain,
         [name] if is_in_domain && zone.has_namespace(name) => Subject::Empty,
-        _ if is_in_domain || labels.len() == 1 => Subject::Missing,
+        _ if is_in_domain => Subject::Missing,
         _ => Subject::Foreign,
     }
 }
 
-/// Finds `SERVICE`, `SERVICE.NAMESPACE`, `SLOT.SERVICE` or `SLOT.SERVICE.NAMESPACE`.
+/// Finds `SERVICE`, `SLOT.SERVICE` or `SERVICE-SLOT`, each with an optional `.NAMESPACE`.
 fn find_host<'z>(zone: &'z Zone, namespace: &str, host: &[&str]) -> Option<(Service<'z>, Option<u32>)> {
     let in_slot = |slot: &str, service: Option<Service<'z>>| Some((service?, Some(slot_number(slot)?)));
     match host {
-        [service] => Some((zone.service(namespace, service)?, None)),
-        [first, second] => in_slot(first, zone.service(namespace, second))
-            .or_else(|| Some((zone.service(second, first)?, None))),
+        [label] => find_label(zone, namespace, label),
+        [first, second] => {
+            in_slot(first, zone.service(namespace, second)).or_else(|| find_label(zone, second, first))
+        }
         [slot, service, namespace] => in_slot(slot, zone.service(namespace, service)),
         _ => None,
     }
+}
+
+/// Finds the service with this name, or else the slot whose replica has this host name.
+fn find_label<'z>(zone: &'z Zone, namespace: &str, label: &str) -> Option<(Service<'z>, Option<u32>)> {
+    if let Some(service) = zone.service(namespace, label) {
+        return Some((service, None));
+    }
+    let (name, slot) = label.rsplit_once('-')?;
+    let slot = slot_number(slot)?;
+    // A host name of the maximum length can contain only the beginning of the service's name.
+    let is_meant = |service: &Service<'_>| service.name.as_str() == name || label.len() == Name::MAX_LEN;
+    let mut services = zone.services_starting_with(namespace, name).take_while(is_meant);
+    Some((services.find(|service| service.records.has_slot(slot))?, Some(slot)))
 }
 
 /// The prefix of a name of SRV records (RFC 2782).

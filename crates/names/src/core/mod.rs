@@ -15,7 +15,8 @@ mod tests;
 
 use std::net::Ipv4Addr;
 
-use message::{CLASS_ANY, CLASS_IN, Malformed, Message, OPCODE, RESPONSE, TYPE_AXFR, TYPE_IXFR};
+use lookup::Subject;
+use message::{CLASS_ANY, CLASS_IN, Malformed, Message, OPCODE, RCODE, RESPONSE, TYPE_AXFR, TYPE_IXFR};
 use reply::{Code, Query};
 use zone::Zone;
 
@@ -75,5 +76,25 @@ fn answer(zone: &Zone, caller: Ipv4Addr, query: Query, random: usize) -> Decisio
     match records::answer(&subject, &query.question, random) {
         Some(answer) => Decision::Reply(query.answer(answer)),
         None => Decision::Forward(query),
+    }
+}
+
+/// Returns the reply to a forwarded query. `outcome` is the answer of an upstream with its age in seconds, if one came.
+///
+/// A name of one label that the upstreams do not resolve is most likely that of a service which does not exist yet. It
+/// gets the negative answer of the cluster, which clients keep for a second only. Upstreams allow hours, or report a
+/// failure, as systemd-resolved does for such names.
+pub fn conclude(query: &Query, outcome: Option<(&[u8], u32)>) -> Vec<u8> {
+    let exists =
+        outcome.and_then(|(answer, _)| message::read_u16(answer, 2)).is_some_and(|flags| flags & RCODE == 0);
+    if query.question.labels.len() == 1
+        && !exists
+        && let Some(missing) = records::answer(&Subject::Missing, &query.question, 0)
+    {
+        return query.answer(missing);
+    }
+    match outcome {
+        Some((answer, age_s)) => query.forwarded_answer(answer, age_s),
+        None => query.reject(Code::ServerFailure),
     }
 }

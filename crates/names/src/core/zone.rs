@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
+    ops::Bound,
     sync::Arc,
 };
 
@@ -108,6 +109,20 @@ impl Zone {
         let (namespace, services) = self.namespaces.get_key_value(namespace)?;
         let (name, records) = services.get_key_value(name)?;
         Some(Service { namespace, name, records })
+    }
+
+    /// Iterates over the services of a namespace whose names start with `prefix`, in the order of their names.
+    pub fn services_starting_with<'z>(
+        &'z self,
+        namespace: &str,
+        prefix: &str,
+    ) -> impl Iterator<Item = Service<'z>> {
+        let found = self.namespaces.get_key_value(namespace).into_iter();
+        let from_prefix = found.flat_map(move |(namespace, services)| {
+            let services = services.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            services.map(move |(name, records)| Service { namespace, name, records })
+        });
+        from_prefix.take_while(move |service| service.name.as_str().starts_with(prefix))
     }
 
     pub fn owner(&self, address: Ipv4Addr) -> Option<&Owner> {

@@ -39,11 +39,19 @@ pub fn bind() -> Sockets {
 impl Resolver {
     /// Starts a resolver for these upstreams.
     pub fn start(upstreams: &[&Upstream]) -> Resolver {
-        Resolver::start_on(bind(), upstreams)
+        Resolver::with_options(upstreams, "")
     }
 
-    pub fn start_on(sockets: Sockets, upstreams: &[&Upstream]) -> Resolver {
-        let lines: String = upstreams.iter().map(|upstream| upstream.line()).collect();
+    /// Starts a resolver whose `resolv.conf` has these options.
+    pub fn with_options(upstreams: &[&Upstream], options: &str) -> Resolver {
+        Resolver::start_on(bind(), upstreams, options)
+    }
+
+    pub fn start_on(sockets: Sockets, upstreams: &[&Upstream], options: &str) -> Resolver {
+        let mut lines: String = upstreams.iter().map(|upstream| upstream.line()).collect();
+        // The resolver skips its own address. Without any line, it would ask port 53 of this machine.
+        let own = sockets.udp.local_addr().unwrap().port();
+        lines += &format!("nameserver 127.0.0.1#{own}\noptions {options}\n");
         let mut resolv_conf = NamedTempFile::new().unwrap();
         resolv_conf.write_all(lines.as_bytes()).unwrap();
         let (zone, receiver) = watch::channel(Arc::new(zone(3)));
@@ -72,6 +80,7 @@ impl Client {
 
     pub async fn at(resolver: SocketAddrV4, address: [u8; 4]) -> Client {
         let socket = UdpSocket::bind((Ipv4Addr::from(address), 0)).await.unwrap();
+        rustix::net::sockopt::set_socket_recv_buffer_size(&socket, 1 << 20).unwrap();
         socket.connect(resolver).await.unwrap();
         Client(socket)
     }
@@ -135,9 +144,17 @@ fn query(id: u16, name: &str) -> Vec<u8> {
 }
 
 pub async fn ask_over_tcp(stream: &mut TcpStream, id: u16, name: &str) -> Reply {
+    send_over_tcp(stream, id, name).await;
+    receive_over_tcp(stream).await
+}
+
+pub async fn send_over_tcp(stream: &mut TcpStream, id: u16, name: &str) {
     let message = query(id, name);
     stream.write_u16(message.len() as u16).await.unwrap();
     stream.write_all(&message).await.unwrap();
+}
+
+pub async fn receive_over_tcp(stream: &mut TcpStream) -> Reply {
     let mut reply = vec![0; stream.read_u16().await.unwrap().into()];
     stream.read_exact(&mut reply).await.unwrap();
     Reply::parse(&reply)

@@ -1,8 +1,9 @@
-//! A name server with one of several faults.
+//! A name server that takes its time, with one of several faults.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex},
+    time::Duration,
 };
 
 use simple_dns::{
@@ -14,7 +15,11 @@ use tokio::{
     net::{TcpListener, UdpSocket},
     sync::watch,
     task::JoinSet,
+    time::sleep,
 };
+
+/// The time for an answer. A name such as `slow1200.example.com` states another one, in milliseconds.
+const LATENCY: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Behavior {
@@ -29,8 +34,10 @@ pub enum Behavior {
     WrongQuestion,
     /// Answers come from another port than the one that was asked.
     OtherPort,
-    /// No answer before [`Upstream::release`].
+    /// No answer before [`Upstream::release`] for names that start with `held`.
     Hold,
+    /// No answer to the first query.
+    LoseFirst,
 }
 
 pub struct Upstream {
@@ -80,37 +87,54 @@ async fn serve_udp(
     socket: UdpSocket,
     behavior: Behavior,
     queries: Arc<Mutex<Vec<String>>>,
-    mut released: watch::Receiver<bool>,
+    released: watch::Receiver<bool>,
 ) {
-    let other = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let mut buffer = [0; 1500];
+    // Like a real server, it has room for a burst.
+    rustix::net::sockopt::set_socket_recv_buffer_size(&socket, 1 << 20).unwrap();
+    let (socket, other) = (Arc::new(socket), Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap()));
+    let (mut buffer, mut answers) = ([0; 1500], JoinSet::new());
     loop {
         let (len, client): (usize, SocketAddr) = socket.recv_from(&mut buffer).await.unwrap();
-        queries.lock().unwrap().push(format!("udp {}", asked_name(&buffer[..len])));
-        let sender = match behavior {
+        let name = asked_name(&buffer[..len]);
+        queries.lock().unwrap().push(format!("udp {name}"));
+        let sender = Arc::clone(match behavior {
             Behavior::Silent => continue,
+            Behavior::LoseFirst if queries.lock().unwrap().len() == 1 => continue,
             Behavior::OtherPort => &other,
             _ => &socket,
-        };
-        if behavior == Behavior::Hold {
-            released.wait_for(|&is_released| is_released).await.unwrap();
-        }
-        // The client can have closed its port after a timeout.
-        let _ = sender.send_to(&answer(&buffer[..len], behavior, 30), client).await;
+        });
+        let (reply, mut released) = (answer(&buffer[..len], behavior, 30), released.clone());
+        answers.spawn(async move {
+            if behavior == Behavior::Hold && name.starts_with("held") {
+                released.wait_for(|&is_released| is_released).await.unwrap();
+            }
+            sleep(latency(&name)).await;
+            // The client can have closed its port after a timeout.
+            let _ = sender.send_to(&reply, client).await;
+        });
     }
 }
 
 async fn serve_tcp(listener: TcpListener, behavior: Behavior, queries: Arc<Mutex<Vec<String>>>) {
+    let mut answers = JoinSet::new();
     loop {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut query = vec![0; stream.read_u16().await.unwrap().into()];
         stream.read_exact(&mut query).await.unwrap();
         queries.lock().unwrap().push(format!("tcp {}", asked_name(&query)));
-        let mut reply = answer(&query, behavior, 100);
-        reply[2] &= !2;
-        stream.write_u16(reply.len() as u16).await.unwrap();
-        stream.write_all(&reply).await.unwrap();
+        answers.spawn(async move {
+            sleep(latency(&asked_name(&query))).await;
+            let mut reply = answer(&query, behavior, 100);
+            reply[2] &= !2;
+            stream.write_u16(reply.len() as u16).await.unwrap();
+            stream.write_all(&reply).await.unwrap();
+        });
     }
+}
+
+fn latency(name: &str) -> Duration {
+    let stated = name.strip_prefix("slow").and_then(|rest| rest.split('.').next()?.parse().ok());
+    stated.map_or(LATENCY, Duration::from_millis)
 }
 
 fn asked_name(query: &[u8]) -> String {

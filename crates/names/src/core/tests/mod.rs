@@ -13,7 +13,7 @@ use model::{Name, Protocol, ServiceKey};
 use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, Question, ResourceRecord, TYPE, rdata::RData};
 
 use super::{
-    Decision, Transport, decide,
+    Decision, Transport, conclude, decide,
     zone::{ServicePort, ServiceRecords, Zone},
 };
 
@@ -67,6 +67,8 @@ fn zone() -> Zone {
                 )
             },
         ),
+        (key("default", "dual-2"), service(Some([10, 8, 0, 7]), &[(1, &[[10, 7, 0, 1]])], &[])),
+        (key("default", &"n".repeat(63)), service(None, &[(7, &[[10, 5, 0, 1]])], &[])),
         (key("default", "many"), service(None, &[(1, &many)], &[])),
         (
             key("shop", "db"),

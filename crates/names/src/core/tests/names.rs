@@ -30,7 +30,7 @@ fn short_names_depend_on_the_caller() {
             ("web.shop A", "NoError web.shop=10.8.0.2 5s"),
             ("1.web A", "NoError 1.web=10.1.0.1 1s"),
             ("1.db.shop A", "NoError 1.db.shop=10.2.0.1 1s"),
-            ("db A", "NameError SOA() 1s"),
+            ("db A", "forward"),
             ("1.db A", "forward"),
         ],
     );
@@ -48,7 +48,7 @@ fn short_names_depend_on_the_caller() {
 }
 
 #[test]
-fn foreign_names_are_forwarded_unless_they_have_one_label() {
+fn foreign_names_are_forwarded() {
     check(
         UNKNOWN,
         &[
@@ -62,11 +62,51 @@ fn foreign_names_are_forwarded_unless_they_have_one_label() {
             ("example.com 65", "forward"),
             ("example.com ANY", "forward"),
             (". SOA", "forward"),
-            ("missing A", "NameError SOA() 1s"),
-            ("com SOA", "NameError SOA() 1s"),
-            ("internal A", "NameError SOA() 1s"),
+            ("nas A", "forward"),
+            ("com SOA", "forward"),
         ],
     );
+}
+
+#[test]
+fn names_of_one_label_are_missing_for_a_second_unless_an_upstream_knows_them() {
+    let concluded = |question: &str, code: Option<u8>| {
+        let mut answer = query(question);
+        let Decision::Forward(query) = decide(&zone(), UNKNOWN, &answer, Transport::Udp, 0) else { panic!() };
+        answer[2..4].copy_from_slice(&[0x81, 0x80 | code.unwrap_or_default()]);
+        describe(&Decision::Reply(conclude(&query, code.map(|_| (&answer[..], 0)))))
+    };
+    assert_eq!(concluded("nas A", Some(0)), "NoError");
+    for (code, of_others) in [(Some(3), "NameError"), (Some(5), "Refused"), (None, "ServerFailure")] {
+        assert_eq!(concluded("nas A", code), "NameError SOA() 1s");
+        assert_eq!(concluded("nas.example A", code), of_others);
+    }
+}
+
+#[test]
+fn host_names_of_replicas_lead_to_their_slots() {
+    let (whole, cut) = (format!("{}-7", "n".repeat(61)), format!("{}-7", "n".repeat(60)));
+    check(
+        UNKNOWN,
+        &[
+            ("web-1 A", "NoError web-1=10.1.0.1 1s"),
+            ("web-1.default.wharf.internal A", "NoError web-1.default.wharf.internal=10.1.0.1 1s"),
+            ("db-1.shop A", "NoError db-1.shop=10.2.0.1 1s"),
+            ("idle-1 A", "NoError idle-1=10.4.0.1 1s"),
+            ("dual-1 AAAA", "NoError dual-1=fd77:6861:7266::a06:1 1s"),
+            // A service has this name.
+            ("dual-2 A", "NoError dual-2=10.8.0.7 5s"),
+            ("dual-2-1 A", "NoError dual-2-1=10.7.0.1 1s"),
+            (&format!("{whole} A"), &format!("NoError {whole}=10.5.0.1 1s")),
+            (&format!("{cut} A"), "forward"),
+            ("we-1 A", "forward"),
+            ("web-01 A", "forward"),
+            ("web-2 A", "forward"),
+            ("db-1 A", "forward"),
+            ("web-2.default.wharf.internal A", "NameError SOA(wharf.internal) 1s"),
+        ],
+    );
+    check(SHOP, &[("db-1 A", "NoError db-1=10.2.0.1 1s")]);
 }
 
 #[test]

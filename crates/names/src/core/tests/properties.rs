@@ -17,7 +17,7 @@ fn check_any(message: &[u8], transport: Transport, random: usize) {
     let limit = if transport == Transport::Udp { 1232 } else { 65535 };
     let reply = match decide(&zone(), SHOP, message, transport, random) {
         Decision::Ignore => return,
-        Decision::Forward(query) => query.reject(reply::Code::ServerFailure),
+        Decision::Forward(query) => conclude(&query, None),
         Decision::Reply(reply) => reply,
     };
     assert!(reply.len() <= limit);
@@ -49,7 +49,7 @@ proptest! {
     #[test]
     fn any_question_gets_a_valid_reply(
         labels in prop::collection::vec(
-            prop_oneof!["web|db|many|shop|default|wharf|internal|_http|_pg|_tcp|1|2|arpa|in-addr", "[ -~]{1,63}"],
+            prop_oneof!["web|web-1|db-|db|many|shop|default|wharf|internal|_http|_pg|_tcp|1|2|arpa|in-addr", "[ -~]{1,63}"],
             0..6,
         ),
         in_domain: bool,
