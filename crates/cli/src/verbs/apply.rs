@@ -1,5 +1,6 @@
 //! `wharf apply`: prints the planned changes, and applies the manifests.
 
+mod hidden_domains;
 mod plan;
 
 use std::fmt::Display;

@@ -7,7 +7,7 @@ use proto::{
 };
 use serde_json::Value as Json;
 
-use super::{NETWORK_POLICIES, VALUE_SETS, target, unsupported, warn_of};
+use super::{NETWORK_POLICIES, VALUE_SETS, hidden_domains, target, unsupported, warn_of};
 use crate::{
     exit::Failure,
     host::ports,
@@ -113,6 +113,13 @@ impl Plan {
                 warn_of(&result.value_warnings);
             }
         }
+        let created = self.0.iter().filter_map(|planned| match planned {
+            Planned::Service(declared, result) if result.outcome() == Outcome::Created => Some(&declared.key),
+            Planned::Service(..) | Planned::Namespace(..) | Planned::ValueSet(..) | Planned::Affected(_) => {
+                None
+            }
+        });
+        warn_of(&hidden_domains::warnings(created));
         Ok(())
     }
 
