@@ -240,8 +240,8 @@ impl<C: Codec> Manager<C> {
             true => service.virtual_address,
             false => self.directory.unstored_addresses.assign(&service.key),
         };
-        let ServiceSpec { session_affinity, dual_stack, .. } = service.spec;
-        ListedService { virtual_address, ports, allow_from, session_affinity, dual_stack }
+        let ServiceSpec { session_affinity, dual_stack, prefer_local, .. } = service.spec;
+        ListedService { virtual_address, ports, allow_from, session_affinity, dual_stack, prefer_local }
     }
 
     /// Returns the rules about callers of a service, with the ports of all revisions that run.

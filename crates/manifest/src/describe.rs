@@ -282,4 +282,11 @@ fn settings() -> Fields<ServiceSpec> {
             BOOLEAN,
             lens!(dual_stack),
         )
+        .field(
+            "preferLocal",
+            "Whether a node with ready replicas sends connections to those only. They then see the addresses of clients at \
+             published ports. Other nodes use all ready replicas. A change replaces no replica.",
+            BOOLEAN,
+            lens!(prefer_local),
+        )
 }

@@ -134,6 +134,8 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Service", "minReadySeconds", "write `update: { minReady: 10s }`"),
     ("Service", "progressDeadlineSeconds", "write `update: { progressDeadline: 10m }`"),
     ("Service", "sessionAffinityConfig", "remove it: a client keeps its replica while that is ready"),
+    ("Service", "externalTrafficPolicy", "write `preferLocal: true` instead of `Local`, or remove it"),
+    ("Service", "internalTrafficPolicy", "write `preferLocal: true` instead of `Local`, or remove it"),
     ("Service", "ipFamilies", "write `dualStack: true` for IPv6 in addition to IPv4"),
     ("Service", "ipFamilyPolicy", "write `dualStack: true` for IPv6 in addition to IPv4"),
     ("Service", "revisionHistoryLimit", "remove it: the last 10 revisions are kept"),

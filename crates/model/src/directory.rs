@@ -97,6 +97,8 @@ pub struct ListedService {
     pub session_affinity: SessionAffinity,
     /// Whether the service also has the IPv6 form of its virtual address, and AAAA records.
     pub dual_stack: bool,
+    /// Whether nodes with ready replicas of the service send connections to those only.
+    pub prefer_local: bool,
 }
 
 /// The services of a cluster, as the agents know them.

@@ -78,6 +78,8 @@ impl FeatureLevel {
     pub const URL_ENCODING: FeatureLevel = FeatureLevel(16);
     /// Only agents need this level. They provide images from registries to each other, and try logins.
     pub const REGISTRY_COPIES: FeatureLevel = FeatureLevel(16);
+    /// Only servers need this level. Agents of lower levels distribute connections over the replicas of all nodes.
+    pub const PREFER_LOCAL: FeatureLevel = FeatureLevel(16);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

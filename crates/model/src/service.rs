@@ -27,6 +27,8 @@ pub struct ServiceSpec {
     /// Whether the names of the service also lead to IPv6 addresses. Users have to choose this: clients prefer IPv6, and
     /// many programs listen on IPv4 only, or list their callers by IPv4 addresses.
     pub dual_stack: bool,
+    /// Whether a node with ready replicas sends connections to those only, at published ports and the virtual address.
+    pub prefer_local: bool,
     /// A change to the template creates a new revision. Changes to other fields do not.
     pub template: ReplicaTemplate,
 }
@@ -45,6 +47,7 @@ impl ServiceSpec {
             on_drain: OnDrain::default(),
             session_affinity: SessionAffinity::default(),
             dual_stack: false,
+            prefer_local: false,
             template,
         }
     }
@@ -75,6 +78,7 @@ impl ServiceSpec {
             on_drain,
             session_affinity,
             dual_stack,
+            prefer_local,
             template: _,
         } = self;
         let settings = [
@@ -85,6 +89,7 @@ impl ServiceSpec {
             (*on_drain != new.on_drain, "`onDrain`"),
             (*session_affinity != new.session_affinity, "session affinity"),
             (*dual_stack != new.dual_stack, "`dualStack`"),
+            (*prefer_local != new.prefer_local, "`preferLocal`"),
             (*image_policy != new.image_policy, "image policy"),
             (*allow_from != new.allow_from, "network policy"),
         ];
@@ -105,6 +110,7 @@ impl ServiceSpec {
             on_drain,
             session_affinity,
             dual_stack,
+            prefer_local,
             template,
         } = self;
         let order = if depends_on.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::DEPENDS_ON };
@@ -122,7 +128,8 @@ impl ServiceSpec {
             SessionAffinity::ClientAddress => FeatureLevel::SESSION_AFFINITY,
         };
         let ipv6 = if *dual_stack { FeatureLevel::DUAL_STACK } else { FeatureLevel::FIRST };
-        order.max(policy).max(access).max(drain).max(affinity).max(ipv6).max(template.needs())
+        let local = if *prefer_local { FeatureLevel::PREFER_LOCAL } else { FeatureLevel::FIRST };
+        order.max(policy).max(access).max(drain).max(affinity).max(ipv6).max(local).max(template.needs())
     }
 }
 

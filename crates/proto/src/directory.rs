@@ -97,6 +97,7 @@ fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) -> wire::Li
         policy: listed.allow_from.as_deref().map(policy_to_wire),
         session_affinity: v1::SessionAffinity::from(listed.session_affinity).into(),
         dual_stack: listed.dual_stack,
+        prefer_local: listed.prefer_local,
     }
 }
 
@@ -113,6 +114,7 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
                 "session_affinity",
             )?,
             dual_stack: wire.dual_stack,
+            prefer_local: wire.prefer_local,
         };
         Ok((field::required(wire.key, "key")?, Arc::new(listed)))
     }

@@ -52,6 +52,7 @@ table::conversions! {
         on_drain: value(v1::OnDrain),
         session_affinity: value(v1::SessionAffinity),
         dual_stack: same,
+        prefer_local: same,
         template: required,
     }
 }

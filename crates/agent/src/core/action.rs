@@ -101,7 +101,7 @@ pub enum Change {
     Forget(ReplicaId),
 }
 
-/// A published port of this host, and the ready replicas behind it on all nodes.
+/// A published port of this host, and the ready replicas to which it leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
     pub port: u16,
@@ -125,6 +125,18 @@ pub struct ServiceEndpoints {
     pub starting: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
     /// The replicas that others reach by name over IPv6. Empty unless the service is dual-stack.
     pub with_ipv6: BTreeSet<Ipv4Addr>,
+    /// The replicas of this node, if the service prefers them.
+    pub preferred: BTreeSet<Ipv4Addr>,
+}
+
+impl ServiceEndpoints {
+    /// Returns the replicas behind the virtual address: the ready ones that `accepts` selects, and among these only the
+    /// preferred ones if there are any.
+    pub fn backends(&self, accepts: impl Fn(&Ipv4Addr) -> bool) -> Vec<Ipv4Addr> {
+        let ready = self.slots.values().flatten().copied().filter(accepts);
+        let (preferred, others): (Vec<_>, _) = ready.partition(|address| self.preferred.contains(address));
+        if preferred.is_empty() { others } else { preferred }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

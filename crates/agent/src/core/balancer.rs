@@ -3,7 +3,8 @@
 //!
 //! The core knows the readiness of its own replicas directly. Replicas on other nodes come from the directory, which
 //! the agent also stores on disk, so that ports keep working without a leader. New connections avoid nodes that do not
-//! answer this host, unless no other replica is available.
+//! answer this host, unless no other replica is available. With `preferLocal`, they avoid all other nodes while this one
+//! has a ready replica.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -140,7 +141,7 @@ fn published<'a>(
     directory: &Directory,
     unreachable: &BTreeSet<NodeId>,
 ) -> Vec<Published> {
-    let (mut ports, mut fallback) = (Ports::new(), Ports::new());
+    let (mut ports, mut fallback, mut preferred) = (Ports::new(), Ports::new(), Ports::new());
     let with_affinity = ports_with_affinity(replicas.clone(), directory);
     let elsewhere = directory.nodes().iter().filter(|(_, listing)| listing.subnet.is_some());
     for (node, listing) in elsewhere {
@@ -153,6 +154,9 @@ fn published<'a>(
     for replica in replicas.filter(|replica| replica.record.phase < Phase::Removed) {
         let backend = replica.address().filter(|_| replica.record.ready_since.is_some());
         let ipv6 = replica.ipv6();
+        let listed = directory.services().get(&replica.record.assignment.service);
+        let is_preferred = backend.is_some() && listed.is_some_and(|listed| listed.prefer_local);
+        let ports = if is_preferred { &mut preferred } else { &mut ports };
         for port in &replica.record.assignment.template.ports {
             let Some(publish) = port.publish else { continue };
             let backends = ports.entry((publish, port.protocol)).or_default();
@@ -161,6 +165,8 @@ fn published<'a>(
             backends.extend(backend.map(|address| (SocketAddrV4::new(address, port.port), accepts_ipv6)));
         }
     }
+    // Preferred replicas replace all others of their ports.
+    ports.extend(preferred);
     // Ports without a reachable replica keep their unreachable ones, because those nodes may answer again at any
     // moment.
     for (port, backends) in fallback {
@@ -233,7 +239,10 @@ fn services<'a>(
                 is_ready: replica.record.ready_since.is_some(),
                 has_ipv6: replica.ipv6().is_some(),
             };
-            add_replica(&mut services, &listed);
+            let endpoints = add_replica(&mut services, &listed);
+            if endpoints.listed.prefer_local {
+                endpoints.preferred.insert(address);
+            }
         }
     }
     let elsewhere = directory.nodes().iter().filter(|(_, listing)| listing.subnet.is_some());
@@ -251,7 +260,8 @@ fn services<'a>(
     services
 }
 
-fn add_replica(services: &mut Services, replica: &ListedReplica) {
+/// Adds a replica to its service, and returns the service.
+fn add_replica<'a>(services: &'a mut Services, replica: &ListedReplica) -> &'a mut ServiceEndpoints {
     // The directory may not have the service yet.
     let endpoints = services.entry(replica.service.clone()).or_default();
     let slots = if replica.is_ready { &mut endpoints.slots } else { &mut endpoints.starting };
@@ -259,6 +269,7 @@ fn add_replica(services: &mut Services, replica: &ListedReplica) {
     if replica.has_ipv6 && endpoints.listed.dual_stack {
         endpoints.with_ipv6.insert(replica.address);
     }
+    endpoints
 }
 
 /// The part of a replica's state that affects the load balancer. The ports are computed again only if it changes.

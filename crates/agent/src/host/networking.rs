@@ -80,11 +80,10 @@ impl Host {
         });
         let balanced = services.values().filter_map(|endpoints| {
             let address = endpoints.listed.virtual_address?;
-            let ready = || endpoints.slots.values().flatten().copied();
             let service = VirtualService {
                 address,
-                backends: ready().collect(),
-                ipv6_backends: ready().filter(|backend| endpoints.with_ipv6.contains(backend)).collect(),
+                backends: endpoints.backends(|_| true),
+                ipv6_backends: endpoints.backends(|backend| endpoints.with_ipv6.contains(backend)),
                 affinity: affinity(endpoints.listed.session_affinity),
             };
             Some((address, service))

@@ -127,15 +127,17 @@ impl Dialogue {
                 self.send(Event::LeaseRenewed { until })
             }
             // nodes NODE=PORT[+ipv6][/SERVICE]...: each of these other nodes has a ready replica behind the published
-            // port. The named services have session affinity.
-            "nodes" => {
+            // port. The named services have session affinity. With `nodes-local`, they prefer local replicas instead.
+            kind @ ("nodes" | "nodes-local") => {
                 let nodes: BTreeMap<_, _> = rest.iter().map(|text| node(text)).collect();
                 let replicas = nodes.values().flat_map(|node| &node.replicas);
-                let with_affinity = || {
-                    let session_affinity = SessionAffinity::ClientAddress;
-                    Arc::new(ListedService { session_affinity, ..ListedService::default() })
-                };
-                let services = replicas.map(|replica| (replica.service.clone(), with_affinity())).collect();
+                let mut listed = ListedService::default();
+                match kind {
+                    "nodes" => listed.session_affinity = SessionAffinity::ClientAddress,
+                    _ => listed.prefer_local = true,
+                }
+                let listed = Arc::new(listed);
+                let services = replicas.map(|replica| (replica.service.clone(), listed.clone())).collect();
                 self.send(Event::DirectoryUpdated(DirectoryUpdate::Full { version: 1, nodes, services }))
             }
             // silent NODE...: exactly these nodes are unreachable.
@@ -239,9 +241,12 @@ impl Dialogue {
             match &action {
                 Action::Save(changes) => self.save(changes),
                 Action::Report(all) => lines.extend(all.iter().map(report)),
-                Action::Balance { serial, .. } => {
+                Action::Balance { serial, services, .. } => {
                     self.last_balance = *serial;
                     lines.push(short(&action.to_string()));
+                    for (key, service) in services.iter().filter(|(_, service)| service.listed.prefer_local) {
+                        lines.push(format!("  {} leads to {:?}", key.name, service.backends(|_| true)));
+                    }
                 }
                 _ => lines.push(short(&action.to_string())),
             }

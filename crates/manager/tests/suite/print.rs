@@ -326,8 +326,8 @@ pub(crate) fn shown(view: &View) -> String {
     join(words)
 }
 
-/// Formats what agents know about a service: the rules about its callers, such as ` db<-[web]`, `dualStack` and session
-/// affinity. Defaults are omitted.
+/// Formats what agents know about a service: the rules about its callers, such as ` db<-[web]`, and its other
+/// settings. Defaults are omitted.
 fn service(key: &ServiceKey, listed: &ListedService) -> String {
     let source = |rule: &ListedRule| match &rule.from {
         ListedSource::Service(key) => key.to_string(),
@@ -339,6 +339,9 @@ fn service(key: &ServiceKey, listed: &ListedService) -> String {
     let mut rules = rules.map(|rules| format!(" {key}<-[{rules}]")).unwrap_or_default();
     if let Some(address) = listed.virtual_address.filter(|_| listed.dual_stack) {
         rules += &format!(" {key} dual-stack at {address}");
+    }
+    if listed.prefer_local {
+        rules += &format!(" {key} prefers local");
     }
     match listed.session_affinity {
         SessionAffinity::None => rules,

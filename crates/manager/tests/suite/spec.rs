@@ -88,6 +88,7 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
         }),
         "drain" if value == "move" => declaration.spec.on_drain = OnDrain::Move,
         "from" => declaration.spec.allow_from = Some(rules(value)),
+        "prefer-local" => declaration.spec.prefer_local = value.parse().ok()?,
         "dual-stack" => declaration.spec.dual_stack = value.parse().ok()?,
         "affinity" => {
             declaration.spec.session_affinity = match value {

@@ -70,6 +70,7 @@ spec:
     - { addresses: 10.0.0.0/8 }
   sessionAffinity: client-address
   dualStack: true
+  preferLocal: true
   initContainers:
     - name: migrate
       image: shop/migrate:1

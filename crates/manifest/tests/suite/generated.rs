@@ -134,6 +134,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 on_drain,
                 session_affinity,
                 dual_stack: replicas % 3 == 0,
+                prefer_local: replicas % 2 == 0,
                 template: template.clone(),
             })
         })

@@ -37,6 +37,9 @@ pub struct ServiceSpec {
     /// Whether the names of the service also lead to IPv6 addresses.
     #[prost(bool, tag = "12")]
     pub dual_stack: bool,
+    /// Whether nodes with ready replicas of the service send connections to those only.
+    #[prost(bool, tag = "13")]
+    pub prefer_local: bool,
 }
 /// The callers that may connect to the replicas of a service. All others are refused.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6906,6 +6909,9 @@ pub mod directory {
         /// Whether the names of the service also lead to IPv6 addresses.
         #[prost(bool, tag = "6")]
         pub dual_stack: bool,
+        /// Whether nodes with ready replicas of the service send connections to those only.
+        #[prost(bool, tag = "7")]
+        pub prefer_local: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

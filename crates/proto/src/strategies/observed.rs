@@ -276,11 +276,19 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
         },
     );
     let affinity = prop_oneof![Just(SessionAffinity::None), Just(SessionAffinity::ClientAddress)];
-    let listed = (option::of(address()), vec(port(), 0..3), option::of(listed_rules()), affinity, bool::ANY)
-        .prop_map(|(virtual_address, ports, allow_from, session_affinity, dual_stack)| {
-            Arc::new(ListedService { virtual_address, ports, allow_from, session_affinity, dual_stack })
-        })
-        .boxed();
+    let listed =
+        (option::of(address()), vec(port(), 0..3), option::of(listed_rules()), affinity, [bool::ANY; 2])
+            .prop_map(|(virtual_address, ports, allow_from, session_affinity, [dual_stack, prefer_local])| {
+                Arc::new(ListedService {
+                    virtual_address,
+                    ports,
+                    allow_from,
+                    session_affinity,
+                    dual_stack,
+                    prefer_local,
+                })
+            })
+            .boxed();
     let services = btree_map(key(), listed.clone(), 0..3);
     let changed_services = btree_map(key(), option::of(listed), 0..3);
     let nodes = btree_map(node_id(), listing, 0..4).boxed();

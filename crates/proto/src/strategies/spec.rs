@@ -43,6 +43,7 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 allow_from,
                 on_drain: if replicas % 2 == 0 { OnDrain::Wait } else { OnDrain::Move },
                 dual_stack: replicas % 3 == 0,
+                prefer_local: replicas % 2 == 0,
                 ..ServiceSpec::new(template)
             }
         },
