@@ -40,7 +40,9 @@ const GET: &str = "curl --silent --show-error --max-time 5 http://";
 fn services_are_reached_by_name() {
     let cluster = start();
     // The caller is one of the replicas behind the name.
-    for name in ["web", "web.default", "web.shop", "1.web", "2.web", "web.shop.wharf.internal"] {
+    for name in
+        ["web", "web.default", "web.shop", "1.web", "2.web", "web-2", "web-1.shop", "web.shop.wharf.internal"]
+    {
         let answer = run_in(&cluster, "web", &format!("{GET}{name}:8080/"));
         assert!(answer.starts_with("hello from web-"), "{name}: {answer}");
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, process::Command};
 
-use tests::{Cluster, cluster::output_of, run_inside};
+use tests::{Cluster, cluster::output_of, name_server, run_inside};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/one_machine/resolvers");
 
@@ -40,16 +40,24 @@ fn all_dns_clients_find_the_same_addresses() {
         assert_eq!(applied.code, 0, "{applied:#?}");
     }
     let [web, db] = ["web", "shop/db"].map(|name| cluster.service(name)["status"].clone());
-    let names =
-        [("web", &web), ("1.web", &web["replicas"][0]), ("db.shop", &db), ("db.shop.wharf.internal", &db)];
+    let names = [
+        ("web", &web),
+        ("1.web", &web["replicas"][0]),
+        ("web-1", &web["replicas"][0]),
+        ("db.shop", &db),
+        ("db.shop.wharf.internal", &db),
+    ];
     let mut expected = BTreeSet::from(["db missing".to_owned()]);
     for (name, object) in names {
         let addresses = ["address", "ipv6Address"].into_iter().filter_map(|field| object[field].as_str());
         expected.extend(addresses.map(|address| format!("{name} {address}")));
     }
-    assert_eq!(expected.len(), 7, "{expected:#?}");
+    assert_eq!(expected.len(), 9, "{expected:#?}");
+    let outside = ["nas", "slow1200.outside.test"];
+    expected.extend(outside.map(|name| format!("{name} {}", name_server::ANSWER)));
 
-    let (folder, names) = (cluster.folder().display(), names.map(|(name, _)| name).join(" "));
+    let folder = cluster.folder().display();
+    let names = [&names.map(|(name, _)| name)[..], &outside].concat().join(" ");
     for client in ["./glibc", "./musl", "./go", "env -u JAVA_TOOL_OPTIONS java -cp . Lookup"] {
         let found = run_inside(cluster.pids("web")[0].into(), &format!("cd {folder} && {client} db {names}"));
         assert_eq!(found.lines().map(with_short_address).collect::<BTreeSet<_>>(), expected, "{client}");

@@ -1,9 +1,9 @@
-//! Services that keep each client at one replica.
+//! Services that keep each client at one replica, or prefer the replicas of its host.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value;
-use tests::{Hosts, http, run_inside, wait_for};
+use tests::{Hosts, http, name_server, run_inside, wait_for};
 
 const SOON: Duration = Duration::from_secs(60);
 const PORT: u16 = 8080;
@@ -84,5 +84,35 @@ fn all_hosts_send_a_client_to_the_same_replica_until_it_ends() {
     let node = replicas().iter().find(is_kept).expect("the replica")["node"].as_str().map(str::to_owned);
     hosts.cluster.ok(&["node", "drain", &node.expect("a node"), "--wait"]);
     wait_for_replicas("answers of another replica", || at_all_hosts(&hosts), 1, &kept);
+    hosts.end();
+}
+
+#[test]
+fn hosts_prefer_their_own_replica_while_they_have_one() {
+    let (hosts, none) = (Hosts::start(3), BTreeSet::new());
+    let applied =
+        hosts.cluster.apply("web", &(web("none") + "  preferLocal: true\n  update: { minReady: 0s }\n"));
+    assert_eq!(applied.code, 0, "{applied:#?}");
+    let at_host = |host: u8| -> Result<BTreeSet<String>, String> {
+        let address = hosts.address(host);
+        (0..6)
+            .map(|_| Ok(http::get_at(address, PORT, "/")?.lines().next().unwrap_or_default().to_owned()))
+            .collect()
+    };
+    for host in hosts.all() {
+        let replicas = hosts.cluster.replicas("web");
+        let own =
+            replicas.iter().find(|replica| replica["node"] == format!("host-{host}")).expect("a replica");
+        let pid = own["containers"][0]["pid"].as_i64().expect("a process");
+        let answers = at_host(host).expect("answers");
+        let name = format!("hello from web-{},", own["slot"]);
+        assert!(answers.iter().all(|answer| answer.contains(&name)), "{name} {answers:?}");
+        assert_eq!(by_name(pid), answers);
+        // Only the virtual address prefers a replica. Other names lead to the other hosts, and out of the cluster.
+        let found = run_inside(pid, "getent hosts web-1 web-2 web-3 a.outside.test");
+        assert!(found.lines().count() == 4 && found.contains(&name_server::ANSWER.to_string()), "{found}");
+    }
+    hosts.cluster.ok(&["node", "drain", "host-2", "--wait"]);
+    wait_for_replicas("answers of all replicas on other hosts", || at_host(2), 3, &none);
     hosts.end();
 }

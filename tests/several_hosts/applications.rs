@@ -15,7 +15,7 @@ use tests::{
     cluster::signal,
     hosts::Cut,
     http::get_at,
-    wait_for,
+    name_server, wait_for,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -45,6 +45,13 @@ fn application_of_six_services_runs_on_three_hosts() {
         assert_eq!(ask(host, 8081, "/").as_deref(), Ok("hello from Java\n"), "host {host}");
     }
     wait_for("the worker", SOON, || are(&hosts, "3 orders"));
+
+    // A pool of threads calls other companies' services at once, and the host's DNS server takes its time.
+    let burst = "import socket, concurrent.futures as futures
+names = ['nas', 'slow1200.outside.test'] + [f'api{number}.outside.test' for number in range(98)]
+print(*set(futures.ThreadPoolExecutor(50).map(socket.gethostbyname, names)))";
+    let found = hosts.cluster.ok(&["exec", "web.1", "--", "python3", "-c", burst]);
+    assert_eq!(found.trim(), name_server::ANSWER.to_string());
 
     // Java sizes its heap according to the container's memory, not the host's.
     let heap = [

@@ -12,13 +12,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{leftovers, wait_for};
+use crate::{leftovers, name_server, wait_for};
 
 /// Held by the running cluster, because a host has only one bridge, one firewall table and one set of ports. Only
 /// `cargo test` waits for it: under `tests/run`, each test is a process on a private host.
 static HOST: Mutex<()> = Mutex::new(());
 
 pub(crate) fn take_host() -> MutexGuard<'static, ()> {
+    name_server::start();
     HOST.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

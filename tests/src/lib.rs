@@ -16,6 +16,7 @@ pub mod http;
 mod inside;
 pub mod leftovers;
 pub mod load;
+pub mod name_server;
 mod namespace;
 pub mod process_cluster;
 pub mod registers;
