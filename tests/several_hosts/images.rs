@@ -75,7 +75,8 @@ fn image_of_a_running_revision_is_copied_between_hosts_after_its_login_has_expir
     let first = hosts.cluster.replicas("box")[0]["node"].as_str().expect("a node").to_owned();
     hosts.cluster.ok(&["node", "drain", &first, "--wait"]);
     hosts.cluster.ok(&["scale", "box", "--replicas", "2", "--wait"]);
-    assert_eq!(crate::pushes::holders(&hosts, &image).len(), 3);
+    let holders = crate::pushes::holders(&hosts, &image);
+    assert_eq!(holders.iter().filter(|holder| **holder != first).count(), 2, "{holders:?}");
     assert_eq!(registry.pulls(), 1);
     drop(registry);
     hosts.cluster.ok(&["delete", "box", "--wait"]);

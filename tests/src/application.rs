@@ -89,6 +89,9 @@ impl Application {
         let read = |path: &&str| std::fs::read_to_string(path).expect("a manifest");
         let manifests = edition.manifests().iter().map(read).collect::<Vec<_>>().join("---\n");
         let prefix = registry.map(|registry| format!("{}/", registry.address)).unwrap_or_default();
+        // Paths in a manifest are relative to its file.
+        let manifests =
+            manifests.replace("{file: ", concat!("{file: ", env!("CARGO_MANIFEST_DIR"), "/applications/"));
         let file =
             application.file("all.yaml", &manifests.replace("  image: ", &format!("  image: {prefix}")));
         application.cli.ok(&["apply", "--wait", "-f", &file]);
