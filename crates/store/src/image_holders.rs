@@ -69,7 +69,7 @@ pub fn images_to_retain(
 /// Returns the images in `asked` that enough other holders provide to the cluster.
 ///
 /// These holders come before this node in the order of each namespace that uses the image. Nodes that ask at the same
-/// time can therefore never rely on each other.
+/// time can therefore never rely on each other. A node that is low on disk space need not provide images of registries.
 pub fn copyable_elsewhere(
     state: &State,
     observed: &Observations,
@@ -78,6 +78,9 @@ pub fn copyable_elsewhere(
 ) -> BTreeSet<Digest> {
     let needed = needed(state, |image| asked.contains(image));
     let is_provided = |(image, need): &(&Digest, Need<'_>)| {
+        if !need.is_own && is_disk_low(observed, node) {
+            return true;
+        }
         need.namespaces.iter().all(|namespace| {
             let own = rank(state, observed, namespace, node);
             let sources = image_sources(state, observed, image).map(|(source, _)| source);
@@ -113,12 +116,15 @@ pub fn missing_copies(
         let is_first = sources.is_empty();
         let namespace =
             need.namespaces.first().filter(|_| staying.count() < COPIES && (!is_first || can_pull()))?;
+        let is_on_any_node = state.nodes().any(|node| has(observed, node.info.id, image));
         let level = if need.registry.is_some() { FeatureLevel::REGISTRY_COPIES } else { FeatureLevel::FIRST };
         let nodes = state.nodes().map(|node| node.info.id).filter(|node| {
             takes_copies(state, observed, *node)
                 && observed.node(*node).is_some_and(|report| report.level >= level)
                 && (need.is_own || !is_disk_low(observed, *node))
                 && !sources.contains(node)
+                // During an upgrade, the first new agent would otherwise pull the images of all other nodes.
+                && (!is_first || has(observed, *node, image) || !is_on_any_node)
                 && !failed.contains(&(image.clone(), *node))
         });
         let to = nodes.min_by_key(|node| {

@@ -203,6 +203,7 @@ fn keeps_two_copies_of_images_from_registries() {
 
     cluster.observed.set_unpacked_only(NodeId(3), BTreeSet::from([digest(1)]));
     assert_eq!(missing(&cluster, &[]), [(NodeId(3), true)]);
+    assert_eq!(missing(&cluster, &[3]), [], "only a node that has the image pulls it again");
     assert_eq!(missing(&cluster, &[1, 2]), [], "the registry is left alone for a while");
     apply(&mut cluster, 2);
     assert_eq!(missing(&cluster, &[]), [], "images of old revisions are not pulled");
