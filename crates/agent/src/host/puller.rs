@@ -20,7 +20,7 @@ use tokio::{
 use crate::{
     config::Registries,
     core::ActionError,
-    fault::{causes, classify},
+    fault::{causes, classify, is_full_disk},
 };
 
 /// Limit of concurrent pulls. Each pull fetches several layers.
@@ -70,6 +70,10 @@ impl PullFailure {
         let is_temporary = matches!(self, PullFailure::Helper(_))
             || self.of_registry().is_some_and(registry::Error::is_temporary);
         if is_temporary { ActionError::of_node(chain(self)) } else { classify(self) }
+    }
+
+    pub(crate) fn is_full_disk(&self) -> bool {
+        causes(self).filter_map(|cause| cause.downcast_ref()).any(is_full_disk)
     }
 
     /// Returns the registry's error among the causes. Transparent errors are not part of the chain of sources.
@@ -164,8 +168,16 @@ impl Puller {
                 result => return result,
             }
         }
-        let login = self.ask(helper, domain).await?;
-        operation(Some(login)).await
+        match self.ask(helper, domain).await {
+            Ok(login) => operation(Some(login)).await,
+            // Public images of the registry need no login.
+            Err(error) => match operation(None).await {
+                Err(failure) if failure.of_registry().is_some_and(registry::Error::is_denied) => {
+                    Err(error.into())
+                }
+                result => result,
+            },
+        }
     }
 
     /// Runs a helper, once for all callers that wait for it. Answers are not used later, because helpers have their own

@@ -15,7 +15,7 @@ use tokio::task::spawn_blocking;
 
 use crate::{
     core::{ActionError, Fault},
-    host::Host,
+    host::{Host, puller::PullFailure},
     images::{
         copy::{Copier, Patience},
         pull::{self, InRegistry, Login},
@@ -103,7 +103,12 @@ impl Fetcher {
         if matches!(copied, Ok(true)) {
             return Ok(());
         }
-        let refusal = match pull::pull(host, source, &wanted.digest, keep).await {
+        let mut pulled = pull::pull(host, source, &wanted.digest, keep).await;
+        // The image may fit without its compressed layers.
+        if matches!(keep, Keep::Fetched) && pulled.as_ref().is_err_and(PullFailure::is_full_disk) {
+            pulled = pull::pull(host, source, &wanted.digest, Keep::Nothing).await;
+        }
+        let refusal = match pulled {
             Ok(()) => return Ok(()),
             Err(failure) => failure.action_error(),
         };
