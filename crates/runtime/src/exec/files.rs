@@ -9,11 +9,12 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::error::Error;
-use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::fs::{self, DirBuilder, File, Metadata, Permissions};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
+use std::path::{Component, Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::fs::Mode;
 use rustix::thread::CapabilitySet;
@@ -92,15 +93,21 @@ fn pack(top: &Path, to: impl Write) -> io::Result<()> {
     if !(kind.is_file() || kind.is_dir() || kind.is_symlink()) {
         return Err(about(top)(io::Error::other("is not a file, a directory or a link")));
     }
-    let mut packer =
-        Packer { archive: Builder::new(to), waiting: vec![top.to_owned()], linked: HashMap::new() };
+    let mut packer = Packer {
+        archive: Builder::new(to),
+        waiting: vec![top.to_owned()],
+        linked: HashMap::new(),
+        shrunk: None,
+    };
     while let Some(path) = packer.waiting.pop() {
         match packer.add(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound && path != top => {}
             other => other.map_err(about(&path))?,
         }
     }
-    packer.archive.into_inner()?.flush()
+    packer.archive.into_inner()?.flush()?;
+    let reason = "shrank while it was read, so its copy ends with zeros";
+    packer.shrunk.map_or(Ok(()), |path| Err(about(&path)(io::Error::other(reason))))
 }
 
 struct Packer<W: Write> {
@@ -108,6 +115,8 @@ struct Packer<W: Write> {
     waiting: Vec<PathBuf>,
     /// The first paths of files with several names, by device and inode.
     linked: HashMap<(u64, u64), PathBuf>,
+    /// The last file that was shorter than its header says.
+    shrunk: Option<PathBuf>,
 }
 
 impl<W: Write> Packer<W> {
@@ -141,8 +150,12 @@ impl<W: Write> Packer<W> {
             }
         }
         // Logs grow and shrink while they are read, but the content must have the size in the header.
-        let content = file.chain(io::repeat(0)).take(header.entry_size()?);
-        self.archive.append_data(&mut header, path, content)
+        let size = header.entry_size()?;
+        self.archive.append_data(&mut header, path, (&file).chain(io::repeat(0)).take(size))?;
+        if (&file).stream_position()? < size {
+            self.shrunk = Some(path.to_owned());
+        }
+        Ok(())
     }
 }
 
@@ -158,7 +171,16 @@ fn unpack(from: impl Read) -> io::Result<()> {
     let mut directories = Vec::new();
     for entry in archive.entries()? {
         let entry = entry?;
-        if entry.header().entry_type().is_dir() { directories.push(entry) } else { place(entry)? }
+        if !entry.header().entry_type().is_dir() {
+            place(entry)?;
+            continue;
+        }
+        // Nobody else can read a new directory before it has its own mode. `place` reports failures.
+        let path = entry.path()?;
+        if path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+            let _exists = DirBuilder::new().mode(0o700).create(&path);
+        }
+        directories.push(entry);
     }
     // Directories come last, the innermost first, because their modes may forbid writing.
     directories.into_iter().rev().try_for_each(place)
@@ -170,6 +192,11 @@ fn place(mut entry: Entry<'_, impl Read>) -> io::Result<()> {
         return Ok(());
     }
     let header = entry.header();
+    if header.entry_type().is_dir() {
+        // The crate `tar` sets the times of files only. A directory that this user cannot open keeps its time.
+        let time = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?));
+        let _kept = time.map(|time| File::open(&path)?.set_modified(time));
+    }
     let id = |id: u64| u32::try_from(id).ok();
     match lchown(&path, id(header.uid()?), id(header.gid()?)) {
         // The container has no such id, or may not change owners. The file then belongs to this process.

@@ -4,13 +4,13 @@
 //! mount is attached to that descriptor. A symlink in the image, even one that is exchanged during setup, can therefore
 //! only select another path inside the root.
 //!
-//! A file is mounted on a link itself, instead of on the file to which it leads. Other paths often lead there too:
-//! `/etc/localtime` is a link to the zone UTC, and most commands of small images are links to busybox.
+//! A file is mounted where a link of the image leads, as under Docker. The exceptions are links that lead nowhere, and
+//! `/etc/localtime`: it leads to the zone UTC, which the mount must not replace.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
+use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::filesystems::{self, attach};
@@ -147,12 +147,14 @@ pub(crate) fn directory(root: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd>
 
 /// Opens the file or link at `path` in the root, and creates an empty one if it is missing.
 fn file(root: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd> {
-    // Most paths have no links, and need only this call.
-    let without_links = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
-    let found = rustix::fs::openat2(root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), without_links)
-        // A link to a directory counts as a directory.
-        .or_else(|_| sys::open_in_root(root, path, OFlags::PATH | OFlags::DIRECTORY))
-        .or_else(|_| sys::open_in_root(root, path, OFlags::PATH | OFlags::NOFOLLOW));
+    let found = match path {
+        "/etc/localtime" => Err(Errno::NOENT),
+        _ => sys::open_in_root(root, path, OFlags::PATH),
+    };
+    let found = match found {
+        Err(Errno::NOENT) => sys::open_in_root(root, path, OFlags::PATH | OFlags::NOFOLLOW),
+        other => other,
+    };
     match found {
         Err(Errno::NOENT) => {}
         other => return Ok(other?),

@@ -10,7 +10,7 @@ use crate::userns::with_and_without;
 use crate::{Test, kernels};
 
 pub(crate) const TESTS: &[Test] = &[
-    ("mounts::a_file_replaces_a_link_and_not_its_target", a_file_replaces_a_link_and_not_its_target),
+    ("mounts::a_file_follows_a_link_except_for_localtime", a_file_follows_a_link_except_for_localtime),
     ("mounts::read_only_sources_get_no_mount_points", read_only_sources_get_no_mount_points),
     ("mounts::sources_that_take_mount_points_show_new_files", sources_that_take_mount_points_show_new_files),
     ("mounts::other_users_can_open_stdout", other_users_can_open_stdout),
@@ -33,11 +33,15 @@ fn bind(spec: &mut Value, target: &str, source: &Path, more: &[&str]) {
     spec["mounts"].as_array_mut().unwrap().push(mount);
 }
 
-fn a_file_replaces_a_link_and_not_its_target(host: &Host) {
-    // All commands of the image are links to one file.
-    for mut spec in with_and_without(host, &["/bin/sh", "-c", "/bin/cat /bin/date"]) {
-        bind(&mut spec, "/bin/date", &source(host).join("top"), &[]);
-        assert_eq!(host.run_spec(spec).1, ["top"]);
+fn a_file_follows_a_link_except_for_localtime(host: &Host) {
+    for (link, expected) in [("/etc/link", ["inner", "inner"]), ("/etc/localtime", ["inner", "top"])] {
+        for mut spec in with_and_without(host, &["/bin/cat", link, "/etc/top"]) {
+            let etc = source(host);
+            std::os::unix::fs::symlink("top", etc.join("localtime")).unwrap();
+            bind(&mut spec, "/etc", &etc, &[]);
+            bind(&mut spec, link, &etc.join("sub/inner"), &[]);
+            assert_eq!(host.run_spec(spec).1, expected, "{link}");
+        }
     }
 }
 
