@@ -47,6 +47,18 @@ impl Ownership {
             Some(Ownership { previous, is_done: false }) => previous,
             Some(_) | None => owner_of(volume)?,
         };
+        let tree = Ownership::change(volume, previous, owner)?;
+        Ownership { previous, is_done: true }.write(&tree)
+    }
+
+    /// Reverts this change, and forgets it. After an interruption, the record still has the same previous owner.
+    pub fn give_back(self, volume: &Path) -> Result<(), Error> {
+        let tree = Ownership::change(volume, self.previous, self.previous)?;
+        rustix::fs::fremovexattr(tree.root(), RECORD).at("record the owner of", volume)
+    }
+
+    /// Records that a change has begun, and makes it durable.
+    fn change(volume: &Path, previous: Ids, owner: Ids) -> Result<Tree, Error> {
         let tree = Tree::open(volume)?;
         Ownership { previous, is_done: false }.write(&tree)?;
         let (uid, gid) = (Some(Uid::from_raw(owner.0)), Some(Gid::from_raw(owner.1)));
@@ -56,7 +68,7 @@ impl Ownership {
                 .at("set the owner of", &tree.shown(path)),
         })?;
         rustix::fs::syncfs(tree.root()).at("write", volume)?;
-        Ownership { previous, is_done: true }.write(&tree)
+        Ok(tree)
     }
 
     fn write(self, tree: &Tree) -> Result<(), Error> {
@@ -117,6 +129,14 @@ mod tests {
         assert!(!Ownership::is_given(dir.path(), (7, 8)).unwrap());
         Ownership::give(dir.path(), (7, 8)).unwrap();
         assert_eq!(Ownership::of(dir.path()).unwrap(), Some(Ownership { previous: (5, 6), is_done: true }));
+    }
+
+    #[test]
+    fn a_reverted_change_is_forgotten() {
+        let dir = tempfile::tempdir().unwrap();
+        Ownership::give(dir.path(), (0, 8)).unwrap();
+        Ownership::of(dir.path()).unwrap().unwrap().give_back(dir.path()).unwrap();
+        assert_eq!((owner_of(dir.path()).unwrap(), Ownership::of(dir.path()).unwrap()), ((0, 0), None));
     }
 
     proptest::proptest! {

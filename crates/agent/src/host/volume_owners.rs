@@ -64,16 +64,16 @@ impl Host {
     pub(super) fn give_volumes(&self, assignment: &Assignment, sandbox: &Sandbox) -> Result<(), Failure> {
         for (name, id) in &assignment.volumes {
             let path = self.volume_path(assignment, name)?;
-            let owner = match self.named_owner(&assignment.template, name, sandbox)? {
-                Some(owner) => Some(owner),
-                None => owner_to_return_to(&assignment.template, name, sandbox, &path)?,
-            };
-            if let Some(owner) = owner
-                && !Ownership::is_given(&path, owner)?
+            if let Some(owner) = self.named_owner(&assignment.template, name, sandbox)? {
+                if !Ownership::is_given(&path, owner)? && !self.runs_with_copy(*id) {
+                    tracing::info!(volume = %path.display(), uid = owner.0, gid = owner.1, "changing the owner of a volume");
+                    Ownership::give(&path, owner)?;
+                }
+            } else if let Some(change) = change_to_revert(&assignment.template, name, sandbox, &path)?
                 && !self.runs_with_copy(*id)
             {
-                tracing::info!(volume = %path.display(), uid = owner.0, gid = owner.1, "changing the owner of a volume");
-                Ownership::give(&path, owner)?;
+                tracing::info!(volume = %path.display(), "giving a volume back to its previous owner");
+                change.give_back(&path)?;
             }
         }
         Ok(())
@@ -94,14 +94,14 @@ impl Host {
     }
 }
 
-/// Returns the owner before the last change, if a new volume of this revision would belong to that user. A rollback
+/// Returns the last change of the owner, if a new volume of this revision would belong to the previous one. A rollback
 /// to a revision without `owner` thereby gets its files back.
-fn owner_to_return_to(
+fn change_to_revert(
     template: &ReplicaTemplate,
     volume: &Name,
     sandbox: &Sandbox,
     path: &Path,
-) -> Result<Option<(u32, u32)>, Failure> {
+) -> Result<Option<Ownership>, Failure> {
     let (Some(last), Some(origin)) = (Ownership::of(path)?, Origin::of(template, volume)) else {
         return Ok(None);
     };
@@ -113,7 +113,7 @@ fn owner_to_return_to(
     let of_image =
         of_image.map_err(|source| HostError::Read { path: "the image's directory for a volume", source })?;
     let first = first_owner(of_image, (process.user().uid(), process.user().gid()));
-    Ok(Some(last.previous).filter(|(uid, _)| *uid == first.uid))
+    Ok(Some(last).filter(|last| last.previous.0 == first.uid))
 }
 
 #[cfg(test)]
