@@ -69,6 +69,7 @@ impl Failover {
         let count = conf.servers.len();
         let turns = count * conf.attempts;
         let (mut asked, mut refusal) = (JoinSet::new(), None);
+        let deadline = Instant::now() + conf.timeout * 9 / 10;
         for turn in 0..turns {
             // Clients repeat refused queries themselves.
             if turn == count && refusal.is_some() {
@@ -86,7 +87,10 @@ impl Failover {
             };
             loop {
                 let Ok(ended) = timeout_at(sent_at + patience, asked.join_next()).await else {
-                    self.note_timeout(server, sent_at);
+                    // Otherwise, a server that is slower than the head start would stay silent for ever.
+                    if patience != HEAD_START {
+                        self.note_timeout(server, sent_at);
+                    }
                     break;
                 };
                 let (ended_turn, server, result) = ended?.ok()?;
@@ -98,6 +102,12 @@ impl Failover {
                 if ended_turn == turn {
                     break;
                 }
+            }
+        }
+        // A server that had only a head start may still answer.
+        while let Ok(Some(Ok((_, server, result)))) = timeout_at(deadline, asked.join_next()).await {
+            if let Some(answer) = self.note_result(server, result).filter(|answer| !is_refusal(answer)) {
+                return Some(answer);
             }
         }
         refusal

@@ -5,10 +5,10 @@ use std::{
     net::{Ipv4Addr, SocketAddrV4},
     path::PathBuf,
     sync::{Arc, Mutex},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     core::{self, cache::Cache, reply::Query},
@@ -20,6 +20,9 @@ use crate::{
 
 const MAX_CACHED_ANSWERS: usize = 4096;
 const MAX_CACHED_BYTES: usize = 2 << 20;
+/// Names of one label are mostly those of missing services. Their clients must learn that before their own timeout of
+/// five seconds, also if the upstreams are silent.
+const ONE_LABEL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The channel on which the answer to a request arrives. It closes without a value if no upstream answers.
 type Shared = watch::Receiver<Option<Arc<[u8]>>>;
@@ -51,7 +54,11 @@ impl Forwarder {
 
     /// Returns the reply for the client: from the cache, from an upstream, or a failure.
     pub async fn answer(&self, client: Ipv4Addr, query: &Query) -> Vec<u8> {
-        let outcome = self.find(client, query).await;
+        let found = self.find(client, query);
+        let outcome = match query.question.labels.len() {
+            1 => timeout(ONE_LABEL_TIMEOUT, found).await.ok().flatten(),
+            _ => found.await,
+        };
         core::conclude(query, outcome.as_ref().map(|(answer, age_s)| (&**answer, *age_s)))
     }
 
