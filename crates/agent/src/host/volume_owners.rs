@@ -67,9 +67,9 @@ impl Host {
             if let Some(owner) = self.named_owner(&assignment.template, name, sandbox)? {
                 if !Ownership::is_given(&path, owner)? && !self.runs_with_copy(*id) {
                     tracing::info!(volume = %path.display(), uid = owner.0, gid = owner.1, "changing the owner of a volume");
-                    Ownership::give(&path, owner)?;
+                    Ownership::give(&path, owner, assignment.revision.0)?;
                 }
-            } else if let Some(change) = change_to_revert(&assignment.template, name, sandbox, &path)?
+            } else if let Some(change) = change_to_revert(assignment, name, sandbox, &path)?
                 && !self.runs_with_copy(*id)
             {
                 tracing::info!(volume = %path.display(), "giving a volume back to its previous owner");
@@ -94,15 +94,15 @@ impl Host {
     }
 }
 
-/// Returns the last change of the owner, if a new volume of this revision would belong to the previous one. A rollback
-/// to a revision without `owner` thereby gets its files back.
+/// Returns the last change of the owner, if this revision needs the previous one. A rollback to a revision without
+/// `owner` thereby gets its files back.
 fn change_to_revert(
-    template: &ReplicaTemplate,
+    assignment: &Assignment,
     volume: &Name,
     sandbox: &Sandbox,
     path: &Path,
 ) -> Result<Option<Ownership>, Failure> {
-    let (Some(last), Some(origin)) = (Ownership::of(path)?, Origin::of(template, volume)) else {
+    let (Some(last), Some(origin)) = (Ownership::of(path)?, Origin::of(&assignment.template, volume)) else {
         return Ok(None);
     };
     let process = sandbox.containers.get(origin.writer).and_then(|writer| writer.spec.process().as_ref());
@@ -113,7 +113,9 @@ fn change_to_revert(
     let of_image =
         of_image.map_err(|source| HostError::Read { path: "the image's directory for a volume", source })?;
     let first = first_owner(of_image, (process.user().uid(), process.user().gid()));
-    Ok(Some(last).filter(|last| last.previous.0 == first.uid))
+    // A program that starts as root can change to any user, so only the order of the revisions tells.
+    let is_rolled_back = process.user().uid() == 0 && assignment.revision.0 < last.revision;
+    Ok(Some(last).filter(|last| last.previous.0 == first.uid || is_rolled_back))
 }
 
 #[cfg(test)]
