@@ -170,7 +170,7 @@ pub fn utc(at: Timestamp) -> String {
 /// Formats a time as strftime(3) does.
 pub fn format_time(at: Timestamp, zone: TimeZone, format: &str) -> String {
     match i64::try_from(at.0).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok()) {
-        Some(time) => time.to_zoned(zone).strftime(format).to_string(),
+        Some(time) => time.to_zoned_datetime(zone).strftime(format).to_string(),
         None => format!("{}ms after 1970", at.0),
     }
 }

@@ -5,12 +5,13 @@
 
 use std::{error::Error, fs, path::Path};
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "wharf/v1/spec.proto",
     "wharf/v1/state.proto",
     "wharf/v1/values.proto",
     "wharf/v1/namespaces.proto",
     "wharf/v1/volumes.proto",
+    "wharf/v1/placement.proto",
     "wharf/v1/log.proto",
     "wharf/v1/stream.proto",
     "wharf/v1/control.proto",

@@ -78,9 +78,14 @@ impl Clock {
         self.learn(shifted(self.now(), to, from));
     }
 
+    /// The time of day.
+    pub(crate) fn wall(&self) -> Timestamp {
+        self.wall.unwrap_or(self.local)
+    }
+
     /// Returns the time of day if the cluster's time differs from it noticeably.
     fn correction(&self) -> Option<Timestamp> {
-        let (wall, now) = (self.wall.unwrap_or(self.local), self.now());
+        let (wall, now) = (self.wall(), self.now());
         (difference(wall, now) > MIN_CORRECTION).then_some(wall)
     }
 
@@ -113,6 +118,7 @@ impl<C: Codec> Manager<C> {
         self.directory.draining.translate(to);
         self.leader.translate(to);
         self.clock.learn(right);
+        self.reschedule();
     }
 
     /// Writes the time into the log if a deadline is running and the latest time in the log is old. An idle cluster

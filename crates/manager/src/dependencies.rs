@@ -14,6 +14,11 @@ pub enum DependencyError {
         "service {service} depends on {missing}, and there is no such service: apply both together, or correct dependsOn"
     )]
     Missing { service: ServiceKey, missing: ServiceKey },
+    #[error(
+        "{service} depends on job {job}, which does not run when it is applied: remove it from dependsOn, or let it run \
+         for each change"
+    )]
+    NeverRuns { service: ServiceKey, job: ServiceKey },
     #[error("services depend on each other in a cycle: {}", cycle(.0))]
     Cycle(Vec<ServiceKey>),
 }
@@ -39,6 +44,11 @@ pub(crate) fn check<'a>(
 /// Checks that the direct dependencies exist. Indirect ones may have been deleted since their dependents were applied.
 fn check_direct(state: &State, key: &ServiceKey) -> Result<(), DependencyError> {
     let exists = |key: &ServiceKey| state.service(key).is_some_and(|found| found.deleting_since.is_none());
+    let never_runs =
+        |key: &ServiceKey| state.service(key).is_some_and(|found| found.rollout_cause().is_none());
+    if let Some(job) = dependencies(state, key).find(never_runs) {
+        return Err(DependencyError::NeverRuns { service: key.clone(), job });
+    }
     match dependencies(state, key).find(|dependency| !exists(dependency)) {
         Some(missing) => Err(DependencyError::Missing { service: key.clone(), missing }),
         None => Ok(()),

@@ -333,9 +333,10 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the entry of a replica that has an address. A replica that is to stop has no entry, even before its node is
-    /// told to stop it.
+    /// told to stop it. Nor has an attempt of a run.
     fn listed_replica(&self, node: &Node, replica: &Replica) -> Option<ListedReplica> {
-        let seen = self.observed.replica(replica.id).filter(|_| replica.desired == Desired::Running)?;
+        let is_listed = replica.desired == Desired::Running && replica.run.is_none();
+        let seen = self.observed.replica(replica.id).filter(|_| is_listed)?;
         let address = self.routed_address(node, replica)?;
         let (service, slot, is_ready) = (replica.service.clone(), replica.slot, seen.ready_since.is_some());
         Some(ListedReplica { service, slot, address, is_ready, has_ipv6: seen.ipv6.is_some() })

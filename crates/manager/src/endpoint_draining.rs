@@ -97,6 +97,8 @@ impl<C: Codec> Manager<C> {
     fn may_have_endpoints(&self, replica: &Replica) -> bool {
         let revision = self.state.revision(&replica.service, replica.revision);
         let has_ports = revision.is_some_and(|revision| !revision.template.ports.is_empty());
-        has_ports && self.observed.replica(replica.id).is_some_and(|seen| seen.phase == Phase::Running)
+        has_ports
+            && replica.run.is_none()
+            && self.observed.replica(replica.id).is_some_and(|seen| seen.phase == Phase::Running)
     }
 }

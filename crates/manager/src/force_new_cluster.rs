@@ -10,7 +10,7 @@
 
 use consensus::{Membership, Payload, Recovered, Snapshot, SnapshotMeta};
 use model::{Member, MemberId, MemberPart, Timestamp, Version};
-use store::{Command, State};
+use store::{Command, State, Step};
 
 use crate::{Codec, CodecError, log::decode_snapshot};
 
@@ -49,10 +49,16 @@ pub fn single_member_snapshot<C: Codec>(
         .map(|member| Member { part: MemberPart::Removed, since: now, ..Member::clone(member) })
         .collect();
     let mut index = last.max(state.version().0);
-    for member in removed.into_iter().chain(advertised) {
+    let members = removed.into_iter().chain(advertised).map(|member| Command::PutMember { member });
+    let halts = state.services().filter_map(|service| {
+        let steps: Vec<Step> = store::steps_after_restore(service, now).into_iter().map(Step::Run).collect();
+        let (service, based_on) = (service.key.clone(), service.version);
+        (!steps.is_empty()).then(|| Command::Progress { service, based_on, steps, at: state.latest() })
+    });
+    for command in members.chain(halts).collect::<Vec<_>>() {
         index += 1;
-        // This command is never rejected.
-        let _ = state.apply(Version(index), Command::PutMember { member });
+        // These commands are never rejected.
+        let _ = state.apply(Version(index), command);
     }
     // One index further, so that no existing log contains an entry at the position of the snapshot.
     let meta = SnapshotMeta { index: index + 1, term: term + 1, membership: Membership::single(id.0) };

@@ -168,7 +168,8 @@ impl<C: Codec> Manager<C> {
             self.leader.waiting_on.change_if(|waiting_on| waiting_on.remove(&key).is_some());
             return;
         };
-        let plan = orchestrator::reconcile(&self.state, &self.observed, &key, &mut self.ids, now);
+        let mut plan = orchestrator::reconcile(&self.state, &self.observed, &key, &mut self.ids, now);
+        self.add_schedule(now, &key, &mut plan);
         self.leader.timers.set(&key, plan.wake_at);
         self.set_waiting_on(&key, plan.waiting_on);
         if let Some(later) = self.delay_progress(now, &key, &plan.steps) {

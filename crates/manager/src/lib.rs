@@ -25,6 +25,7 @@ mod namespaces;
 mod own_ports;
 mod requests;
 mod running;
+mod runs;
 mod value_sets;
 mod value_warnings;
 
@@ -70,6 +71,7 @@ pub use event::{
 use versioned::Versioned;
 
 pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
+pub use runs::{RunError, RunRequest};
 pub use sessions::admission::{AdmissionError, check_name_is_free};
 pub use value_warnings::ValueWarning;
 pub use view::View;

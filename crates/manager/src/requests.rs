@@ -14,7 +14,7 @@ use store::{Apply, Command, PushChange, Rejected, State, Step};
 
 use crate::{
     Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, Reply, Request, RequestError,
-    RequestId, dependencies,
+    RequestId, RunError, dependencies,
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
@@ -139,6 +139,7 @@ impl<C: Codec> Manager<C> {
             }
             Request::Restart { service } => (service.clone(), self.restart_command(now, service)?),
             Request::Pause { service } => (service.clone(), self.pause_command(now, service)?),
+            Request::Run { service, request } => (service.clone(), self.run_command(now, service, request)?),
             Request::Node { .. }
             | Request::Configure { .. }
             | Request::SetReplicaRange { .. }
@@ -236,6 +237,9 @@ impl<C: Codec> Manager<C> {
     fn restart_command(&self, now: Timestamp, key: ServiceKey) -> Result<Command, RequestError> {
         let state = self.proposed_state();
         let service = state.service(&key).ok_or_else(|| no_service(&key))?;
+        if service.spec.is_job() {
+            return Err(RunError::NoRollouts(key).into());
+        }
         let running = state.revision(&key, service.revision).map(|revision| &*revision.template);
         // Larger than the nonce of any kept revision, so that the restart is always a new revision.
         let kept = state.revisions(&key).map(|revision| revision.template.restart_nonce);
@@ -246,6 +250,9 @@ impl<C: Codec> Manager<C> {
 
     fn pause_command(&self, at: Timestamp, key: ServiceKey) -> Result<Command, RequestError> {
         let service = self.proposed_state().service(&key).ok_or_else(|| no_service(&key))?;
+        if service.spec.is_job() {
+            return Err(RunError::NoRollouts(key).into());
+        }
         if !matches!(service.rollout.phase, RolloutPhase::Progressing) {
             let phase = service.rollout.phase.as_str();
             return Err(RequestError::NothingToPause { service: key, phase });

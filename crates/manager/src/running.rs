@@ -48,7 +48,9 @@ pub(crate) fn replaces_replicas(before: &Service, outcome: &Outcome) -> bool {
 pub(crate) fn revisions(state: &State, service: &Service, outcome: &Outcome) -> Vec<Arc<Revision>> {
     let mut numbers = BTreeSet::new();
     if replaces_replicas(service, outcome) {
-        let running = state.replicas_of(&service.key).filter(|replica| replica.desired == Desired::Running);
+        let running = state
+            .replicas_of(&service.key)
+            .filter(|replica| replica.desired == Desired::Running && replica.run.is_none());
         numbers.extend(running.map(|replica| replica.revision));
     }
     if numbers.is_empty() {

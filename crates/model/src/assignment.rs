@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::{CopyId, Desired, Name, ReplicaId, ReplicaTemplate, RevisionNumber, ServiceKey, Slot};
+use crate::{
+    AttemptRules, CopyId, Desired, Name, ReplicaId, ReplicaTemplate, RevisionNumber, ServiceKey, Slot,
+};
 
 /// A replica that is assigned to a node, with everything that the agent needs to run it on its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,6 +17,8 @@ pub struct Assignment {
     pub template: Arc<ReplicaTemplate>,
     /// The copies of its volumes on this node, by their names.
     pub volumes: BTreeMap<Name, CopyId>,
+    /// Set if the replica is an attempt of a run.
+    pub attempt: Option<AttemptRules>,
 }
 
 impl Assignment {

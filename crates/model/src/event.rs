@@ -18,6 +18,9 @@ impl Event {
     /// Returns the feature level that servers need to store the event completely.
     pub fn needs(&self) -> FeatureLevel {
         match &self.kind {
+            EventKind::ReplicaUnplaceable { reason, .. } if !reason.excluded.is_empty() => {
+                FeatureLevel::SLOT_TARGETS
+            }
             EventKind::ReplicaUnplaceable { reason, .. } if reason.volume_conflict.is_some() => {
                 FeatureLevel::COPY_REPORTS
             }
@@ -49,8 +52,8 @@ impl Event {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// A change by a user ("created", "scaled from 2 to 3"), a resource limit that a container has reached, or data
-    /// that it has lost.
+    /// A change by a user ("created", "scaled from 2 to 3"), a resource limit that a container has reached, data
+    /// that it has lost, or the start, end or omission of a run. Older clients refuse further kinds.
     Applied {
         change: String,
     },

@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 16] = [
+    pub const FEATURES: [&str; 17] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -36,6 +36,7 @@ impl FeatureLevel {
         "stored virtual addresses, `dualStack`",
         "copies of volumes that nodes report, moves of unused volumes, backups without a stop",
         "`preferLocal`, `| url` in templates, copies of images from registries, `owner` of volumes",
+        "jobs, `preDeploy`, global services, rebalancing, reserved nodes, placement relative to other replicas",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -80,6 +81,10 @@ impl FeatureLevel {
     pub const REGISTRY_COPIES: FeatureLevel = FeatureLevel(16);
     /// Only servers need this level. Agents of lower levels distribute connections over the replicas of all nodes.
     pub const PREFER_LOCAL: FeatureLevel = FeatureLevel(16);
+    /// Jobs, `preDeploy` and `wharf run`.
+    pub const RUNS: FeatureLevel = FeatureLevel(17);
+    /// Global services, target nodes of replicas, and placement rules beyond `nodes` and `spread`. Only servers need it.
+    pub const SLOT_TARGETS: FeatureLevel = FeatureLevel(17);
 
     /// Reads the level from a message. 0 is the value of a field that the sender did not know, and means level 1.
     pub fn from_wire(number: u32) -> FeatureLevel {

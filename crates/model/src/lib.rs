@@ -12,6 +12,7 @@ pub mod directory;
 pub mod event;
 pub mod feature_level;
 pub mod id;
+pub mod job;
 mod limits;
 pub mod member;
 pub mod namespace;
@@ -28,6 +29,8 @@ pub mod replica;
 pub mod reserved_ports;
 pub mod revision;
 pub mod rollout;
+pub mod run;
+pub mod schedule;
 pub mod service;
 pub mod settings;
 pub mod template;
@@ -50,6 +53,7 @@ pub use id::{
     ClusterId, ContentId, CopyId, Digest, Generation, IdSource, MemberId, Name, NodeId, ReplicaId,
     RevisionNumber, ServiceKey, Slot, TokenId, Version,
 };
+pub use job::{JobSpec, Mode, Overlap, PreDeploy, Trigger};
 pub use limits::LimitHits;
 pub use member::{Member, MemberPart};
 pub use namespace::Namespace;
@@ -68,7 +72,9 @@ pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
 pub use replica::{Desired, Replica, StopReason};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
-pub use rollout::{Rollout, RolloutPhase};
+pub use rollout::{AwaitedRun, Rollout, RolloutPhase};
+pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, RunResult, Runs};
+pub use schedule::{Schedule, ScheduleError, Timetable};
 pub use service::{ImagePolicy, OnFailure, Service, ServiceSpec, SessionAffinity, UpdateOrder, UpdatePolicy};
 pub use settings::{HeartbeatReply, Settings};
 pub use subnet::{AddressRange, Ipv6Subnet, Subnet, SubnetError, ipv4_address, ipv6_address};

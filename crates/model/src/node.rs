@@ -99,6 +99,8 @@ pub enum Scheduling {
 impl Node {
     /// The label that contains the name of each node, for services that have to run on a certain one.
     pub const NAME_LABEL: &'static str = "wharf/name";
+    /// The label that contains the purpose for which a node is reserved.
+    pub const RESERVED_LABEL: &'static str = "wharf/reserved";
 
     pub fn new(info: NodeInfo, registered_at: Timestamp, version: Version) -> Node {
         let (labels, scheduling, down_since) = (BTreeMap::new(), Scheduling::Open, None);

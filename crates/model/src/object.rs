@@ -31,7 +31,7 @@ macro_rules! kinds {
         }
     };
 }
-kinds!(Service, Config, Secret, Namespace);
+kinds!(Service, Job, Config, Secret, Namespace);
 
 impl Kind {
     /// Returns the position in an apply. Objects are applied after those that they can use, and deleted before them.
@@ -39,7 +39,7 @@ impl Kind {
         match self {
             Kind::Namespace => 0,
             Kind::Config | Kind::Secret => 1,
-            Kind::Service => 2,
+            Kind::Service | Kind::Job => 2,
         }
     }
 }
@@ -47,6 +47,7 @@ impl Kind {
 /// The unique name of an object in the cluster. It is shown with its kind: `service shop/web`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectKey {
+    /// A service or a job: they share their names.
     Service(ServiceKey),
     ValueSet(ValueSetKey),
     Namespace(Name),
@@ -91,6 +92,15 @@ pub enum Declaration {
 }
 
 impl Declaration {
+    /// Returns the kind of its manifest. Unlike [`ObjectKey::kind`], this tells jobs from services.
+    pub fn kind(&self) -> Kind {
+        if self.as_service().is_some_and(|service| service.spec.is_job()) {
+            Kind::Job
+        } else {
+            self.key().kind()
+        }
+    }
+
     pub fn key(&self) -> ObjectKey {
         match self {
             Declaration::Service(service) => ObjectKey::Service(service.key.clone()),

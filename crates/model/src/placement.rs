@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::Millis;
+use crate::{FeatureLevel, Millis, Name};
 
 /// The nodes on which replicas of a service may run.
 ///
@@ -15,12 +15,33 @@ pub struct PlacementRules {
     /// A label: replicas are spread over its values as evenly as the nodes' resources allow. Nodes without the label
     /// count as one more value.
     pub spread: Option<String>,
+    /// A label: at most one slot is on the nodes with the same value. [`crate::Node::NAME_LABEL`] means one per node.
+    pub one_per: Option<String>,
+    /// Services of the same namespace. A node must have a replica of each of them.
+    pub with: Vec<Name>,
+    /// Services of the same namespace. A node must not have a replica of any of them.
+    pub apart_from: Vec<Name>,
+    /// The purpose for which a node must be reserved ([`crate::Node::RESERVED_LABEL`]), or
+    /// [`PlacementRules::ANY_NODE`]. `None`: only nodes that are not reserved.
+    pub reserved: Option<String>,
+    /// Whether the leader moves replicas by itself to spread them evenly.
+    pub rebalance: bool,
 }
 
 impl PlacementRules {
+    /// The value of `reserved` that allows all nodes, whether they are reserved or not.
+    pub const ANY_NODE: &str = "*";
+
+    /// Returns the feature level that servers need to store the rules.
+    pub fn needs(&self) -> FeatureLevel {
+        let first =
+            PlacementRules { nodes: self.nodes.clone(), spread: self.spread.clone(), ..Default::default() };
+        if *self == first { FeatureLevel::FIRST } else { FeatureLevel::SLOT_TARGETS }
+    }
+
     /// Returns whether there are no rules.
     pub fn is_empty(&self) -> bool {
-        self.nodes.is_empty() && self.spread.is_none()
+        *self == PlacementRules::default()
     }
 
     /// Returns the first required label that is missing in `labels`.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{CopyId, Name, NodeId, ReplicaId, RevisionNumber, ServiceKey, Slot, Timestamp};
+use crate::{CopyId, Name, NodeId, ReplicaId, RevisionNumber, RunNumber, ServiceKey, Slot, Timestamp};
 
 /// An attempt to fill one slot of a service at one revision. A replica never moves to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,8 +18,13 @@ pub struct Replica {
     pub placed_at: Option<Timestamp>,
     /// The copies of its volumes, by their names. Set when the replica is placed.
     pub volumes: BTreeMap<Name, CopyId>,
-    /// Set together with `Desired::Stopped`.
+    /// Set together with `Desired::Stopped`, except for attempts.
     pub stop_reason: Option<StopReason>,
+    /// The run of which the replica is an attempt. `slot` is then a slot of that run, and not of the service.
+    pub run: Option<RunNumber>,
+    /// The node on which the slot has to be. The scheduler chooses no other one, and a replica that is elsewhere is
+    /// replaced. Global services and rebalancing set it.
+    pub target: Option<NodeId>,
 }
 
 impl Replica {

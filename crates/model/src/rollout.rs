@@ -2,7 +2,7 @@
 //!
 //! It is part of the replicated state, so a new leader continues where the previous one stopped.
 
-use crate::{Generation, Millis, RevisionNumber, Timestamp};
+use crate::{Generation, Millis, RevisionNumber, RunNumber, Timestamp};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollout {
@@ -18,6 +18,17 @@ pub struct Rollout {
     /// The highest number of slots that were available at the target so far. More of them count as progress.
     pub available: u32,
     pub phase: RolloutPhase,
+    /// The run that has to succeed first: that of `preDeploy`, or of a job that runs for each change. No replica of `to`
+    /// is created while this is set.
+    pub awaited_run: Option<AwaitedRun>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AwaitedRun {
+    /// The run is created once the dependencies are ready and earlier runs have ended.
+    Due,
+    /// The run is active, or has ended without success.
+    Created(RunNumber),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

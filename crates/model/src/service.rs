@@ -6,13 +6,15 @@ use std::{
 };
 
 use crate::{
-    AllowRule, CountOrPercent, FeatureLevel, Generation, Millis, Name, NodeLoss, OnDrain, PlacementRules,
-    ReplicaTemplate, RevisionNumber, Rollout, ServiceKey, Timestamp, Version,
+    AllowRule, CountOrPercent, FeatureLevel, Generation, Millis, Mode, Name, NodeLoss, OnDrain,
+    PlacementRules, ReplicaTemplate, RevisionNumber, Rollout, RunCause, Runs, Schedule, ServiceKey,
+    Timestamp, Trigger, Version,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceSpec {
+    pub mode: Mode,
     pub replicas: u32,
     pub update: UpdatePolicy,
     pub placement: PlacementRules,
@@ -37,6 +39,7 @@ impl ServiceSpec {
     /// Returns the spec of a manifest that sets nothing but the template: one replica on any node.
     pub fn new(template: ReplicaTemplate) -> ServiceSpec {
         ServiceSpec {
+            mode: Mode::Replicated,
             replicas: 1,
             update: UpdatePolicy::default(),
             placement: PlacementRules::default(),
@@ -68,6 +71,7 @@ impl ServiceSpec {
     pub fn changed_settings(&self, new: &ServiceSpec) -> impl Iterator<Item = &'static str> + use<> {
         // The pattern names every field, so that a new one does not compile without a name.
         let ServiceSpec {
+            mode,
             replicas: _,
             update,
             placement,
@@ -92,6 +96,7 @@ impl ServiceSpec {
             (*prefer_local != new.prefer_local, "`preferLocal`"),
             (*image_policy != new.image_policy, "image policy"),
             (*allow_from != new.allow_from, "network policy"),
+            (*mode != new.mode, "job settings"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -100,9 +105,10 @@ impl ServiceSpec {
     pub fn needs(&self) -> FeatureLevel {
         // The pattern names every field, so that a new one does not compile without a decision about its level.
         let ServiceSpec {
+            mode,
             replicas: _,
             update: _,
-            placement: _,
+            placement,
             node_loss: _,
             depends_on,
             image_policy,
@@ -129,7 +135,24 @@ impl ServiceSpec {
         };
         let ipv6 = if *dual_stack { FeatureLevel::DUAL_STACK } else { FeatureLevel::FIRST };
         let local = if *prefer_local { FeatureLevel::PREFER_LOCAL } else { FeatureLevel::FIRST };
-        order.max(policy).max(access).max(drain).max(affinity).max(ipv6).max(local).max(template.needs())
+        let mode = match mode {
+            Mode::Replicated => FeatureLevel::FIRST,
+            Mode::Global => FeatureLevel::SLOT_TARGETS,
+            Mode::Job(_) => FeatureLevel::RUNS,
+        };
+        let levels = [order, policy, access, drain, affinity, ipv6, local, mode, placement.needs()];
+        levels.into_iter().fold(template.needs(), FeatureLevel::max)
+    }
+
+    pub fn is_job(&self) -> bool {
+        self.mode.as_job().is_some()
+    }
+
+    pub fn schedule(&self) -> Option<&Schedule> {
+        match &self.mode.as_job()?.trigger {
+            Trigger::Schedule(schedule) => Some(schedule),
+            Trigger::Change | Trigger::Request | Trigger::Attach => None,
+        }
     }
 }
 
@@ -205,7 +228,7 @@ impl Default for UpdatePolicy {
     }
 }
 
-/// A service in the replicated state.
+/// A service or job in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
     pub key: ServiceKey,
@@ -226,6 +249,7 @@ pub struct Service {
     /// The address at which replicas reach the service. `None` if the cluster's address range has no room for it, and
     /// below [`FeatureLevel::STORED_ADDRESSES`]. No plan depends on it, so a change keeps the version.
     pub virtual_address: Option<Ipv4Addr>,
+    pub runs: Runs,
 }
 
 impl Service {
@@ -237,6 +261,22 @@ impl Service {
     /// Returns the desired number of replicas: 0 for a service that is being deleted.
     pub fn wanted(&self) -> u32 {
         if self.deleting_since.is_some() { 0 } else { self.spec.replicas }
+    }
+
+    /// Returns the cause of the run that a rollout of this workload can wait for.
+    pub fn rollout_cause(&self) -> Option<RunCause> {
+        match self.spec.mode.as_job().map(|job| &job.trigger) {
+            None => Some(RunCause::PreDeploy),
+            Some(Trigger::Change) => Some(RunCause::Change),
+            Some(Trigger::Attach) => Some(RunCause::Attached { key: 0 }),
+            Some(Trigger::Request | Trigger::Schedule(_)) => None,
+        }
+    }
+
+    /// Returns when the last rollout or run began. Failures of nodes before that may have been repaired.
+    pub fn tried_at(&self) -> Timestamp {
+        let of_run = self.runs.kept.last().map(|run| run.created_at);
+        self.rollout.started_at.max(of_run.unwrap_or_default())
     }
 
     /// Iterates over the services in `depends_on`, which are in the same namespace.

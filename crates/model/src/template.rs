@@ -5,7 +5,7 @@ use std::{
     net::IpAddr,
 };
 
-use crate::{Bytes, ContainerSpec, FeatureLevel, Millis, Mount, Name, OnPartition, ValueRef};
+use crate::{Bytes, ContainerSpec, FeatureLevel, Millis, Mount, Name, OnPartition, PreDeploy, ValueRef};
 
 /// The specification of a replica. Its containers share one network namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +16,8 @@ pub struct ReplicaTemplate {
     pub sidecars: Vec<ContainerSpec>,
     /// Init containers. They run to completion, one after the other, before all others start.
     pub init: Vec<ContainerSpec>,
+    /// Commands that run one after the other, once per rollout.
+    pub pre_deploy: Vec<PreDeploy>,
     pub ports: Vec<Port>,
     /// The search domains in `/etc/resolv.conf` of the containers. If empty, they are those of the host.
     pub dns_search: Vec<String>,
@@ -37,6 +39,7 @@ impl ReplicaTemplate {
             main,
             sidecars: Vec::new(),
             init: Vec::new(),
+            pre_deploy: Vec::new(),
             ports: Vec::new(),
             dns_search: Vec::new(),
             extra_hosts: BTreeMap::new(),
@@ -54,6 +57,7 @@ impl ReplicaTemplate {
             main: _,
             sidecars: _,
             init: _,
+            pre_deploy,
             ports: _,
             dns_search,
             extra_hosts,
@@ -64,7 +68,8 @@ impl ReplicaTemplate {
         } = self;
         let search = if dns_search.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::DNS_SEARCH };
         let hosts = if extra_hosts.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::EXTRA_HOSTS };
-        self.containers().map(ContainerSpec::needs).fold(search.max(hosts), FeatureLevel::max)
+        let runs = if pre_deploy.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::RUNS };
+        self.containers().map(ContainerSpec::needs).fold(search.max(hosts).max(runs), FeatureLevel::max)
     }
 
     /// Iterates over all containers in the order in which they start: init containers, sidecars, the main container.

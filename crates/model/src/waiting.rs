@@ -31,6 +31,11 @@ pub enum WaitingOn {
     Lease { slot: Slot, node: NodeId, until: Timestamp },
     /// The volumes of the slot move to another node, or are about to. `state` continues "its volumes".
     Transfer { slot: Slot, state: String },
+    /// A run has not ended or cannot start. `state` is a sentence that names it.
+    Run { state: String },
+    /// A node has no replica of a global service, or an outdated one. The rollout does not wait for it. `reason`
+    /// continues the name of the node.
+    SkippedNode { node: String, reason: String },
 }
 
 impl fmt::Display for WaitingOn {
@@ -65,6 +70,8 @@ impl fmt::Display for WaitingOn {
                 write!(f, "slot {slot}: node {node} is down; waiting until its replica's lease is over")
             }
             WaitingOn::Transfer { slot, state } => write!(f, "slot {slot}: its volumes {state}"),
+            WaitingOn::Run { state } => f.write_str(state),
+            WaitingOn::SkippedNode { node, reason } => write!(f, "node {node} is left out: it {reason}"),
             WaitingOn::Decision { reason } => {
                 write!(
                     f,
@@ -113,6 +120,8 @@ pub struct Unplaceable {
     pub no_address: u32,
     /// The number of nodes that recently failed to prepare a replica of the same revision, by reason.
     pub refused: BTreeMap<String, u32>,
+    /// The number of nodes that each further placement rule excludes, by its field and value: `onePer: node`.
+    pub excluded: BTreeMap<String, u32>,
 }
 
 impl fmt::Display for Unplaceable {
@@ -183,6 +192,9 @@ impl Unplaceable {
             .map(|(label, count)| (*count, format!("lacks label {label}"), format!("lack label {label}")))
             .collect();
         let mut add = |count, one: String, many: String| reasons.push((count, one, many));
+        for (rule, count) in &self.excluded {
+            add(*count, format!("is excluded by {rule}"), format!("are excluded by {rule}"));
+        }
         add(self.cordoned, "is cordoned".to_owned(), "are cordoned".to_owned());
         add(self.not_ready, "is not ready".to_owned(), "are not ready".to_owned());
         add(

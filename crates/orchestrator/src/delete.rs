@@ -9,7 +9,8 @@ pub(crate) fn delete(draft: &mut Draft<'_>) {
     for replica in kept {
         draft.stop(&replica, StopReason::Deleted);
     }
-    if draft.replicas().next().is_none() {
+    let has_attempts = draft.state.replicas_of(&draft.service.key).any(|replica| replica.run.is_some());
+    if draft.replicas().next().is_none() && !has_attempts {
         draft.remove();
     }
 }

@@ -48,7 +48,7 @@ impl<'a> Draft<'a> {
         now: Timestamp,
     ) -> Draft<'a> {
         let mut slots: BTreeMap<Slot, Vec<SlotReplica<'a>>> = BTreeMap::new();
-        for replica in state.replicas_of(&service.key) {
+        for replica in state.replicas_of(&service.key).filter(|replica| replica.run.is_none()) {
             let eviction = Eviction::of(state, observations, service, replica, now);
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
             slot_replica.ended_early = ended_early(state, service, &slot_replica, now);
@@ -146,11 +146,14 @@ impl<'a> Draft<'a> {
         self.available_at_target() == self.limits.wanted
     }
 
-    /// Whether the services that this one depends on allow new replicas to run.
+    /// Whether the services that this one depends on, and its `preDeploy` commands, allow new replicas to run.
     pub(crate) fn may_start(&self) -> bool {
         match self.dependencies {
             Dependencies::Ready { .. } => true,
-            Dependencies::Awaited { .. } | Dependencies::Failed { .. } => false,
+            Dependencies::Awaited { .. }
+            | Dependencies::Failed { .. }
+            | Dependencies::Run
+            | Dependencies::RunFailed { .. } => false,
         }
     }
 
@@ -272,6 +275,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn roll_back(&mut self, back_to: RevisionNumber, reason: String) {
         self.steps.push(Step::RollBack { back_to, reason: reason.clone() });
         self.target = back_to;
+        self.rollout.awaited_run = None;
         self.update_limits();
         self.rollout.available = 0;
         self.rollout.progressed_at = self.now;

@@ -9,7 +9,7 @@
 
 use model::{
     ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, Phase, RevisionNumber, RolloutPhase,
-    Timestamp,
+    ServiceKey, Timestamp,
 };
 use store::State;
 
@@ -38,8 +38,10 @@ pub(crate) fn judge(draft: &Draft<'_>, state: &State) -> Verdict {
             return Verdict::Continue;
         }
     }
-    let on_failure = draft.service.spec.update.on_failure;
-    if on_failure == OnFailure::Continue {
+    // The previous template of a job has done its work, so there is nothing to return to.
+    let on_failure =
+        if draft.service.spec.is_job() { OnFailure::Pause } else { draft.service.spec.update.on_failure };
+    if on_failure == OnFailure::Continue && !matches!(draft.dependencies, Dependencies::RunFailed { .. }) {
         return Verdict::Continue;
     }
     let reason = failed_dependency(draft)
@@ -58,9 +60,13 @@ pub(crate) fn judge(draft: &Draft<'_>, state: &State) -> Verdict {
 fn failed_dependency(draft: &Draft<'_>) -> Option<String> {
     match &draft.dependencies {
         Dependencies::Failed { service, reason } => {
-            Some(format!("service {service}, which it depends on, failed: {reason}"))
+            let key = ServiceKey { namespace: draft.service.key.namespace.clone(), name: service.clone() };
+            let is_job = draft.state.service(&key).is_some_and(|dependency| dependency.spec.is_job());
+            let noun = if is_job { "job" } else { "service" };
+            Some(format!("{noun} {service}, which it depends on, failed: {reason}"))
         }
-        Dependencies::Ready { .. } | Dependencies::Awaited { .. } => None,
+        Dependencies::RunFailed { reason } => Some(reason.clone()),
+        Dependencies::Ready { .. } | Dependencies::Awaited { .. } | Dependencies::Run => None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps a service at its previous revision while its rollout waits for the services in `dependsOn`.
+//! Keeps a service at its previous revision while its rollout waits for `dependsOn` or `preDeploy`.
 //!
 //! A rollout normally replaces replicas that serve nothing at once, and fills vacant slots with the new revision. Both
 //! would start the new revision before its dependencies, for example before the migration of its database. So while it
@@ -13,7 +13,8 @@ use crate::{draft::Draft, failure, scale::REPLACE_FAILED_AFTER, slot_replica::Sl
 /// back: filling a slot that lost its replica takes precedence then.
 pub(crate) fn is_held_back(draft: &Draft<'_>) -> bool {
     let is_new = || draft.rollout.from != Some(draft.target) || !draft.is_stable(draft.target);
-    !draft.may_start() && (startup::is_first_deploy(draft) || draft.rollout.available == 0 && is_new())
+    draft.rollout.awaited_run.is_some()
+        || !draft.may_start() && (startup::is_first_deploy(draft) || draft.rollout.available == 0 && is_new())
 }
 
 /// Returns the revision that fills vacant slots while the target is held back.

@@ -18,7 +18,8 @@
 //! Start reading at [`reconcile`]; then `slot_replica` (the knowledge about one replica), `draft` (the plan in
 //! progress), `rollout` (which outdated replica may stop, which new one may start), `eviction` (replicas that must
 //! leave their node), `refusals` (replicas that their node could not prepare), `startup` (services that the rollout
-//! waits for), `holding` (what runs meanwhile) and `failure` (when a revision has failed).
+//! waits for), `holding` (what runs meanwhile) and `failure` (when a revision has failed). `runs` plans jobs, `preDeploy`
+//! and `wharf run`; their replicas are in no slot of the service.
 
 mod counts;
 mod delete;
@@ -29,6 +30,7 @@ mod holding;
 mod limits;
 mod refusals;
 mod rollout;
+mod runs;
 mod scale;
 mod slot_replica;
 mod startup;
@@ -41,6 +43,7 @@ pub use counts::{Counts, counts};
 use draft::Draft;
 use failure::Verdict;
 pub use limits::RolloutLimits;
+pub use runs::schedule::{SchedulePlan, plan_schedule};
 pub use scale::REPLACE_FAILED_AFTER;
 
 /// The steps to commit now, and the reasons why the service has not converged after them.
@@ -63,6 +66,7 @@ pub fn reconcile(
 ) -> Plan {
     let Some(service) = state.service(service) else { return Plan::default() };
     let mut draft = Draft::new(state, observed, service, now);
+    let dependencies = draft.dependencies.clone();
     draft.forget_removed();
     if service.deleting_since.is_some() {
         delete::delete(&mut draft);
@@ -89,9 +93,14 @@ pub fn reconcile(
             }
         }
     }
-    let waiting_on = waiting::waiting_on(&draft);
-    let wake_at = waiting::wake_at(&draft);
-    Plan { steps: draft.into_steps(), waiting_on, wake_at }
+    let runs = runs::plan(state, observed, service, &dependencies, ids, now);
+    let mut waiting_on = waiting::waiting_on(&draft);
+    waiting_on.extend(runs.waiting_on);
+    waiting_on.dedup();
+    let wake_at = waiting::wake_at(&draft).into_iter().chain(runs.wake_at).min();
+    // The steps of runs are first, because the last step of the service may remove it.
+    let steps = runs.steps.into_iter().chain(draft.into_steps()).collect();
+    Plan { steps, waiting_on, wake_at }
 }
 
 /// Rolls back or pauses a rollout that has failed, so that the rest of the plan follows the new target.

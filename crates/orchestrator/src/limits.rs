@@ -24,7 +24,8 @@ impl RolloutLimits {
     ///   whatever the policy says, so that a slot never has two running replicas. The policy may be older or newer than
     ///   that revision.
     pub fn of(state: &State, service: &Service) -> RolloutLimits {
-        let placed = state.replicas_of(&service.key).filter(|replica| replica.node.is_some());
+        let placed =
+            state.replicas_of(&service.key).filter(|replica| replica.node.is_some() && replica.run.is_none());
         let running = placed.map(|replica| replica.revision);
         RolloutLimits::with_revisions(state, service, running.chain([service.revision]))
     }

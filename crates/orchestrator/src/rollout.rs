@@ -134,6 +134,7 @@ fn stop_reason(draft: &Draft<'_>, old: &SlotReplica<'_>) -> StopReason {
 /// Creates replicas of the target in slots that still have an outdated one, as many as the limits allow.
 pub(crate) fn create_successors(draft: &mut Draft<'_>, ids: &mut IdSource) {
     match draft.limits.order {
+        _ if draft.rollout.awaited_run.is_some() => {}
         UpdateOrder::StartFirst if !draft.may_start() => {}
         UpdateOrder::StartFirst => surge(draft, ids),
         UpdateOrder::StopFirst => prepare(draft, ids),
@@ -189,7 +190,10 @@ fn outdated_slots(draft: &Draft<'_>) -> impl Iterator<Item = Slot> + use<> {
 pub(crate) fn finish(draft: &mut Draft<'_>) {
     let target = draft.target;
     let keeps_outdated = draft.replicas().any(|replica| replica.is_kept() && replica.revision != target);
-    if keeps_outdated || !(draft.is_all_available_at_target() || is_back_where_it_began(draft)) {
+    if keeps_outdated
+        || draft.rollout.awaited_run.is_some()
+        || !(draft.is_all_available_at_target() || is_back_where_it_began(draft))
+    {
         return;
     }
     match draft.rollout.phase.clone() {

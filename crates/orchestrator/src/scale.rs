@@ -35,6 +35,8 @@ pub(crate) fn fill_vacant(draft: &mut Draft<'_>, ids: &mut IdSource) {
             continue;
         }
         match draft.successor(slot) {
+            // A prepared replica would reserve the resources that the run may need.
+            None if draft.rollout.awaited_run.is_some() => {}
             None => {
                 let desired = if draft.may_run_in(slot) { Desired::Running } else { Desired::Prepared };
                 draft.create(slot, draft.target, desired, ids);

@@ -14,8 +14,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ContainerObserved, ContainerState, ExitCause, Millis, Name, Observed, RevisionStatus, RolloutPhase,
-    Service, ServiceKey, Timestamp,
+    AwaitedRun, ContainerObserved, ContainerState, ExitCause, Millis, Name, Observed, RevisionStatus,
+    RolloutPhase, Service, ServiceKey, Timestamp,
 };
 
 use crate::draft::Draft;
@@ -39,13 +39,37 @@ pub(crate) enum Dependencies {
         service: Name,
         reason: String,
     },
+    /// The services are ready, but the run that the rollout waits for has not ended.
+    Run,
+    /// The run that the rollout waits for has ended without success.
+    RunFailed {
+        reason: String,
+    },
 }
 
-/// Returns the progress of the dependencies. Only a rollout to a new revision waits for them, including a paused one.
+/// Returns the progress of everything that has to happen before a new replica starts.
 pub(crate) fn dependencies(draft: &Draft<'_>) -> Dependencies {
+    let Some(awaited) = draft.rollout.awaited_run else { return of_services(draft) };
+    let run = match awaited {
+        AwaitedRun::Due => None,
+        AwaitedRun::Created(number) => draft.service.runs.get(number),
+    };
+    match (of_services(draft), run.and_then(|run| Some((run.label(), run.end.as_ref()?)))) {
+        (Dependencies::Ready { .. }, None) => Dependencies::Run,
+        (Dependencies::Ready { .. }, Some((label, end))) => {
+            Dependencies::RunFailed { reason: format!("{label} {end}") }
+        }
+        (not_ready, _) => not_ready,
+    }
+}
+
+/// Returns the progress of the services in `dependsOn`. Only a rollout to a new revision waits for them, including a
+/// paused one, and every run of a job.
+fn of_services(draft: &Draft<'_>) -> Dependencies {
     let mut ready_since = None;
     match draft.rollout.phase {
         RolloutPhase::Progressing | RolloutPhase::Paused { .. } => {}
+        RolloutPhase::Completed { .. } if draft.service.spec.is_job() => {}
         RolloutPhase::RollingBack { .. }
         | RolloutPhase::RolledBack { .. }
         | RolloutPhase::Completed { .. } => return Dependencies::Ready { since: ready_since },
@@ -135,7 +159,7 @@ fn other_services_start(draft: &Draft<'_>) -> bool {
 /// Whether new replicas of the service were reported soon after its rollout began, and none of them exits repeatedly.
 fn starts(draft: &Draft<'_>, service: &Service) -> bool {
     let replicas = draft.state.replicas_of(&service.key);
-    let new = replicas.filter(|replica| replica.revision == service.revision);
+    let new = replicas.filter(|replica| replica.revision == service.revision && replica.run.is_none());
     let seen: Vec<_> = new.filter_map(|replica| draft.observations.replica(replica.id)).collect();
     let is_there = !seen.is_empty() || draft.now < service.rollout.started_at + TOLERATED_AFTER;
     is_there && !seen.iter().any(|seen| ended_twice(seen).is_some())

@@ -18,7 +18,13 @@ use crate::{
 pub(crate) fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
     let mut waiting = Vec::new();
     if let RolloutPhase::Paused { reason, .. } = &draft.rollout.phase {
-        waiting.push(WaitingOn::Decision { reason: reason.clone() });
+        let key = &draft.service.key;
+        waiting.push(match draft.service.spec.is_job() {
+            true => WaitingOn::Run {
+                state: format!("{reason}; another apply or `wharf job run {key}` tries again"),
+            },
+            false => WaitingOn::Decision { reason: reason.clone() },
+        });
     }
     if draft.is_blocked_by_availability {
         let (ready, must_be) = (draft.available(), draft.limits.must_be_available());
@@ -29,7 +35,11 @@ pub(crate) fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
         Dependencies::Awaited { service } | Dependencies::Failed { service, .. } if goes_forward => {
             waiting.push(WaitingOn::Dependency { service: service.clone() });
         }
-        Dependencies::Awaited { .. } | Dependencies::Failed { .. } | Dependencies::Ready { .. } => {}
+        Dependencies::Awaited { .. }
+        | Dependencies::Failed { .. }
+        | Dependencies::Ready { .. }
+        | Dependencies::Run
+        | Dependencies::RunFailed { .. } => {}
     }
     for slot in draft.wanted_slots() {
         waiting.extend(on_transfer(draft, slot));

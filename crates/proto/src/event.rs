@@ -170,6 +170,7 @@ table::conversions! {
         no_address: same,
         volume_conflict: same,
         refused: same,
+        excluded: same,
         volumes: list,
     }
 

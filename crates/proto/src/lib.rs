@@ -35,6 +35,7 @@ pub mod position;
 pub mod reason;
 #[cfg(test)]
 mod round_trip;
+mod runs;
 pub mod session;
 mod spec;
 mod state;

@@ -226,6 +226,10 @@ impl From<&Step> for v1::Step {
             Step::Pause { reason } => Kind::Pause(wire::Pause { reason: reason.clone() }),
             Step::PauseByUser => Kind::PauseByUser(wire::PauseByUser {}),
             Step::Remove => Kind::Remove(wire::Remove {}),
+            Step::Target { id, node } => {
+                Kind::Target(wire::Target { id: id.0, node: node.map(|node| node.0) })
+            }
+            Step::Run(step) => Kind::Run(step.into()),
         };
         v1::Step { kind: Some(kind) }
     }
@@ -256,6 +260,8 @@ impl TryFrom<v1::Step> for Step {
             Kind::Pause(pause) => Step::Pause { reason: pause.reason },
             Kind::PauseByUser(_) => Step::PauseByUser,
             Kind::Remove(_) => Step::Remove,
+            Kind::Target(target) => Step::Target { id: ReplicaId(target.id), node: target.node.map(NodeId) },
+            Kind::Run(step) => Step::Run(step.try_into().within("run")?),
         })
     }
 }

@@ -52,6 +52,7 @@ fn code(reason: Reason) -> Code {
         | Reason::ValuesInUse
         | Reason::VolumeInUse
         | Reason::NamespaceInUse
+        | Reason::RunActive
         | Reason::NodesTooOld => Code::FailedPrecondition,
         Reason::Conflict => Code::Aborted,
         Reason::NoLeader | Reason::NodeSilent | Reason::OutcomeUnknown => Code::Unavailable,

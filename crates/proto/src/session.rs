@@ -44,6 +44,7 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                 desired: v1::Desired::from(assignment.desired).into(),
                 template,
                 volumes: volumes::copies_to_wire(&assignment.volumes),
+                attempt: assignment.attempt.as_ref().map(Into::into),
             });
         }
         set
@@ -79,6 +80,7 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
             .ok_or_else(no_template)
             .within("template")?,
         volumes: volumes::copies_from_wire(wire.volumes)?,
+        attempt: field::optional(wire.attempt, "attempt")?,
     })
 }
 

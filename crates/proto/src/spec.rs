@@ -8,7 +8,7 @@ use crate::{
     error::{DecodeError, Problem, Within},
     field,
     network_policy::{allow_from_from_wire, allow_from_to_wire},
-    table, v1,
+    runs, table, v1,
 };
 
 field::same_variants! {
@@ -33,11 +33,12 @@ table::conversions! {
     }
 
     ServiceSpec as v1::ServiceSpec {
+        mode: with(|mode| runs::mode_to_wire(mode), |wire| runs::mode_from_wire(wire)?),
         replicas: same,
         update: required,
         placement: with(
             |rules| Some(rules).filter(|rules| !rules.is_empty()).map(Into::into),
-            |wire| wire.map(PlacementRules::from).unwrap_or_default(),
+            |wire| wire.map(PlacementRules::try_from).transpose().within("placement")?.unwrap_or_default(),
         ),
         node_loss as replace_after_ms: with(
             |policy| policy.replace_after.0,
@@ -55,21 +56,23 @@ table::conversions! {
         prefer_local: same,
         template: required,
     }
-}
 
-impl From<&PlacementRules> for v1::PlacementRules {
-    fn from(rules: &PlacementRules) -> Self {
-        v1::PlacementRules { nodes: rules.nodes.clone(), spread: rules.spread.clone() }
+    PlacementRules as v1::PlacementRules {
+        nodes: same,
+        spread: same,
+        one_per: same,
+        with: with(
+            |names| names.iter().map(Name::to_string).collect(),
+            |wire| field::each_parsed(&wire, "with")?,
+        ),
+        apart_from: with(
+            |names| names.iter().map(Name::to_string).collect(),
+            |wire| field::each_parsed(&wire, "apart_from")?,
+        ),
+        reserved: same,
+        rebalance: same,
     }
-}
 
-impl From<v1::PlacementRules> for PlacementRules {
-    fn from(wire: v1::PlacementRules) -> Self {
-        PlacementRules { nodes: wire.nodes, spread: wire.spread }
-    }
-}
-
-table::conversions! {
     model::UpdatePolicy as v1::UpdatePolicy {
         max_surge: required,
         max_unavailable: required,
@@ -110,6 +113,7 @@ table::conversions! {
         main: required,
         sidecars: list,
         init: list,
+        pre_deploy: list,
         ports: list,
         restart: required,
         stop_grace as stop_grace_ms: newtype(model::Millis),

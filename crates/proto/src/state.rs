@@ -4,11 +4,14 @@
 use std::sync::Arc;
 
 use model::{
-    Generation, NodeId, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout, RolloutPhase,
-    Service, StopReason, Timestamp, Version,
+    AwaitedRun, Generation, NodeId, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout,
+    RolloutPhase, RunNumber, Runs, Service, StopReason, Timestamp, Version,
 };
 
-use crate::{error::DecodeError, field, table, v1, volumes};
+use crate::{
+    error::{DecodeError, Within},
+    field, table, v1, volumes,
+};
 
 field::same_variants! {
     Desired { Prepared, Running, Stopped }
@@ -30,6 +33,10 @@ table::conversions! {
             |address| address.map(Into::into),
             |wire| wire.map(Into::into),
         ),
+        runs: with(
+            |runs| (*runs != Runs::default()).then(|| runs.into()),
+            |wire| wire.map(Runs::try_from).transpose().within("runs")?.unwrap_or_default(),
+        ),
     }
 
     Rollout as v1::Rollout {
@@ -40,6 +47,13 @@ table::conversions! {
         progressed_at as progressed_at_unix_ms: newtype(Timestamp),
         available: same,
         phase: with(|phase| Some(phase.into()), |wire| field::kind(wire, "phase")?.into()),
+        awaited_run: with(
+            |awaited| awaited.map(|awaited| match awaited {
+                AwaitedRun::Due => 0,
+                AwaitedRun::Created(run) => run.0,
+            }),
+            |wire| wire.map(|run| if run == 0 { AwaitedRun::Due } else { AwaitedRun::Created(RunNumber(run)) }),
+        ),
     }
 }
 
@@ -128,6 +142,8 @@ table::conversions! {
         placed_at as placed_at_unix_ms: optional_newtype(Timestamp),
         volumes: with(|copies| volumes::copies_to_wire(copies), |wire| volumes::copies_from_wire(wire)?),
         stop_reason: optional,
+        run: optional_newtype(RunNumber),
+        target: optional_newtype(NodeId),
     }
 }
 

@@ -10,6 +10,8 @@ use crate::{
 
 impl From<&WaitingOn> for v1::WaitingOn {
     fn from(waiting: &WaitingOn) -> Self {
+        let decision =
+            |reason, is_run, skipped_node| Kind::Decision(wire::Decision { reason, is_run, skipped_node });
         let kind = match waiting {
             WaitingOn::Placement { slot, reason } => {
                 Kind::Placement(wire::Placement { slot: slot.get(), reason: Some(reason.into()) })
@@ -41,10 +43,15 @@ impl From<&WaitingOn> for v1::WaitingOn {
             WaitingOn::Lease { slot, node, until } => {
                 Kind::Lease(wire::Lease { slot: slot.get(), node: node.0, until_unix_ms: until.0 })
             }
-            WaitingOn::Decision { reason } => Kind::Decision(wire::Decision { reason: reason.clone() }),
+            WaitingOn::Decision { reason } => decision(reason.clone(), false, None),
             // Clients of the first format version refuse an answer that contains an unknown kind.
             WaitingOn::Dependency { .. } | WaitingOn::Transfer { .. } => {
-                Kind::Decision(wire::Decision { reason: waiting.to_string() })
+                decision(waiting.to_string(), false, None)
+            }
+            WaitingOn::Run { state } => decision(state.clone(), true, None),
+            WaitingOn::SkippedNode { node, reason } => {
+                let skipped = wire::SkippedNode { node_name: node.clone(), reason: reason.clone() };
+                decision(waiting.to_string(), false, Some(skipped))
             }
         };
         v1::WaitingOn { kind: Some(kind) }
@@ -88,6 +95,10 @@ impl TryFrom<v1::WaitingOn> for WaitingOn {
                 node: NodeId(kind.node),
                 until: Timestamp(kind.until_unix_ms),
             },
+            Kind::Decision(wire::Decision { skipped_node: Some(skipped), .. }) => {
+                WaitingOn::SkippedNode { node: skipped.node_name, reason: skipped.reason }
+            }
+            Kind::Decision(kind) if kind.is_run => WaitingOn::Run { state: kind.reason },
             Kind::Decision(kind) => WaitingOn::Decision { reason: kind.reason },
         })
     }

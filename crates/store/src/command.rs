@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     AccessToken, AllowRule, ClusterTrust, ContentId, Desired, Digest, Event, FeatureLevel, HostTrust,
-    JoinToken, Member, Millis, Name, NodeId, NodeInfo, PushedImage, PushedName, RegistryLogin, ReplicaId,
-    ReplicaRange, RevisionHash, RevisionNumber, ServiceKey, ServiceSpec, Slot, StopReason, Timestamp,
-    TokenId, ValueSetKey, Values, Version,
+    JoinToken, Member, Millis, Name, Node, NodeId, NodeInfo, PushedImage, PushedName, RegistryLogin,
+    ReplicaId, ReplicaRange, RevisionHash, RevisionNumber, ServiceKey, ServiceSpec, Slot, StopReason,
+    Timestamp, TokenId, ValueSetKey, Values, Version,
 };
 
-use crate::VolumeChange;
+use crate::{RunStep, VolumeChange};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
@@ -243,6 +243,9 @@ pub enum NodeChange {
 impl NodeChange {
     fn needs(&self) -> FeatureLevel {
         match self {
+            NodeChange::Label { set, .. } if set.contains_key(Node::RESERVED_LABEL) => {
+                FeatureLevel::SLOT_TARGETS
+            }
             NodeChange::Down { .. }
             | NodeChange::Up
             | NodeChange::Cordon { .. }
@@ -318,6 +321,12 @@ pub enum Step {
     PauseByUser,
     /// Removes a deleted service, after its last replica.
     Remove,
+    /// Sets [`model::Replica::target`].
+    Target {
+        id: ReplicaId,
+        node: Option<NodeId>,
+    },
+    Run(RunStep),
 }
 
 impl Step {
@@ -325,6 +334,8 @@ impl Step {
         match self {
             Step::Stop { reason: StopReason::VolumesCopied, .. } => FeatureLevel::VOLUMES,
             Step::PauseByUser => FeatureLevel::PAUSES_BY_USERS,
+            Step::Target { .. } => FeatureLevel::SLOT_TARGETS,
+            Step::Run(_) => FeatureLevel::RUNS,
             Step::Create { .. }
             | Step::Start { .. }
             | Step::Stop { .. }
@@ -344,6 +355,7 @@ impl Step {
             Step::Progressed { .. } | Step::Complete | Step::RolledBack => true,
             Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => false,
             Step::RollBack { .. } | Step::Pause { .. } | Step::PauseByUser | Step::Remove => false,
+            Step::Target { .. } | Step::Run(_) => false,
         }
     }
 }

@@ -16,7 +16,7 @@ const BACKOFF_MAX: Millis = Millis::from_secs(600);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub reason: String,
-    /// The start time of the rollout to which the replica belongs.
+    /// The start time of the rollout or run to which the replica belongs.
     rollout: Timestamp,
     /// The end of the backoff.
     until: Timestamp,
@@ -48,7 +48,7 @@ impl Refusals {
         service: &Service,
         revision: RevisionNumber,
     ) -> impl Iterator<Item = (NodeId, &Refusal)> {
-        let rollout = service.rollout.started_at;
+        let rollout = service.tried_at();
         self.in_force(&service.key, revision).filter(move |(_, refusal)| refusal.rollout == rollout)
     }
 
@@ -90,7 +90,7 @@ impl Refusals {
         let backoff = BACKOFF_FIRST.0.saturating_mul(1 << (times - 1).min(20)).min(BACKOFF_MAX.0);
         let refusal = Refusal {
             reason: reason(seen),
-            rollout: service.rollout.started_at,
+            rollout: service.tried_at(),
             until: now + Millis(backoff),
             is_over: false,
             times,

@@ -110,7 +110,7 @@ impl State {
         self.replicas.values()
     }
 
-    /// Iterates over the replicas of a service, ordered by slot.
+    /// Iterates over the replicas of a service, including the attempts of its runs, ordered by slot.
     pub fn replicas_of(&self, key: &ServiceKey) -> impl Iterator<Item = &Arc<Replica>> {
         let first = Slot(std::num::NonZeroU32::MIN);
         let last = Slot(std::num::NonZeroU32::MAX);

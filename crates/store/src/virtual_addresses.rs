@@ -97,7 +97,8 @@ impl State {
         let range = self.virtual_range();
         let lacks_address =
             |service: &&Arc<Service>| !service.virtual_address.is_some_and(|address| range.contains(address));
-        let mut services: Vec<Arc<Service>> = self.services().filter(lacks_address).cloned().collect();
+        let mut services: Vec<Arc<Service>> =
+            self.services().filter(|service| !service.spec.is_job()).filter(lacks_address).cloned().collect();
         services.sort_by_key(|service| service.created_at);
         let mut changed = BTreeSet::new();
         for service in services {

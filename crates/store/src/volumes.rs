@@ -217,6 +217,7 @@ impl State {
         let before = service.rollout.previous_in_use();
         // A replica of an earlier revision may still be stopping.
         let running = self.replicas_of(&service.key).map(|replica| replica.revision);
+        let running = running.chain(service.runs.active().map(|run| run.revision));
         let revisions = running.chain([service.revision]).chain(before);
         let mut revisions = revisions.filter_map(|number| self.revision(&service.key, number));
         uses(&service.spec.template) || revisions.any(|revision| uses(&revision.template))

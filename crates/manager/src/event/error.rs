@@ -6,7 +6,7 @@ use model::{
 };
 use store::{Observations, Rejected, State, ValueSets};
 
-use crate::DependencyError;
+use crate::{DependencyError, RunError};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
@@ -41,6 +41,8 @@ pub enum RequestError {
     },
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Run(#[from] RunError),
     #[error("there is nothing to pause: the last rollout of service {service} is {phase}")]
     NothingToPause { service: ServiceKey, phase: &'static str },
     #[error("service {service} has no stable revision to go back to")]
@@ -112,6 +114,7 @@ impl RequestError {
             | RequestError::Values(_)
             | RequestError::Dependency(_)
             | RequestError::Volume(_)
+            | RequestError::Run(_)
             | RequestError::NoNodes
             | RequestError::OwnPort { .. }
             | RequestError::NothingToPause { .. }

@@ -12,7 +12,7 @@ use model::{
 };
 use store::{Outcome, PushChange, TrustChange};
 
-use crate::ValueWarning;
+use crate::{RunRequest, ValueWarning};
 
 /// A request of a user or a CI job.
 #[derive(Clone, Debug)]
@@ -43,6 +43,10 @@ pub enum Request {
     /// Pauses a rollout. Applying the same spec again continues it.
     Pause {
         service: ServiceKey,
+    },
+    Run {
+        service: ServiceKey,
+        request: RunRequest,
     },
     Node {
         node: NodeId,

@@ -110,14 +110,14 @@ impl Session {
 /// `desired` is what the node receives now, which can lag behind the state while endpoints are drained.
 fn assignment(state: &State, id: ReplicaId, desired: Desired) -> Option<Assignment> {
     let replica = state.replica(id)?;
-    let revision = state.revision(&replica.service, replica.revision)?;
     Some(Assignment {
         replica: id,
         service: replica.service.clone(),
         slot: replica.slot,
         revision: replica.revision,
         desired,
-        template: revision.template.clone(),
+        template: state.template_of(replica)?,
         volumes: replica.volumes.clone(),
+        attempt: state.attempt_rules(replica),
     })
 }

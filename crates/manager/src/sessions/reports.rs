@@ -108,9 +108,13 @@ impl<C: Codec> Manager<C> {
     /// but the agent's observations still contain the last exit of each container.
     fn record_exits(&mut self, node: NodeId, exits: Vec<Event>, clock: AgentClock) {
         let is_known = |event: &Event| match &event.kind {
-            EventKind::ContainerExited { replica, .. } => {
+            EventKind::ContainerExited { replica, container, stop, .. } => {
                 self.state.replica(*replica).is_some_and(|replica| {
-                    replica.node == Some(node) && event.service.as_ref() == Some(&replica.service)
+                    // A run stores its own exits. Those of a large one would displace all other events.
+                    let is_in_run = replica.run.is_some() && (container.as_str() == "main" || stop.is_some());
+                    replica.node == Some(node)
+                        && event.service.as_ref() == Some(&replica.service)
+                        && !is_in_run
                 })
             }
             _ => false,

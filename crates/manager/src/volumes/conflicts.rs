@@ -50,7 +50,8 @@ pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Optio
 /// Returns the reason why a replica has to wait for a decision or a report about its volumes.
 pub(crate) fn slot_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplaceable> {
     let ReportedCopies { state, observed } = copies;
-    let names = state.revision(&replica.service, replica.revision)?.template.volumes();
+    let template = state.template_of(replica)?;
+    let names = template.volumes();
     let mut volumes = names.into_iter().map(|name| VolumeKey::of_slot(&replica.service, replica.slot, name));
     volumes.find_map(|volume| {
         // The replica is prepared for restored data, which ends the conflict.

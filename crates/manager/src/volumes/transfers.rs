@@ -66,7 +66,8 @@ impl<C: Codec> Manager<C> {
     /// volumes". `None` if there is no such move.
     pub(crate) fn pending_move(&self, replica: &Replica) -> Option<String> {
         let state = &self.state;
-        let names = state.revision(&replica.service, replica.revision)?.template.volumes();
+        let template = state.template_of(replica)?;
+        let names = template.volumes();
         let keys = names.into_iter().map(|name| VolumeKey::of_slot(&replica.service, replica.slot, name));
         let volume =
             keys.filter_map(|key| state.volumes().get(&key)).find(|one| state.is_moved_by_drain(one))?;

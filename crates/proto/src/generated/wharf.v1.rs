@@ -40,6 +40,91 @@ pub struct ServiceSpec {
     /// Whether nodes with ready replicas of the service send connections to those only.
     #[prost(bool, tag = "13")]
     pub prefer_local: bool,
+    /// Absent: a replicated service. Otherwise `replicas` is 0.
+    #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
+    pub mode: ::core::option::Option<service_spec::Mode>,
+}
+/// Nested message and enum types in `ServiceSpec`.
+pub mod service_spec {
+    /// One replica runs on each eligible node.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Global {}
+    /// Absent: a replicated service. Otherwise `replicas` is 0.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Mode {
+        #[prost(message, tag = "14")]
+        Global(Global),
+        #[prost(message, tag = "15")]
+        Job(super::JobSpec),
+    }
+}
+/// Determines when and how often the template of a job runs to completion.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobSpec {
+    /// The number of slots of a run, and how many of them are active at the same time.
+    #[prost(uint32, tag = "5")]
+    pub completions: u32,
+    #[prost(uint32, tag = "6")]
+    pub parallelism: u32,
+    /// How often a slot is tried again after a failure.
+    #[prost(uint32, tag = "7")]
+    pub retries: u32,
+    /// Whether an attempt with an unknown result is retried like a failed one.
+    #[prost(bool, tag = "8")]
+    pub retry_unknown: bool,
+    /// The limit for each attempt. Absent: none.
+    #[prost(uint64, optional, tag = "9")]
+    pub timeout_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "Overlap", tag = "10")]
+    pub overlap: i32,
+    #[prost(oneof = "job_spec::Trigger", tags = "1, 2, 3, 4")]
+    pub trigger: ::core::option::Option<job_spec::Trigger>,
+}
+/// Nested message and enum types in `JobSpec`.
+pub mod job_spec {
+    /// The job runs once for each change of its template.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Change {}
+    /// The job runs on request only.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Request {}
+    /// The job has one run, to which a client attaches, and is then removed.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Attach {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Trigger {
+        #[prost(message, tag = "1")]
+        Change(Change),
+        #[prost(message, tag = "2")]
+        Request(Request),
+        #[prost(message, tag = "3")]
+        Schedule(super::Schedule),
+        #[prost(message, tag = "4")]
+        Attach(Attach),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Schedule {
+    /// Five fields as in crontab(5), optionally after a field for seconds, or a name such as `@daily`.
+    #[prost(string, tag = "1")]
+    pub cron: ::prost::alloc::string::String,
+    /// A name of the IANA database.
+    #[prost(string, tag = "2")]
+    pub time_zone: ::prost::alloc::string::String,
+    /// How late a run may start.
+    #[prost(uint64, tag = "3")]
+    pub deadline_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub suspended: bool,
+}
+/// A command that runs once per rollout, before any replica of the new revision starts.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreDeploy {
+    #[prost(string, repeated, tag = "1")]
+    pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent: no limit.
+    #[prost(uint64, optional, tag = "2")]
+    pub timeout_ms: ::core::option::Option<u64>,
 }
 /// The callers that may connect to the replicas of a service. All others are refused.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -89,6 +174,20 @@ pub struct PlacementRules {
     /// The label over whose values the replicas are spread.
     #[prost(string, optional, tag = "2")]
     pub spread: ::core::option::Option<::prost::alloc::string::String>,
+    /// The label for each value of which there is at most one replica.
+    #[prost(string, optional, tag = "3")]
+    pub one_per: ::core::option::Option<::prost::alloc::string::String>,
+    /// Services of the same namespace that must, or must not, have a replica on the node.
+    #[prost(string, repeated, tag = "4")]
+    pub with: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub apart_from: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The purpose for which the node must be reserved, or `*` for all nodes. Absent: nodes that are not reserved.
+    #[prost(string, optional, tag = "6")]
+    pub reserved: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the leader moves replicas to spread them evenly.
+    #[prost(bool, tag = "7")]
+    pub rebalance: bool,
 }
 /// Determines how a service changes from one revision to the next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -158,6 +257,9 @@ pub struct ReplicaTemplate {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// In the order in which they run.
+    #[prost(message, repeated, tag = "11")]
+    pub pre_deploy: ::prost::alloc::vec::Vec<PreDeploy>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Port {
@@ -496,6 +598,33 @@ pub mod probe_port {
         Name(::prost::alloc::string::String),
     }
 }
+/// Determines whether a run may start while another run of the same job is active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Overlap {
+    Forbid = 0,
+    Allow = 1,
+}
+impl Overlap {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Forbid => "OVERLAP_FORBID",
+            Self::Allow => "OVERLAP_ALLOW",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OVERLAP_FORBID" => Some(Self::Forbid),
+            "OVERLAP_ALLOW" => Some(Self::Allow),
+            _ => None,
+        }
+    }
+}
 /// Determines how the connections of one client are distributed over the ready replicas of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -798,6 +927,104 @@ pub struct Service {
     /// feature level 14.
     #[prost(fixed32, optional, tag = "11")]
     pub virtual_address_ipv4: ::core::option::Option<u32>,
+    /// Absent without runs and without a schedule.
+    #[prost(message, optional, tag = "12")]
+    pub runs: ::core::option::Option<Runs>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Runs {
+    /// The runs that are kept, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub kept: ::prost::alloc::vec::Vec<Run>,
+    /// The number of all runs that failed or ended with an unknown result.
+    #[prost(uint64, tag = "2")]
+    pub failures: u64,
+    /// Each scheduled time up to this one has started a run or was skipped.
+    #[prost(uint64, tag = "3")]
+    pub scheduled_until_unix_ms: u64,
+    /// Whether the schedule has changed since then.
+    #[prost(bool, tag = "4")]
+    pub schedule_is_new: bool,
+}
+/// An execution of a job, of the `preDeploy` commands of a rollout, or of a command of `wharf run`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Run {
+    /// Counts from 1.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(message, optional, tag = "3")]
+    pub cause: ::core::option::Option<RunCause>,
+    #[prost(uint32, tag = "4")]
+    pub slots: u32,
+    #[prost(uint64, tag = "5")]
+    pub created_at_unix_ms: u64,
+    /// Present if the run gets no further attempts.
+    #[prost(enumeration = "Halt", optional, tag = "6")]
+    pub halt: ::core::option::Option<i32>,
+    /// Oldest first. Earlier runs keep only some.
+    #[prost(message, repeated, tag = "7")]
+    pub attempts: ::prost::alloc::vec::Vec<Attempt>,
+    /// Absent while the run is active.
+    #[prost(message, optional, tag = "8")]
+    pub end: ::core::option::Option<Ending>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunCause {
+    #[prost(oneof = "run_cause::Kind", tags = "1, 2, 3, 4, 5")]
+    pub kind: ::core::option::Option<run_cause::Kind>,
+}
+/// Nested message and enum types in `RunCause`.
+pub mod run_cause {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Change {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Migration {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Change(Change),
+        /// The idempotency key of the request.
+        #[prost(fixed64, tag = "2")]
+        Request(u64),
+        #[prost(uint64, tag = "3")]
+        ScheduledAtUnixMs(u64),
+        #[prost(message, tag = "4")]
+        PreDeploy(Migration),
+        /// The idempotency key of the request.
+        #[prost(fixed64, tag = "5")]
+        Attached(u64),
+    }
+}
+/// One execution of a slot of a run.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Attempt {
+    #[prost(fixed64, tag = "1")]
+    pub replica: u64,
+    #[prost(uint32, tag = "2")]
+    pub slot: u32,
+    /// Absent until the attempt is scheduled.
+    #[prost(fixed64, optional, tag = "3")]
+    pub node: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub started_at_unix_ms: ::core::option::Option<u64>,
+    /// Absent while the attempt is active.
+    #[prost(message, optional, tag = "5")]
+    pub end: ::core::option::Option<Ending>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ending {
+    #[prost(uint64, tag = "1")]
+    pub at_unix_ms: u64,
+    #[prost(enumeration = "RunResult", tag = "2")]
+    pub result: i32,
+    /// Absent if the main container did not run.
+    #[prost(message, optional, tag = "3")]
+    pub exit: ::core::option::Option<Exit>,
+    /// The reason for any result but success, as text.
+    #[prost(string, optional, tag = "4")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rollout {
@@ -816,6 +1043,9 @@ pub struct Rollout {
     /// The highest number of slots that were available at the target revision.
     #[prost(uint32, tag = "6")]
     pub available: u32,
+    /// The number of the run that has to succeed first, or 0 until it is created. Absent: there is none.
+    #[prost(uint64, optional, tag = "12")]
+    pub awaited_run: ::core::option::Option<u64>,
     #[prost(oneof = "rollout::Phase", tags = "7, 8, 9, 10, 11")]
     pub phase: ::core::option::Option<rollout::Phase>,
 }
@@ -933,6 +1163,12 @@ pub struct Replica {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// The run of which the replica is an attempt. `slot` is then a slot of that run.
+    #[prost(uint64, optional, tag = "11")]
+    pub run: ::core::option::Option<u64>,
+    /// The node on which the slot has to be.
+    #[prost(fixed64, optional, tag = "12")]
+    pub target: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StopReason {
@@ -1338,6 +1574,12 @@ pub struct Unplaceable {
     /// Why it is uncertain which data the replica has to use, with advice. The numbers do not matter then.
     #[prost(string, optional, tag = "16")]
     pub volume_conflict: ::core::option::Option<::prost::alloc::string::String>,
+    /// Nodes by the placement rule that excludes them, such as `onePer: node`.
+    #[prost(btree_map = "string, uint32", tag = "17")]
+    pub excluded: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u32,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BoundVolume {
@@ -1432,6 +1674,19 @@ pub mod waiting_on {
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Decision {
         #[prost(string, tag = "1")]
+        pub reason: ::prost::alloc::string::String,
+        /// These fields state other kinds, because clients of the first format version refuse unknown ones. `reason` is then
+        /// the text for people.
+        #[prost(bool, tag = "2")]
+        pub is_run: bool,
+        #[prost(message, optional, tag = "3")]
+        pub skipped_node: ::core::option::Option<SkippedNode>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct SkippedNode {
+        #[prost(string, tag = "1")]
+        pub node_name: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
         pub reason: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
@@ -1649,6 +1904,72 @@ pub struct Stop {
     /// Whether the container was killed because it was still running after the grace period.
     #[prost(bool, tag = "2")]
     pub killed: bool,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Halt {
+    Unspecified = 0,
+    Cancelled = 1,
+    /// The state was restored from a backup.
+    Restored = 2,
+}
+impl Halt {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HALT_UNSPECIFIED",
+            Self::Cancelled => "HALT_CANCELLED",
+            Self::Restored => "HALT_RESTORED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HALT_UNSPECIFIED" => Some(Self::Unspecified),
+            "HALT_CANCELLED" => Some(Self::Cancelled),
+            "HALT_RESTORED" => Some(Self::Restored),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RunResult {
+    Unspecified = 0,
+    Succeeded = 1,
+    Failed = 2,
+    Cancelled = 3,
+    /// The node was lost or restarted. The result changes if the node reports it later.
+    Unknown = 4,
+}
+impl RunResult {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RUN_RESULT_UNSPECIFIED",
+            Self::Succeeded => "RUN_RESULT_SUCCEEDED",
+            Self::Failed => "RUN_RESULT_FAILED",
+            Self::Cancelled => "RUN_RESULT_CANCELLED",
+            Self::Unknown => "RUN_RESULT_UNKNOWN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RUN_RESULT_UNSPECIFIED" => Some(Self::Unspecified),
+            "RUN_RESULT_SUCCEEDED" => Some(Self::Succeeded),
+            "RUN_RESULT_FAILED" => Some(Self::Failed),
+            "RUN_RESULT_CANCELLED" => Some(Self::Cancelled),
+            "RUN_RESULT_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2350,6 +2671,50 @@ pub struct RestoreVolumeResponse {
     #[prost(string, tag = "1")]
     pub node_name: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RebalanceRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Empty: all services of the namespace.
+    #[prost(string, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Changes nothing. The response shows what would move.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+    /// Whether replicas with volumes move too, together with their data.
+    #[prost(bool, tag = "4")]
+    pub volumes: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RebalanceResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub moves: ::prost::alloc::vec::Vec<rebalance_response::Move>,
+}
+/// Nested message and enum types in `RebalanceResponse`.
+pub mod rebalance_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Move {
+        #[prost(message, optional, tag = "1")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+        #[prost(uint32, tag = "2")]
+        pub slot: u32,
+        #[prost(string, tag = "3")]
+        pub from_node_name: ::prost::alloc::string::String,
+        #[prost(string, tag = "4")]
+        pub to_node_name: ::prost::alloc::string::String,
+        /// Present if the replica does not move although that would help: the reason and the remedy as text.
+        #[prost(string, optional, tag = "5")]
+        pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
+    }
+}
+/// Replicas of a service for which no node is left.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UnfitReplicas {
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+    #[prost(message, optional, tag = "2")]
+    pub reason: ::core::option::Option<Unplaceable>,
+}
 /// A log entry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
@@ -2710,11 +3075,18 @@ pub struct Placement {
 /// A step that brings a service closer to its spec.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Step {
-    #[prost(oneof = "step::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "step::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub kind: ::core::option::Option<step::Kind>,
 }
 /// Nested message and enum types in `Step`.
 pub mod step {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Target {
+        #[prost(fixed64, tag = "1")]
+        pub id: u64,
+        #[prost(fixed64, optional, tag = "2")]
+        pub node: ::core::option::Option<u64>,
+    }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Create {
         #[prost(fixed64, tag = "1")]
@@ -2792,6 +3164,96 @@ pub mod step {
         Remove(Remove),
         #[prost(message, tag = "11")]
         PauseByUser(PauseByUser),
+        #[prost(message, tag = "12")]
+        Target(Target),
+        #[prost(message, tag = "13")]
+        Run(super::RunStep),
+    }
+}
+/// A change of the runs of a job or service.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunStep {
+    #[prost(oneof = "run_step::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    pub kind: ::core::option::Option<run_step::Kind>,
+}
+/// Nested message and enum types in `RunStep`.
+pub mod run_step {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Create {
+        #[prost(message, optional, tag = "1")]
+        pub cause: ::core::option::Option<super::RunCause>,
+        #[prost(uint64, tag = "2")]
+        pub revision: u64,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct HaltRun {
+        #[prost(uint64, tag = "1")]
+        pub run: u64,
+        #[prost(enumeration = "super::Halt", tag = "2")]
+        pub halt: i32,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct NewAttempt {
+        #[prost(uint64, tag = "1")]
+        pub run: u64,
+        #[prost(fixed64, tag = "2")]
+        pub id: u64,
+        #[prost(uint32, tag = "3")]
+        pub slot: u32,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Started {
+        #[prost(uint64, tag = "1")]
+        pub run: u64,
+        #[prost(fixed64, tag = "2")]
+        pub id: u64,
+        #[prost(uint64, tag = "3")]
+        pub at_unix_ms: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct EndAttempt {
+        #[prost(uint64, tag = "1")]
+        pub run: u64,
+        #[prost(fixed64, tag = "2")]
+        pub id: u64,
+        /// Absent: the attempt never started, and is removed.
+        #[prost(message, optional, tag = "3")]
+        pub end: ::core::option::Option<super::Ending>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct End {
+        #[prost(uint64, tag = "1")]
+        pub run: u64,
+        #[prost(message, optional, tag = "2")]
+        pub end: ::core::option::Option<super::Ending>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Scheduled {
+        #[prost(uint64, tag = "1")]
+        pub until_unix_ms: u64,
+        /// The event for the times that got no run.
+        #[prost(string, optional, tag = "2")]
+        pub skipped: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Create(Create),
+        #[prost(message, tag = "2")]
+        Halt(HaltRun),
+        #[prost(message, tag = "3")]
+        Attempt(NewAttempt),
+        #[prost(message, tag = "4")]
+        Started(Started),
+        /// The id of a replica.
+        #[prost(fixed64, tag = "5")]
+        Stop(u64),
+        #[prost(message, tag = "6")]
+        EndAttempt(EndAttempt),
+        #[prost(message, tag = "7")]
+        End(End),
+        #[prost(message, tag = "8")]
+        Schedule(Scheduled),
     }
 }
 /// A snapshot is a sequence of these records, each with its length as a varint before it: `begin`, the objects, `end`.
@@ -3099,6 +3561,22 @@ pub struct Assignment {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// Present if the replica is an attempt of a run.
+    #[prost(message, optional, tag = "8")]
+    pub attempt: ::core::option::Option<AttemptRules>,
+}
+/// The rules for a replica that starts at most once.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AttemptRules {
+    /// The time from the start until the node stops it. Absent: no limit.
+    #[prost(uint64, optional, tag = "1")]
+    pub timeout_ms: ::core::option::Option<u64>,
+    /// Whether a client supplies the command.
+    #[prost(bool, tag = "2")]
+    pub attached: bool,
+    /// A node without a record of the replica must not start it.
+    #[prost(bool, tag = "3")]
+    pub may_have_started: bool,
 }
 /// The roles of access tokens. Each includes the permissions of the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -3250,6 +3728,9 @@ pub struct LogsRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Only the attempts of this run of `service`, including removed ones. With `follow`, the stream ends with the run.
+    #[prost(uint64, optional, tag = "20")]
+    pub run: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogsTarget {
@@ -3397,6 +3878,10 @@ pub struct ExecStart {
     /// Whether the user will send `stdin`. If not, the command reads from /dev/null.
     #[prost(bool, tag = "8")]
     pub stdin: bool,
+    /// The command is that of an attached run, whose replica `replica` names. Its exit is the result of the run, and the
+    /// run ends with this call.
+    #[prost(bool, tag = "9")]
+    pub attach: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TerminalSize {
@@ -3717,6 +4202,9 @@ pub struct ApplyResult {
     /// end. Those about secrets are only for callers who may change them.
     #[prost(string, repeated, tag = "24")]
     pub value_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only in the answer to a dry run: the replicas for which the scheduler would find no node.
+    #[prost(message, repeated, tag = "25")]
+    pub unfit: ::prost::alloc::vec::Vec<UnfitReplicas>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -3866,6 +4354,36 @@ pub struct PauseResponse {
     pub revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartRunRequest {
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<ServiceKey>,
+    /// A random number. A repeated request with the same key returns the same run, as long as that is kept.
+    #[prost(fixed64, tag = "2")]
+    pub key: u64,
+    /// Whether the client supplies the command, with a call of Exec for the replica of the run.
+    #[prost(bool, tag = "3")]
+    pub attached: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StartRunResponse {
+    #[prost(uint64, tag = "1")]
+    pub run: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRunRequest {
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<ServiceKey>,
+    /// Absent: all active runs.
+    #[prost(uint64, optional, tag = "2")]
+    pub run: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelRunResponse {
+    /// The numbers of the cancelled runs.
+    #[prost(uint64, repeated, tag = "1")]
+    pub runs: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListValueSetsRequest {
     #[prost(enumeration = "ValueSetKind", tag = "1")]
     pub kind: i32,
@@ -3961,11 +4479,18 @@ pub struct ChangeNodeRequest {
     /// The node's name, or its id if the name is ambiguous.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    #[prost(oneof = "change_node_request::Change", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "change_node_request::Change", tags = "2, 3, 4, 5, 6, 7")]
     pub change: ::core::option::Option<change_node_request::Change>,
 }
 /// Nested message and enum types in `ChangeNodeRequest`.
 pub mod change_node_request {
+    /// Keeps the node for services whose placement rules name the purpose.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Reserve {
+        /// Absent: ends the reservation.
+        #[prost(string, optional, tag = "1")]
+        pub purpose: ::core::option::Option<::prost::alloc::string::String>,
+    }
     /// Schedules no new replicas on the node.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Cordon {
@@ -4011,6 +4536,8 @@ pub mod change_node_request {
         Remove(Remove),
         #[prost(message, tag = "6")]
         Drain(Drain),
+        #[prost(message, tag = "7")]
+        Reserve(Reserve),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4122,6 +4649,15 @@ pub struct ServiceStatus {
     /// apply to the service.
     #[prost(string, repeated, tag = "10")]
     pub unprotected_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of wanted slots. For a global service it depends on the nodes. Absent from older servers.
+    #[prost(uint32, optional, tag = "11")]
+    pub wanted: ::core::option::Option<u32>,
+    /// The names of the nodes of all attempts, by their ids. Removed nodes are missing.
+    #[prost(btree_map = "fixed64, string", tag = "12")]
+    pub attempt_nodes: ::prost::alloc::collections::BTreeMap<
+        u64,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatus {
@@ -4358,6 +4894,8 @@ pub enum Reason {
     NamespaceInUse = 17,
     /// The agents of some nodes are too old for the request.
     NodesTooOld = 18,
+    /// Another run of the job is active.
+    RunActive = 19,
 }
 impl Reason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -4385,6 +4923,7 @@ impl Reason {
             Self::VolumeInUse => "REASON_VOLUME_IN_USE",
             Self::NamespaceInUse => "REASON_NAMESPACE_IN_USE",
             Self::NodesTooOld => "REASON_NODES_TOO_OLD",
+            Self::RunActive => "REASON_RUN_ACTIVE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4409,6 +4948,7 @@ impl Reason {
             "REASON_VOLUME_IN_USE" => Some(Self::VolumeInUse),
             "REASON_NAMESPACE_IN_USE" => Some(Self::NamespaceInUse),
             "REASON_NODES_TOO_OLD" => Some(Self::NodesTooOld),
+            "REASON_RUN_ACTIVE" => Some(Self::RunActive),
             _ => None,
         }
     }
@@ -4617,6 +5157,80 @@ pub mod control_client {
             let path = http::uri::PathAndQuery::from_static("/wharf.v1.Control/Pause");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Control", "Pause"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Starts a run of a job, or a run of a job or service to which the client attaches.
+        pub async fn start_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StartRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartRunResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/StartRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Control", "StartRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stops the attempts of a run, and starts no further ones.
+        pub async fn cancel_run(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRunResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/CancelRun",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "CancelRun"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Moves replicas to spread them evenly over the nodes.
+        pub async fn rebalance(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RebalanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RebalanceResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/Rebalance",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "Rebalance"));
             self.inner.unary(req, path, codec).await
         }
         /// Lists configs or secrets, without the values of secrets.
@@ -5135,6 +5749,30 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::PauseRequest>,
         ) -> std::result::Result<tonic::Response<super::PauseResponse>, tonic::Status>;
+        /// Starts a run of a job, or a run of a job or service to which the client attaches.
+        async fn start_run(
+            &self,
+            request: tonic::Request<super::StartRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::StartRunResponse>,
+            tonic::Status,
+        >;
+        /// Stops the attempts of a run, and starts no further ones.
+        async fn cancel_run(
+            &self,
+            request: tonic::Request<super::CancelRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelRunResponse>,
+            tonic::Status,
+        >;
+        /// Moves replicas to spread them evenly over the nodes.
+        async fn rebalance(
+            &self,
+            request: tonic::Request<super::RebalanceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RebalanceResponse>,
+            tonic::Status,
+        >;
         /// Lists configs or secrets, without the values of secrets.
         async fn list_value_sets(
             &self,
@@ -5613,6 +6251,135 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PauseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/StartRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartRunSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::StartRunRequest>
+                    for StartRunSvc<T> {
+                        type Response = super::StartRunResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::StartRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::start_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/CancelRun" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelRunSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::CancelRunRequest>
+                    for CancelRunSvc<T> {
+                        type Response = super::CancelRunResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::cancel_run(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelRunSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/Rebalance" => {
+                    #[allow(non_camel_case_types)]
+                    struct RebalanceSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::RebalanceRequest>
+                    for RebalanceSvc<T> {
+                        type Response = super::RebalanceResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RebalanceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::rebalance(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RebalanceSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

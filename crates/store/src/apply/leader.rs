@@ -6,7 +6,7 @@ use std::{
 };
 
 use model::{
-    Desired, EventKind, Node, NodeInfo, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus,
+    Desired, EventKind, Mode, Node, NodeInfo, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus,
     RolloutPhase, Service, ServiceKey, StopReason, Subnet, Timestamp, Version,
 };
 
@@ -79,8 +79,13 @@ impl State {
                 continue;
             }
             let Some(volumes) = self.bind_volumes(&replica, node, at) else { continue };
-            let kind = EventKind::ReplicaPlaced { replica: id, slot: replica.slot, node };
-            self.record_service_event(at, &replica.service, kind);
+            // The attempts of one large run would displace all other events.
+            if let Some(run) = replica.run {
+                self.place_attempt(&replica, run, node);
+            } else {
+                let kind = EventKind::ReplicaPlaced { replica: id, slot: replica.slot, node };
+                self.record_service_event(at, &replica.service, kind);
+            }
             let placed =
                 Replica { node: Some(node), placed_at: Some(at), volumes, ..Replica::clone(&replica) };
             self.put_replica(placed);
@@ -138,6 +143,8 @@ impl State {
                     placed_at,
                     volumes: BTreeMap::new(),
                     stop_reason,
+                    run: None,
+                    target: None,
                 });
                 changes.replicas.insert(id);
             }
@@ -151,6 +158,13 @@ impl State {
                 changes.forgotten.insert(id);
             }
             Step::Remove => self.drop_service(key),
+            Step::Target { id, node } => {
+                if let Some(replica) = self.replicas.get(&id).cloned() {
+                    self.put_replica(Replica { target: node, ..Replica::clone(&replica) });
+                    changes.replicas.insert(id);
+                }
+            }
+            Step::Run(step) => self.step_run(key, step, at, changes),
             Step::Progressed { .. }
             | Step::Complete
             | Step::RollBack { .. }
@@ -187,7 +201,7 @@ impl State {
         self.set_desired(id, Desired::Stopped, Some(reason), changes);
     }
 
-    fn set_desired(
+    pub(super) fn set_desired(
         &mut self,
         id: ReplicaId,
         desired: Desired,
@@ -217,7 +231,7 @@ impl State {
             }
             Step::Complete => {
                 // A rollout without replicas does not prove that the revision works.
-                if service.spec.replicas > 0 {
+                if service.spec.replicas > 0 || service.spec.mode != Mode::Replicated {
                     self.set_revision_status(key, to, RevisionStatus::Stable);
                 }
                 if service.rollout.from != Some(to) {
@@ -233,6 +247,7 @@ impl State {
                     EventKind::RollbackStarted { from: to, back_to, reason: reason.clone() },
                 );
                 next.revision = back_to;
+                next.rollout.awaited_run = None;
                 next.rollout.available = 0;
                 next.rollout.progressed_at = at;
                 next.rollout.phase = RolloutPhase::RollingBack { back_to, reason };
@@ -259,6 +274,8 @@ impl State {
             | Step::Start { .. }
             | Step::Stop { .. }
             | Step::Forget { .. }
+            | Step::Target { .. }
+            | Step::Run(_)
             | Step::Remove => {
                 unreachable!("only steps of a rollout are handed here")
             }

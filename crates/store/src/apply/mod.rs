@@ -1,10 +1,11 @@
 //! Execution of commands: those of users ([`user`]), those of the leader ([`leader`]), changes of nodes by either
 //! ([`node`]), changes of the CA and of tokens ([`trust`]), of configs and secrets ([`value_sets`]), of volumes
-//! ([`volumes`], [`transfers`]), and of namespaces ([`namespaces`]).
+//! ([`volumes`], [`transfers`]), of namespaces ([`namespaces`]), and of runs ([`runs`]).
 
 mod leader;
 mod namespaces;
 mod node;
+mod runs;
 mod transfers;
 mod trust;
 mod user;
@@ -58,6 +59,12 @@ pub enum Rejected {
         "service {service} was changed meanwhile (version {is}, expected {expected}); look at it and try again"
     )]
     Conflict { service: ServiceKey, is: Version, expected: Version },
+    #[error(
+        "{service} exists as a {is}, and cannot become a {wanted}: delete it first, or choose another name"
+    )]
+    OtherMode { service: ServiceKey, is: &'static str, wanted: &'static str },
+    #[error("{service} is a {is}, which has no number of replicas to change")]
+    NotScalable { service: ServiceKey, is: &'static str },
     /// A reconcile plan is outdated. The leader makes a new one.
     #[error("the plan for service {service} is out of date")]
     Stale { service: ServiceKey },

@@ -6,11 +6,15 @@ use std::{
 };
 
 use model::{
-    EventKind, FeatureLevel, Generation, ReplicaTemplate, Revision, RevisionHash, RevisionNumber,
-    RevisionStatus, Rollout, RolloutPhase, Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
+    AwaitedRun, EventKind, FeatureLevel, Generation, Mode, ReplicaTemplate, Revision, RevisionHash,
+    RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Runs, Service, ServiceKey, ServiceSpec, Timestamp,
+    ValueRef,
 };
 
-use super::{Changes, Outcome, Rejected};
+use super::{
+    Changes, Outcome, Rejected,
+    runs::{RolloutCause, needs_run},
+};
 use crate::{Apply, State};
 
 impl State {
@@ -24,6 +28,10 @@ impl State {
         };
         if service.deleting_since.is_some() {
             return Err(Rejected::Deleting(apply.service));
+        }
+        let (is, wanted) = (service.spec.mode.noun(), apply.spec.mode.noun());
+        if is != wanted {
+            return Err(Rejected::OtherMode { service: apply.service, is, wanted });
         }
         let runs = self.revision(&service.key, service.revision).map(|revision| revision.hash);
         let same_template = runs == Some(apply.hash);
@@ -50,9 +58,12 @@ impl State {
         let mut next = Service::clone(&service);
         next.labels = apply.labels;
         next.annotations = apply.annotations;
+        let schedules = service.spec.schedule().zip(apply.spec.schedule());
+        next.runs.is_schedule_new |=
+            apply.spec.schedule().is_some() && !schedules.is_some_and(|(old, new)| old.has_same_times(new));
         next.spec = apply.spec;
         next.generation = generation;
-        self.start_rollout(next, revision, apply.at);
+        self.start_rollout(next, revision, RolloutCause::Apply, apply.at);
         let rollout = revision != service.revision;
         Ok((Outcome::Changed { revision, rollout }, Changes::of_service(&key)))
     }
@@ -107,8 +118,12 @@ impl State {
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
         self.record_service_event(apply.at, &key, EventKind::Applied { change: "created".to_owned() });
         self.record_service_event(apply.at, &key, EventKind::RolloutStarted { from: None, to: revision });
-        let virtual_address = self.take_virtual_address(&self.virtual_range(), &key);
-        self.put_service(Service {
+        let virtual_address = match apply.spec.is_job() {
+            true => None,
+            false => self.take_virtual_address(&self.virtual_range(), &key),
+        };
+        let runs = Runs { is_schedule_new: apply.spec.schedule().is_some(), ..Runs::default() };
+        let mut service = Service {
             key: key.clone(),
             labels: apply.labels,
             annotations: apply.annotations,
@@ -120,7 +135,10 @@ impl State {
             rollout: new_rollout(generation, None, revision, apply.at),
             deleting_since: None,
             virtual_address,
-        });
+            runs,
+        };
+        service.rollout.awaited_run = needs_run(&service, &service.spec.template).then_some(AwaitedRun::Due);
+        self.put_service(service);
         (Outcome::Created { revision }, Changes::of_service(&key))
     }
 
@@ -136,6 +154,9 @@ impl State {
         if service.deleting_since.is_some() {
             return Err(Rejected::Deleting(key));
         }
+        if service.spec.mode != Mode::Replicated {
+            return Err(Rejected::NotScalable { service: key, is: service.spec.mode.noun() });
+        }
         let revision = service.revision;
         if service.spec.replicas == replicas {
             return Ok((Outcome::Unchanged { revision }, Changes::default()));
@@ -146,7 +167,7 @@ impl State {
         next.spec.replicas = replicas;
         next.generation = service.generation.next();
         if service.rollout.phase.is_over() {
-            self.start_rollout(next, revision, at);
+            self.start_rollout(next, revision, RolloutCause::Apply, at);
         } else {
             self.continue_rollout(next, at);
         }
@@ -179,7 +200,7 @@ impl State {
             &key,
             EventKind::Applied { change: format!("undone to revision {to}") },
         );
-        self.start_rollout(next, to, at);
+        self.start_rollout(next, to, RolloutCause::Undo, at);
         Ok((Outcome::Changed { revision: to, rollout: service.revision != to }, Changes::of_service(&key)))
     }
 
@@ -199,8 +220,9 @@ impl State {
 
     /// Stores the changed service `next` with a rollout from its current revision to `to`. A rollout with the same
     /// target continues.
-    fn start_rollout(&mut self, mut next: Service, to: RevisionNumber, at: Timestamp) {
+    fn start_rollout(&mut self, mut next: Service, to: RevisionNumber, cause: RolloutCause, at: Timestamp) {
         let from = next.revision;
+        next.rollout.awaited_run = self.awaited_run(&next, to, cause);
         if from == to && next.rollout.to == to && !next.rollout.phase.is_over() {
             return self.continue_rollout(next, at);
         }
@@ -212,7 +234,8 @@ impl State {
         let from =
             if from == to && next.rollout.to == to && is_paused { next.rollout.from } else { Some(from) };
         next.revision = to;
-        next.rollout = new_rollout(next.generation, from, to, at);
+        next.rollout =
+            Rollout { awaited_run: next.rollout.awaited_run, ..new_rollout(next.generation, from, to, at) };
         next.version = self.version;
         self.put_service(next);
     }
@@ -245,14 +268,16 @@ impl State {
         number
     }
 
-    /// Removes the oldest revisions beyond [`Revision::MAX_PER_SERVICE`]. Revisions that have replicas, belong to the
+    /// Removes the oldest revisions beyond [`Revision::MAX_PER_SERVICE`]. Revisions that have replicas or active runs, belong to the
     /// current rollout or are the newest stable one always remain.
     fn prune_revisions(&mut self, key: &ServiceKey, newest: RevisionNumber) {
         let in_use = |state: &State, number| {
             state.replicas_of(key).any(|replica| replica.revision == number)
-                || state
-                    .service(key)
-                    .is_some_and(|service| service.revision == number || service.rollout.from == Some(number))
+                || state.service(key).is_some_and(|service| {
+                    service.revision == number
+                        || service.rollout.from == Some(number)
+                        || service.runs.active().any(|run| run.revision == number)
+                })
         };
         let is_stable = |revision: &Revision| revision.status == RevisionStatus::Stable;
         let last_stable =
@@ -285,6 +310,7 @@ fn new_rollout(
         progressed_at: at,
         available: 0,
         phase: RolloutPhase::Progressing,
+        awaited_run: None,
     }
 }
 

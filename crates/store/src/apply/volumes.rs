@@ -45,9 +45,8 @@ impl State {
         node: NodeId,
         at: Timestamp,
     ) -> Option<BTreeMap<Name, CopyId>> {
-        let revision = self.revision(&replica.service, replica.revision).cloned();
-        let names: Vec<Name> =
-            revision.iter().flat_map(|revision| revision.template.volumes()).cloned().collect();
+        let template = self.template_of(replica);
+        let names: Vec<Name> = template.iter().flat_map(|template| template.volumes()).cloned().collect();
         let next = |name: &Name| self.volumes.next_copy(&replica.service, replica.slot, name);
         let bound: Vec<(Name, Option<VolumeCopy>)> =
             names.into_iter().map(|name| (name.clone(), next(&name))).collect();

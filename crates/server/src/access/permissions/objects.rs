@@ -21,7 +21,7 @@ fn to_change<'a>(
     let mut required = Vec::new();
     for object in objects {
         let permission = match object.kind {
-            Kind::Service | Kind::Config => or_read(Permission::WriteServices),
+            Kind::Service | Kind::Job | Kind::Config => or_read(Permission::WriteServices),
             // Even a dry run tells whether the values would change, which would confirm a guess.
             Kind::Secret if object.has_values => Permission::WriteSecrets,
             Kind::Secret => or_read(Permission::WriteSecrets),
