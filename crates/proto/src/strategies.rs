@@ -2,6 +2,7 @@
 
 mod commands;
 mod observed;
+mod runs;
 mod spec;
 mod state;
 pub(crate) mod volumes;
@@ -22,7 +23,7 @@ use proptest::{
     prelude::*,
 };
 
-pub(crate) use self::{commands::*, observed::*, spec::*, state::*};
+pub(crate) use self::{commands::*, observed::*, runs::*, spec::*, state::*};
 
 pub(crate) fn name() -> impl Strategy<Value = Name> {
     "[a-z0-9]([a-z0-9-]{0,8}[a-z0-9])?".prop_map(|text| Name::new(&text).unwrap())

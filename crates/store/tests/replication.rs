@@ -106,7 +106,11 @@ fn is_sensible(state: &State, service: &ServiceKey, step: &Step) -> bool {
         Step::Create { id, revision, .. } => {
             state.replica(*id).is_none() && state.revision(service, *revision).is_some()
         }
-        Step::Start { id } | Step::Stop { id, .. } | Step::Forget { id } => is_own(id),
+        Step::Start { id } | Step::Stop { id, .. } | Step::Forget { id } | Step::Target { id, .. } => {
+            is_own(id)
+        }
+        // The random steps contain none of these.
+        Step::Run(_) => false,
         Step::RollBack { back_to, .. } => state.may_run(service, *back_to),
         Step::Progressed { .. }
         | Step::Complete

@@ -13,8 +13,8 @@ use store::{
 
 use super::{
     access_token, allow_from, belief, content_id, desired, event, hash, image_names, join_token, key, level,
-    map, member, name, node_id, node_info, number, pushed_image, registry_login, replica_id, set_key,
-    settings, slot, span, spec, stop_reason, text, time, trust, values,
+    map, member, name, node_id, node_info, number, pushed_image, registry_login, replica_id, run_step,
+    set_key, settings, slot, span, spec, stop_reason, text, time, trust, values,
 };
 
 pub(crate) fn command() -> impl Strategy<Value = Command> {
@@ -130,5 +130,7 @@ fn step() -> impl Strategy<Value = Step> {
         text().prop_map(|reason| Step::Pause { reason }),
         Just(Step::PauseByUser),
         Just(Step::Remove),
+        (replica_id(), option::of(node_id())).prop_map(|(id, node)| Step::Target { id, node }),
+        run_step().prop_map(Step::Run),
     ]
 }

@@ -134,9 +134,21 @@ pub(crate) fn desired() -> impl Strategy<Value = Desired> {
 /// Generates replicas of few revisions, so that some share a template.
 pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
     let templates = vec(template().prop_map(Arc::new), 1..3);
-    let replicas = vec((replica_id(), key(), slot(), number(), desired(), any::<usize>(), copies()), 0..5);
+    let replicas = vec(
+        (
+            replica_id(),
+            key(),
+            slot(),
+            number(),
+            desired(),
+            any::<usize>(),
+            copies(),
+            option::of(super::attempt_rules()),
+        ),
+        0..5,
+    );
     (templates, replicas).prop_map(|(templates, replicas)| {
-        let assignment = |(replica, service, slot, revision, desired, pick, volumes)| Assignment {
+        let assignment = |(replica, service, slot, revision, desired, pick, volumes, attempt)| Assignment {
             replica,
             service,
             slot,
@@ -144,6 +156,7 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
             desired,
             template: Arc::clone(&templates[pick % templates.len()]),
             volumes,
+            attempt,
         };
         replicas.into_iter().map(assignment).collect()
     })

@@ -62,7 +62,11 @@ pub(crate) fn allow_from() -> impl Strategy<Value = Option<Vec<AllowRule>>> {
 }
 
 fn placement() -> impl Strategy<Value = PlacementRules> {
-    (map(), option::of(text())).prop_map(|(nodes, spread)| PlacementRules { nodes, spread })
+    (map(), option::of(text())).prop_map(|(nodes, spread)| PlacementRules {
+        nodes,
+        spread,
+        ..PlacementRules::default()
+    })
 }
 
 fn update_policy() -> impl Strategy<Value = UpdatePolicy> {

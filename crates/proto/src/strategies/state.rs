@@ -17,14 +17,26 @@ use proptest::{
 use store::{Objects, State};
 
 use super::{
-    address, content, cpu, desired, exit, image_names, key, level, map, name, namespace, node_id, number,
-    pushed_image, replica_id, size, slot, span, spec, stop, template, text, time, value_set,
+    address, awaited_run, content, cpu, desired, exit, image_names, key, level, map, name, namespace,
+    node_id, number, pushed_image, replica_id, run_number, runs, size, slot, span, spec, stop, template,
+    text, time, value_set,
     volumes::{copies, copy, transfer, volume},
 };
 
 pub(crate) fn service() -> impl Strategy<Value = Service> {
     let counters = (any::<u64>(), any::<u64>(), number());
-    (key(), map(), map(), spec(), counters, time(), rollout(), option::of(time()), option::of(address()))
+    (
+        key(),
+        map(),
+        map(),
+        spec(),
+        counters,
+        time(),
+        rollout(),
+        option::of(time()),
+        option::of(address()),
+        runs(),
+    )
         .prop_map(
             |(
                 key,
@@ -36,6 +48,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 rollout,
                 deleting_since,
                 virtual_address,
+                runs,
             )| Service {
                 key,
                 labels,
@@ -48,6 +61,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 rollout,
                 deleting_since,
                 virtual_address,
+                runs,
             },
         )
 }
@@ -64,17 +78,19 @@ fn rollout() -> impl Strategy<Value = Rollout> {
         }),
         (text(), time()).prop_map(|(reason, at)| RolloutPhase::Paused { reason, at }),
     ];
-    (any::<u64>(), option::of(number()), number(), time(), time(), any::<u32>(), phase).prop_map(
-        |(generation, from, to, started_at, progressed_at, available, phase)| Rollout {
-            generation: Generation(generation),
-            from,
-            to,
-            started_at,
-            progressed_at,
-            available,
-            phase,
-        },
-    )
+    (any::<u64>(), option::of(number()), number(), time(), time(), any::<u32>(), phase, awaited_run())
+        .prop_map(|(generation, from, to, started_at, progressed_at, available, phase, awaited_run)| {
+            Rollout {
+                generation: Generation(generation),
+                from,
+                to,
+                started_at,
+                progressed_at,
+                available,
+                phase,
+                awaited_run,
+            }
+        })
 }
 
 pub(crate) fn revision() -> impl Strategy<Value = Revision> {
@@ -100,9 +116,24 @@ pub(crate) fn hash() -> impl Strategy<Value = RevisionHash> {
 }
 
 pub(crate) fn replica() -> impl Strategy<Value = Replica> {
-    let placed = (option::of(node_id()), option::of(time()), copies());
+    let placed = (
+        option::of(node_id()),
+        option::of(time()),
+        copies(),
+        option::of(run_number()),
+        option::of(node_id()),
+    );
     (replica_id(), key(), slot(), number(), placed, desired(), time(), option::of(stop_reason())).prop_map(
-        |(id, service, slot, revision, (node, placed_at, volumes), desired, created_at, stop_reason)| {
+        |(
+            id,
+            service,
+            slot,
+            revision,
+            (node, placed_at, volumes, run, target),
+            desired,
+            created_at,
+            stop_reason,
+        )| {
             Replica {
                 id,
                 service,
@@ -114,6 +145,8 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
                 placed_at,
                 volumes,
                 stop_reason,
+                run,
+                target,
             }
         },
     )
@@ -349,6 +382,7 @@ fn unplaceable() -> impl Strategy<Value = Unplaceable> {
                 Unplaceable {
                     volumes,
                     volume_conflict,
+                    excluded: refused.keys().map(|rule| (rule.clone(), nodes)).collect(),
                     nodes,
                     not_ready,
                     cordoned,
@@ -384,6 +418,8 @@ pub(crate) fn waiting_on() -> impl Strategy<Value = WaitingOn> {
         any::<(u32, u32)>().prop_map(|(ready, must_be)| WaitingOn::Availability { ready, must_be }),
         (slot(), node_id()).prop_map(|(slot, node)| WaitingOn::Node { slot, node }),
         text().prop_map(|reason| WaitingOn::Decision { reason }),
+        text().prop_map(|state| WaitingOn::Run { state }),
+        (text(), text()).prop_map(|(node, reason)| WaitingOn::SkippedNode { node, reason }),
         (slot(), node_id(), time()).prop_map(|(slot, node, until)| WaitingOn::NodeReturn {
             slot,
             node,

@@ -265,9 +265,11 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
             progressed_at: AT + Millis(5_000),
             available: 1,
             phase,
+            awaited_run: None,
         },
         deleting_since: None,
         virtual_address: None,
+        runs: Default::default(),
     }
 }
 
@@ -302,6 +304,8 @@ fn replicas() -> Vec<Replica> {
         placed_at: None,
         stop_reason: None,
         volumes: Default::default(),
+        run: None,
+        target: None,
     };
     let placed = Replica { node: Some(NODE), placed_at: Some(AT), ..waiting.clone() };
     let running = Replica { id: ReplicaId(2), slot: slot(2), desired: Desired::Running, ..placed.clone() };
@@ -464,6 +468,7 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         desired: Desired::Running,
         template: Arc::new(template()),
         volumes: Default::default(),
+        attempt: None,
     };
     let second = Assignment { replica: ReplicaId(2), slot: slot(2), ..first.clone() };
     let other =
