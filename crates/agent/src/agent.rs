@@ -17,7 +17,7 @@ use tokio::{
     io::Interest,
     sync::{mpsc, watch},
     task::{JoinSet, spawn_blocking},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::{
@@ -52,6 +52,9 @@ const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(20);
 
 /// Maximum delay of events while further starts are queued.
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
+
+/// Maximum delay of the agent's end, for starts of attempts that are underway and for its last reports.
+const MAX_END_DELAY: Duration = Duration::from_secs(2);
 
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -140,6 +143,7 @@ pub async fn run(
         event_sender,
         events,
         awaits_assignments: replicas.is_none(),
+        is_ending: false,
         watchdog,
     };
     agent.handle(Event::DirectoryRestored(directory));
@@ -205,6 +209,8 @@ struct Agent {
     events: mpsc::UnboundedReceiver<LoopEvent>,
     /// Containers run here, but the ledger was lost. Nothing is changed until a server sends the assignments.
     awaits_assignments: bool,
+    /// The agent ends, and leaves new assignments to the next one.
+    is_ending: bool,
     watchdog: Watchdog,
     /// Ends with the agent.
     _log_sweeper: JoinSet<()>,
@@ -272,16 +278,28 @@ impl Agent {
         }
         let host = self.host.clone();
         drop(self);
+        // The session ends when the server has its last reports. Otherwise the next agent sends them.
+        let _is_late =
+            timeout(MAX_END_DELAY, host.uplink.subscribe().wait_for(Option::is_none)).await.is_err();
         Ok(spawn_blocking(move || host.teardown(reason)).await??)
     }
 
-    /// Commits pending changes and executes the actions that wait for them.
+    /// Commits pending changes and executes the actions that wait for them. Completes the starts of attempts, because
+    /// the next agent would not repeat them.
     async fn finish_commits(mut self) -> Result<(), Error> {
+        self.is_ending = true;
         self.commit(CommitScope::All);
-        while !self.journal.is_empty() {
-            self.turn().await?;
+        let deadline = Instant::now() + MAX_END_DELAY;
+        loop {
+            if !self.journal.is_empty() {
+                self.turn().await?;
+            } else if self.core.is_starting_attempt() && Instant::now() < deadline {
+                timeout_at(deadline, self.turn()).await.unwrap_or(Ok(()))?;
+                self.release_and_commit();
+            } else {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
     /// Waits for an event, then handles it together with all others that have arrived.
@@ -327,6 +345,7 @@ impl Agent {
             {
                 return Err(Error::LauncherEnded);
             }
+            LoopEvent::Core(Event::Assigned(_)) if self.is_ending => {}
             LoopEvent::Core(event) => {
                 if let (true, Event::Assigned(Dispatch::Full { assignments, .. })) =
                     (self.awaits_assignments, &event)
@@ -358,6 +377,12 @@ impl Agent {
             // The receiver may be gone.
             LoopEvent::GetObserved { replica, answer } => drop(answer.send(self.core.observed_of(replica))),
             LoopEvent::ListReplicas { answer } => drop(answer.send(self.core.overview())),
+            LoopEvent::Attach { replica, answer } => {
+                let checked = self.core.check_attach(replica);
+                if answer.send(checked.clone()).is_ok() && checked.is_ok() {
+                    self.handle(Event::Attached { replica });
+                }
+            }
             LoopEvent::FetchImage { wanted, done } => self.workers.fetch_image(wanted, done),
             LoopEvent::VolumesReported(report) => self.send_to_server(ToServer::Volumes(report)),
             LoopEvent::CollectGarbage => self.collect_garbage(),

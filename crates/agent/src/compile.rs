@@ -185,8 +185,17 @@ fn process(
         .build()
 }
 
+/// Whether a container only waits for the command that the client of an attached attempt supplies.
+pub(crate) fn is_idle(assignment: &Assignment, container: &ContainerSpec) -> bool {
+    assignment.attempt.is_some_and(|rules| rules.is_attached)
+        && container.name == assignment.template.main.name
+}
+
 fn argv(source: &Source<'_>) -> Result<Vec<String>, CompileError> {
     let (container, image) = (source.container, source.image);
+    if is_idle(source.assignment, container) {
+        return Ok(vec![runtime::IDLE_PROGRAM.to_owned()]);
+    }
     let (program, arguments) = match (&container.command, &container.args) {
         (Some(command), args) => (command.clone(), args.clone().unwrap_or_default()),
         (None, Some(args)) => (image.entrypoint.clone(), args.clone()),

@@ -22,6 +22,8 @@ pub(crate) enum LoopEvent {
     GetObserved { replica: ReplicaId, answer: oneshot::Sender<Option<Observed>> },
     /// Requests the observed state of all replicas, with their services.
     ListReplicas { answer: oneshot::Sender<Vec<Overview>> },
+    /// A client wants to supply the command of an attached attempt. The answer is the reason of a refusal.
+    Attach { replica: ReplicaId, answer: oneshot::Sender<Result<(), String>> },
     /// Requests an image that no replica on this node needs yet.
     FetchImage { wanted: WantedImage, done: oneshot::Sender<Result<(), String>> },
     /// An image was added, or its name was removed.

@@ -38,7 +38,7 @@ use std::{
     net::Ipv4Addr,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use ::volumes::VolumeStore;
@@ -114,6 +114,8 @@ struct HostState {
     present: BTreeSet<ReplicaId>,
     /// Running containers for which a probe has succeeded.
     answered: BTreeSet<ContainerId>,
+    /// The last time at which the end of an attempt caused a search for expired logs.
+    last_log_sweep: Option<Instant>,
     server_ports: server_ports::ServerPorts,
     /// The virtual addresses of all services since the start. Clients may still know those of deleted ones, and get a
     /// refusal instead of a timeout.
@@ -188,6 +190,7 @@ impl Host {
             sandboxes: HashMap::new(),
             present: BTreeSet::new(),
             answered: BTreeSet::new(),
+            last_log_sweep: None,
             server_ports: Default::default(),
             virtual_addresses: BTreeSet::new(),
         };

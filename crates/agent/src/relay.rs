@@ -3,6 +3,7 @@
 //! Servers never connect to agents. A server requests a stream in the session, and the agent opens it from its side.
 //! Start at [`serve`].
 
+mod attach;
 mod connect;
 pub(crate) mod exec;
 pub(crate) mod images;
@@ -82,7 +83,7 @@ async fn dial_back(
         Some(Request::Exec(v1::open::NodeExec { replica, connect: Some(to), .. })) => {
             connect::serve(&host, model::ReplicaId(replica), to, &mut stream).await
         }
-        Some(Request::Exec(request)) => exec::serve(&host, request, &mut stream).await,
+        Some(Request::Exec(request)) => exec::serve(&host, request, &mut stream, &events).await,
         Some(Request::LoadImage(request)) => images::load(&host, request, &mut stream, &events).await,
         Some(Request::ListImages(request)) => images::list(&host, request, &mut stream).await,
         Some(Request::RemoveImage(request)) => images::remove(&host, request, &mut stream, &events).await,

@@ -336,6 +336,7 @@ impl Session {
                         continue;
                     }
                     Ok(Some(message)) => message,
+                    Err(SessionEnd::AgentEnds) => return self.close(outbound, inbound).await,
                     Err(ended) => return ended,
                 },
                 () = sleep_until(flush_at.unwrap_or_else(Instant::now)), if self.has_leader && flush_at.is_some() => {
@@ -354,6 +355,22 @@ impl Session {
                 return SessionEnd::Closed;
             }
         }
+    }
+
+    /// Sends the queued reports, and waits until the server has read them and ends the session.
+    async fn close(
+        &mut self,
+        outbound: mpsc::Sender<v1::AgentMessage>,
+        mut inbound: Streaming<v1::ServerMessage>,
+    ) -> SessionEnd {
+        if !self.pending.is_empty() {
+            let report = AgentMessage::Report(self.pending.take(self.host.clock.now()));
+            // Fails if the server has ended the session already.
+            let _ = outbound.send((&report).into()).await;
+        }
+        drop(outbound);
+        while let Ok(Some(_)) = inbound.message().await {}
+        SessionEnd::AgentEnds
     }
 
     /// Returns the message to send immediately, or `None` if the content was queued for the next report.

@@ -1,7 +1,8 @@
 //! Property test: after any sequence of events and crashes, exactly the desired replicas run.
 //!
 //! On the way, two attempts of a container must never run at the same time, no replica may be stopped while the load
-//! balancer sends it connections, and none may start without a lease that it needs.
+//! balancer sends it connections, and none may start without a lease that it needs. Attempts of runs start at most once,
+//! and their results are true and final.
 
 #![allow(clippy::unwrap_used)] // Clippy exempts tests, but not the modules of an integration test.
 
@@ -12,7 +13,7 @@ use world::{Op, World};
 
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
-        5 => (0u8..4, 0u8..5).prop_map(|(replica, desired)| Op::Desire { replica, desired }),
+        5 => (0u8..6, 0u8..5).prop_map(|(replica, desired)| Op::Desire { replica, desired }),
         2 => Just(Op::Dispatch),
         1 => Just(Op::DispatchGap),
         25 => any::<u8>().prop_map(Op::Execute),

@@ -7,7 +7,8 @@
 //!
 //! The launcher has already applied user, capabilities, seccomp and limits of the application. Arguments: 1 the channel
 //! that reports a failed exec (it closes when exec succeeds), then for `wharf-init` 2 the channel for the application's
-//! exit status, then the path to execute and the application's own argument vector.
+//! exit status, then the path to execute and the application's own argument vector. With an empty path, the
+//! application only waits for a signal.
 
 use crate::exit::Ending;
 use crate::sys::{self, Args};
@@ -30,6 +31,9 @@ pub fn run(args: &Args) -> ! {
     let app = match sys::fork() {
         0 => {
             sys::block_signals(false);
+            if args.get(3).is_some_and(<[u8]>::is_empty) {
+                idle(failure, report)
+            }
             execute(args, failure, 3)
         }
         error if error < 0 => {
@@ -61,6 +65,16 @@ struct Init {
     /// The exit code of the application, once it has ended.
     exit_code: Option<i32>,
     is_stopping: bool,
+}
+
+/// Waits until a signal ends this process.
+fn idle(failure: i32, report: i32) -> ! {
+    sys::set_name(b"wharf-idle\0");
+    sys::close(report);
+    sys::close(failure);
+    loop {
+        sys::next_signal();
+    }
 }
 
 /// Replaces this process by the application, for containers without init.

@@ -30,6 +30,7 @@ pub enum Step {
     Seccomp,
     Terminal,
     Exec,
+    /// All work after the application was executed.
     Keeper,
 }
 

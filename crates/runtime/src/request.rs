@@ -9,6 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::NfsSource;
 use crate::id::ContainerId;
 
+/// The program of a container that only waits for a signal, so that processes can be added to it. It is part of the
+/// runtime's init, and not of the image, so it needs [`StartRequest::init`].
+pub const IDLE_PROGRAM: &str = "wharf-idle";
+
 /// A request to start a container.
 #[derive(Clone, Debug)]
 pub struct StartRequest {

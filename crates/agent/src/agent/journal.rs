@@ -142,7 +142,12 @@ mod tests {
     }
 
     fn clean() -> Action {
-        Action::Clean { replica: ReplicaId(1), service: None, volumes: crate::core::Volumes::Removed }
+        Action::Clean {
+            replica: ReplicaId(1),
+            service: None,
+            volumes: crate::core::Volumes::Removed,
+            has_failed: false,
+        }
     }
 
     #[test]

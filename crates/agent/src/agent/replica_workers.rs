@@ -15,7 +15,7 @@ use tokio::{
 
 use crate::{
     containers::{ipv6, monitor, probe, stop},
-    core::{Action, ActionError, ContainerId, Event},
+    core::{Action, ActionError, ContainerId, Event, Fault},
     event::{EventSender, LoopEvent},
     host::Host,
     images::{
@@ -159,14 +159,16 @@ impl WorkerContext {
                 }
                 let main = &assignment.template.main;
                 let is_ready_at_once = id.container == main.name && main.health.readiness.is_none();
-                let starting = id.clone();
+                let (starting, is_attempt) = (id.clone(), assignment.attempt.is_some());
                 let start = move |host: &Host| {
                     let started_at = Instant::now();
                     let started = host.start(&starting, &assignment, address);
                     started.inspect(|_| host.counters.container_started(started_at.elapsed()))
                 };
                 let started = limited(&self.starts, &self.host, start).await;
-                let result = started.unwrap_or_else(|panic| Err(ActionError::of_node(panic)));
+                // An attempt may have run before a panic, so its start is not repeated.
+                let fault = if is_attempt { Fault::Replica } else { Fault::Node };
+                let result = started.unwrap_or_else(|reason| Err(ActionError { reason, fault }));
                 let runs = result.is_ok();
                 // A replica without probes is ready with the next event, and then needs its IPv6 address.
                 if runs && is_ready_at_once {
@@ -202,9 +204,13 @@ impl WorkerContext {
                     }
                 });
             }
-            Action::Clean { replica, service, volumes } => {
+            Action::Clean { replica, service, volumes, has_failed } => {
                 while discards.join_next().await.is_some() {}
-                let clean = move |host: &Host| host.clean(replica, service.as_ref(), volumes);
+                let clean = move |host: &Host| {
+                    host.clean(replica, volumes)?;
+                    service.iter().for_each(|service| host.end_log(service, replica, has_failed));
+                    Ok(())
+                };
                 let result = limited(&self.removals, &self.host, clean).await.flatten();
                 if let Err(reason) = &result {
                     tracing::warn!(%replica, reason, "cannot clean up a replica yet");

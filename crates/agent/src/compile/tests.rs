@@ -34,6 +34,7 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         desired: Desired::Running,
         template: Arc::new(template),
         volumes: Default::default(),
+        attempt: None,
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use model::{
-    Assignment, Directory, Exit, ImageRef, ListedService, Millis, Name, Observed, Protocol, ReplicaId,
+    Assignment, Directory, Exit, ImageRef, ListedService, Millis, Name, Observed, Phase, Protocol, ReplicaId,
     ServiceKey, SessionAffinity, Slot, Stop,
 };
 
@@ -49,8 +49,9 @@ pub enum Action {
     Probe { id: ContainerId, kind: ProbeKind, target: ProbeTarget, timeout: Millis },
     /// Delete the runtime's exit record and the writable layer of an attempt whose exit is saved.
     Discard { id: ContainerId },
-    /// Delete the containers, snapshots, sandbox and directories of a replica. Answered by `Cleaned`.
-    Clean { replica: ReplicaId, service: Option<ServiceKey>, volumes: Volumes },
+    /// Delete the containers, snapshots, sandbox and directories of a replica. Answered by `Cleaned`. The logs of
+    /// an attempt that `has_failed` are kept longer.
+    Clean { replica: ReplicaId, service: Option<ServiceKey>, volumes: Volumes, has_failed: bool },
     /// Report the observed state of these replicas to the control plane.
     Report(Vec<Observed>),
     /// Report container exits to the control plane, which lists them as events for users.
@@ -76,10 +77,9 @@ impl Action {
     /// restarts simply repeats the others.
     pub fn waits_for_save(&self) -> bool {
         match self {
-            Action::Probe { .. }
-            | Action::Report(_)
-            | Action::ConfirmDirectory { .. }
-            | Action::ReopenSession => false,
+            Action::Probe { .. } | Action::ConfirmDirectory { .. } | Action::ReopenSession => false,
+            // The control plane replaces a replica that has failed, so the next agent must not start it.
+            Action::Report(all) => all.iter().any(|observed| observed.phase == Phase::Failed),
             // The saved record keeps a registered endpoint in the load balancer when the agent restarts.
             Action::Balance { .. }
             | Action::Save(_)

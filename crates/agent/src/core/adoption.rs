@@ -8,10 +8,12 @@
 //! | running | nothing | the container ended for an unknown reason, such as a restart of the host |
 //! | any other state | running | the container is an orphan and is killed |
 //! | any other state | exited | the exit is already known; its remains are deleted |
+//!
+//! In an attempt of a run, a start that left nothing is not repeated, but counts as an unknown exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Exit, ExitCause, Phase, ReplicaId, Timestamp};
+use model::{Exit, ExitCause, Millis, Phase, ReplicaId, Timestamp};
 
 use super::{
     Action, ContainerId, ContainerStatus, Core, Inventory, ProbeKind, Stage,
@@ -38,10 +40,12 @@ impl Core {
             for orphan in replica.adopt_containers(now, containers, out) {
                 self.orphans.add(orphan);
             }
+            replica.adopt_attachment(now);
             // Otherwise, the first order would close published ports for IPv6.
             let ipv6 = found.ipv6.get(id);
             replica.live.iter_mut().for_each(|live| live.ipv6 = ipv6.cloned());
         }
+        self.unrecorded = by_replica.keys().copied().collect();
         let unknown = by_replica.keys().chain(&found.sandboxes).filter(|id| !self.replicas.contains_key(id));
         self.orphans.add_replicas(unknown.copied().collect::<Vec<_>>());
         for (id, state) in by_replica.into_values().flatten() {
@@ -140,6 +144,10 @@ impl Replica {
     /// Handles a container of which the runtime has neither a process nor an exit record.
     fn handle_missing(&mut self, now: Timestamp, index: usize, out: &mut Effects) {
         match self.record.containers[index].stage {
+            Stage::Starting if self.is_attempt() => {
+                let exit = Exit { cause: ExitCause::Unknown, at: now, ran_for: Millis::ZERO };
+                self.exited(now, index, exit, out);
+            }
             Stage::Starting => {
                 // The attempt number is not reused: the container may have run until the host restarted, and left files
                 // behind.

@@ -62,8 +62,10 @@ impl Balancer {
         &mut self,
         replicas: impl Iterator<Item = &'a Replica> + Clone,
     ) -> Option<Action> {
-        let ports = published(replicas.clone(), &self.directory, &self.unreachable);
-        let services = Arc::new(services(replicas.clone(), &self.directory, &self.unreachable));
+        // Attempts of runs are only callers.
+        let serving = replicas.clone().filter(|replica| !replica.is_attempt());
+        let ports = published(serving.clone(), &self.directory, &self.unreachable);
+        let services = Arc::new(services(serving, &self.directory, &self.unreachable));
         let policies = policies(replicas, &self.directory).map(Arc::new);
         let wanted = Order { ports, services, policies };
         if self.ordered.as_ref() == Some(&wanted) && !self.has_changes {
@@ -310,6 +312,6 @@ impl Replica {
 
     /// Whether others connect to the replica.
     pub(super) fn has_ports(&self) -> bool {
-        !self.record.assignment.template.ports.is_empty()
+        !self.record.assignment.template.ports.is_empty() && !self.is_attempt()
     }
 }

@@ -10,6 +10,7 @@ use super::{
     replica::{Effects, Replica},
     restart,
 };
+use crate::compile::SIGTERM;
 
 /// The pause before SIGKILL is sent again. The runtime may have been failing at the first attempt.
 pub(super) const KILL_RETRY_INTERVAL: Millis = Millis(5_000);
@@ -61,7 +62,7 @@ pub(super) enum EndingReason {
 
 /// The consequence of a container's exit for its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ExitOutcome {
+pub(super) enum ExitOutcome {
     Restart,
     /// The container has completed; the others continue.
     ContainerCompleted,
@@ -171,6 +172,8 @@ impl Replica {
     pub(super) fn end(&mut self, index: usize, now: Timestamp, reason: EndingReason, out: &mut Effects) {
         let spec = self.spec(index);
         let signal = match spec.stop_signal {
+            // The signal of the manifest or the image is meant for a program that does not run.
+            _ if self.is_idle(index) => StopSignal::Number(SIGTERM),
             Some(number) => StopSignal::Number(number),
             None => StopSignal::OfImage(spec.image.clone()),
         };
@@ -198,7 +201,10 @@ impl Replica {
         }
         let exit = self.explain(index, exit);
         let ending = std::mem::take(&mut self.live[index]).ending;
-        self.record.containers[index].last_exit = Some(exit.clone());
+        let has_command_exit = self.is_idle(index) && self.record.containers[index].last_exit.is_some();
+        if !has_command_exit {
+            self.record.containers[index].last_exit = Some(exit.clone());
+        }
         out.actions.push(Action::Discard { id: self.container_id(index) });
         if self.record.phase != Phase::Running {
             let stage = std::mem::replace(&mut self.record.containers[index].stage, Stage::Ended);
@@ -210,8 +216,12 @@ impl Replica {
             return;
         }
         let role = self.role(index);
-        let outcome =
-            exit_outcome(role, self.record.assignment.template.restart.when, exit.cause.is_success());
+        let outcome = match self.is_attempt() {
+            true => self.attempt_outcome(index, exit.cause.is_success()),
+            false => {
+                exit_outcome(role, self.record.assignment.template.restart.when, exit.cause.is_success())
+            }
+        };
         if (role, outcome) != (Role::Init, ExitOutcome::ContainerCompleted) {
             out.exits.push(self.exit_report(index, exit.clone(), None));
         }
@@ -225,6 +235,7 @@ impl Replica {
         }
         let streak = self.record.containers[index].streak.saturating_add(1);
         let pause = restart::pause(&self.record, streak, now);
+        let is_attempt = self.is_attempt();
         let container = &mut self.record.containers[index];
         container.stage = Stage::Ended;
         match outcome {
@@ -236,6 +247,7 @@ impl Replica {
             }
             ExitOutcome::ContainerCompleted => {}
             ExitOutcome::ReplicaCompleted => self.record.phase = Phase::Completed,
+            ExitOutcome::ReplicaFailed if is_attempt => self.fail(self.attempt_failure(index, &exit.cause)),
             ExitOutcome::ReplicaFailed => {
                 let name = &self.spec(index).name;
                 self.fail(format!("container {name}: {} (restart policy: never)", exit.cause));

@@ -56,7 +56,12 @@ impl Core {
                     replica.record.set_desired(assignment.desired);
                 }
                 None => {
-                    let replica = Replica::new(Record::new(assignment, now));
+                    let has_traces = self.unrecorded.contains(&assignment.replica);
+                    let mut record = Record::new(assignment, now);
+                    if record.assignment.attempt.is_some_and(|rules| rules.may_have_started || has_traces) {
+                        record.end_unrecorded(now);
+                    }
+                    let replica = Replica::new(record);
                     self.replicas.insert(replica.id(), replica);
                 }
             }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use model::{
-    Bytes, Directory, DirectoryUpdate, Dispatch, Exit, LimitHits, NodeId, ObservedIpv6, Probe, ReplicaId,
-    Timestamp,
+    Bytes, Directory, DirectoryUpdate, Dispatch, Exit, ExitCause, LimitHits, NodeId, ObservedIpv6, Probe,
+    ReplicaId, Timestamp,
 };
 
 use super::{ContainerId, Record};
@@ -44,6 +44,10 @@ pub enum Event {
     LoopbackObserved { id: ContainerId, addresses: Vec<SocketAddr> },
     /// The result of `Probe`.
     Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
+    /// A client supplies the command of an attached attempt, as [`super::Core::check_attach`] has allowed.
+    Attached { replica: ReplicaId },
+    /// The command of an attached attempt has ended. `cause` is `None` if its connection ended first.
+    Detached { replica: ReplicaId, cause: Option<ExitCause> },
     /// The `Balance` order with this serial number is in effect.
     Balanced { serial: u64 },
     /// The result of `Clean`, or the reason why something remains.
@@ -97,6 +101,8 @@ impl Event {
             | Event::Ipv6Observed { .. }
             | Event::LoopbackObserved { .. }
             | Event::Probed { .. }
+            | Event::Attached { .. }
+            | Event::Detached { .. }
             | Event::Cleaned { .. }
             | Event::Wake => false,
         }
@@ -121,6 +127,8 @@ impl Event {
             Event::Ipv6Observed { .. } => "IPv6 observed",
             Event::LoopbackObserved { .. } => "loopback observed",
             Event::Probed { .. } => "probed",
+            Event::Attached { .. } => "attached",
+            Event::Detached { .. } => "detached",
             Event::Balanced { .. } => "balanced",
             Event::Cleaned { .. } => "cleaned",
             Event::Wake => "wake",

@@ -174,16 +174,18 @@ impl Replica {
         let health = &self.spec(index).health;
         match kind {
             ProbeKind::Startup => health.startup.as_ref(),
+            ProbeKind::Readiness if self.is_attempt() => None,
             ProbeKind::Readiness => health.readiness.as_ref().or_else(|| self.image_probe(index)),
             ProbeKind::Liveness => health.liveness.as_ref(),
         }
     }
 
     /// Returns the health check of the image, if the manifest neither has a readiness probe nor disables it. Init
-    /// containers have none, because nothing waits for their readiness.
+    /// containers and attempts have none, because nothing waits for their readiness.
     pub(super) fn image_probe(&self, index: usize) -> Option<&Probe> {
         let health = &self.spec(index).health;
-        let is_used = health.readiness.is_none() && !health.ignore_image && self.role(index) != Role::Init;
+        let is_awaited = self.role(index) != Role::Init && !self.is_attempt();
+        let is_used = health.readiness.is_none() && !health.ignore_image && is_awaited;
         self.record.containers[index].image_probe.as_ref().filter(|_| is_used)
     }
 }

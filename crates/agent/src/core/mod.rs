@@ -13,6 +13,7 @@
 //!   not answered for five seconds.
 //! - Replicas with `onPartition: stop` run only under a lease ([`lease`]).
 //! - At most one replica uses a volume at a time ([`writers`]).
+//! - An attempt of a run starts at most once ([`once`]).
 //! - The desired state of a replica only moves forward, regardless of the order of messages.
 //!
 //! Start reading at `next_step` in [`replica`], the table of transitions. Continue with [`container`] (starts and
@@ -27,6 +28,7 @@ mod dispatch;
 mod health;
 mod lease;
 mod observe;
+mod once;
 mod orphans;
 mod policies;
 mod probes;
@@ -68,6 +70,8 @@ pub struct Core {
     sequence: Option<u64>,
     lease: Lease,
     wakes: Wakes,
+    /// The replicas of which the host had containers at the start, but the ledger had no record.
+    unrecorded: BTreeSet<ReplicaId>,
     /// The replicas that wait for another writer of their volumes.
     waiting_for_volumes: BTreeSet<ReplicaId>,
     /// During a batch, the replicas whose changes the load balancer does not have yet.
@@ -81,9 +85,20 @@ enum Lifecycle {
     #[default]
     Recovering,
     Active,
-    /// All replicas stop. If only the agent ends, nothing is reported, because the control plane did not request the
-    /// stops.
+    /// All replicas stop. If only the agent ends, only attempts are reported, because the control plane did not
+    /// request the stops.
     ShuttingDown(ShutdownReason),
+}
+
+impl Lifecycle {
+    fn reports(self, replica: &Replica) -> bool {
+        match self {
+            Lifecycle::Recovering => false,
+            Lifecycle::Active => true,
+            // The next agent does not start an attempt again.
+            Lifecycle::ShuttingDown(reason) => reason.is_reported() || replica.is_attempt(),
+        }
+    }
 }
 
 impl Core {
@@ -214,14 +229,6 @@ impl Core {
         }
     }
 
-    fn reports(&self) -> bool {
-        match self.lifecycle {
-            Lifecycle::Recovering => false,
-            Lifecycle::Active => true,
-            Lifecycle::ShuttingDown(reason) => reason.is_reported(),
-        }
-    }
-
     /// Applies an event to the state. Returns the replicas that need a step.
     fn apply(&mut self, now: Timestamp, event: Event, out: &mut Effects) -> BTreeSet<ReplicaId> {
         match event {
@@ -286,6 +293,8 @@ impl Core {
             Event::Probed { id, kind, result } => {
                 self.with_container(&id, out, |r, index, _| r.probed(now, index, kind, result))
             }
+            Event::Attached { replica } => self.with_replica(replica, |r| r.attached_at = Some(now)),
+            Event::Detached { replica, cause } => self.with_replica(replica, |r| r.detached(now, cause)),
             Event::Balanced { serial } => {
                 if let Some(version) = self.balancer.confirmed(serial) {
                     out.actions.push(Action::ConfirmDirectory { version });
@@ -391,10 +400,9 @@ impl Core {
     /// longer assigned.
     fn collect_changes(&mut self, touched: &BTreeSet<ReplicaId>) -> (Vec<Change>, Vec<Observed>) {
         let (mut changes, mut reports) = (Vec::new(), Vec::new());
-        let is_reporting = self.reports();
         for id in touched {
             let Some(replica) = self.replicas.get_mut(id) else { continue };
-            if is_reporting {
+            if self.lifecycle.reports(replica) {
                 reports.extend(replica.take_unreported());
             }
             if replica.record.dropped && replica.record.phase == Phase::Removed {

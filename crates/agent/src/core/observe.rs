@@ -52,8 +52,9 @@ impl Replica {
 
     fn container_observed(&self, index: usize) -> ContainerObserved {
         let container = &self.record.containers[index];
-        // Neither a container that is being stopped nor an init container counts as ready.
-        let serves = self.record.phase == Phase::Running && self.role(index) != Role::Init;
+        // Containers that are being stopped, init containers and those of attempts do not count as ready.
+        let serves =
+            self.record.phase == Phase::Running && self.role(index) != Role::Init && !self.is_attempt();
         ContainerObserved {
             name: self.spec(index).name.clone(),
             state: match container.stage {
@@ -75,10 +76,18 @@ impl Replica {
     /// Returns what the replica waits for, or its last problem. The text must not contain values that change by
     /// themselves, such as a remaining time: each change is reported.
     fn message(&self) -> Option<String> {
+        // The control plane stores this text as the reason of the result.
+        if self.is_attempt() && self.record.failure.is_some() {
+            return self.record.failure.clone();
+        }
         if let Some(reason) = self.cleaning.last_error() {
             return Some(format!("cannot be cleaned up yet: {reason}"));
         }
-        if self.permission.kill_at().is_some() && self.record.assignment.desired != Desired::Stopped {
+        let has_result = self.is_attempt() && self.record.phase > Phase::Stopping;
+        if self.permission.kill_at().is_some()
+            && self.record.assignment.desired != Desired::Stopped
+            && !has_result
+        {
             return Some("stopped until this node reaches a leader (onPartition: stop)".to_owned());
         }
         match self.record.phase {

@@ -76,6 +76,7 @@ impl Orphans {
                     replica: *replica,
                     service: None,
                     volumes: Volumes::Removed,
+                    has_failed: false,
                 });
             }
         }

@@ -21,7 +21,7 @@ pub struct Record {
     pub ending_since: Option<Timestamp>,
     /// The replica is no longer assigned. Its record is deleted after its removal.
     pub dropped: bool,
-    /// The reason of the phase `Failed`.
+    /// The reason of the phase `Failed`, and of the stop of an attempt that had started.
     pub failure: Option<String>,
     /// In the order of [`model::ReplicaTemplate::containers`].
     pub containers: Vec<ContainerRecord>,

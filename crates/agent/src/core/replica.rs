@@ -33,6 +33,8 @@ pub(super) struct Replica {
     pub(super) permission_changes_at: Option<Timestamp>,
     /// The writer of its volumes that the replica had to wait for at the last step.
     pub(super) other_writer: Option<OtherWriter>,
+    /// The time at which a client supplied the command, if the replica is an attached attempt.
+    pub(super) attached_at: Option<Timestamp>,
     /// The state that the last load balancer order is based on.
     pub(super) last_balanced: Option<BalanceState>,
     /// The record in the ledger. `None` before the first save.
@@ -146,6 +148,7 @@ impl Replica {
             permission: RunPermission::Allowed,
             permission_changes_at: None,
             other_writer: None,
+            attached_at: None,
             last_balanced: None,
             saved: None,
             reported: None,
@@ -214,6 +217,7 @@ impl Replica {
     ) {
         self.permission = self.run_permission(now, shutdown, lease);
         self.permission_changes_at = self.lease_wake(now, lease);
+        self.interrupt_attempt(now);
         loop {
             let phase = self.record.phase;
             let step = match self.permission.requires_stop() {
@@ -230,6 +234,8 @@ impl Replica {
                 }
                 Step::Launch => self.record.phase = Phase::Running,
                 Step::Run => self.run(now, out),
+                // A cleanup that began without a lease has failed, and is completed under the new one.
+                Step::EndRemaining if self.cleaning.last_error().is_some() => self.remove(now, out),
                 Step::EndRemaining => {
                     if self.is_drained(now) {
                         self.end_containers(now, out);
@@ -301,7 +307,7 @@ impl Replica {
     /// Updates readiness, which load balancers and rollouts use: all containers that should run do, and no readiness
     /// probe fails.
     fn settle_readiness(&mut self, now: Timestamp) {
-        let ready = self.record.phase == Phase::Running && self.containers_are_ready();
+        let ready = self.record.phase == Phase::Running && !self.is_attempt() && self.containers_are_ready();
         if !ready {
             self.record.end_readiness(now);
         } else if self.record.ready_since.is_none() {
@@ -336,7 +342,8 @@ impl Replica {
             Drain::NotRequested | Drain::Requested | Drain::Complete => None,
         };
         let containers = (0..self.live.len()).filter_map(|index| self.container_wake(index));
-        let others = [self.cleaning.wake(), self.permission_changes_at].into_iter().flatten();
+        let others =
+            [self.cleaning.wake(), self.permission_changes_at, self.attempt_wake()].into_iter().flatten();
         containers.chain(sandbox).chain(drain).chain(others).min()
     }
 }

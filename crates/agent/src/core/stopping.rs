@@ -89,7 +89,8 @@ impl Replica {
         }
         if self.cleaning.begin(now) {
             let service = Some(self.record.assignment.service.clone());
-            out.actions.push(Action::Clean { replica: self.id(), service, volumes: self.volumes() });
+            let (volumes, has_failed) = (self.volumes(), self.record.failure.is_some());
+            out.actions.push(Action::Clean { replica: self.id(), service, volumes, has_failed });
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{fs, io, path::Path};
 
 use error_chain::chain;
-use model::{ReplicaId, ServiceKey};
+use model::ReplicaId;
 
 use super::{Host, HostError, run::has_kept_volumes};
 use crate::core::{ContainerId, ShutdownReason, Volumes};
@@ -13,18 +13,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 impl Host {
     /// Removes everything of a replica except its logs (see `kept_logs.rs`). Idempotent. The containers must have
     /// ended.
-    pub(crate) fn clean(
-        &self,
-        replica: ReplicaId,
-        service: Option<&ServiceKey>,
-        volumes: Volumes,
-    ) -> Result<(), String> {
-        self.clean_all(replica, volumes).map_err(|error| chain(&*error))?;
-        if let Some(service) = service {
-            self.end_log(service, replica);
-            self.remove_old_logs_of(std::slice::from_ref(service));
-        }
-        Ok(())
+    pub(crate) fn clean(&self, replica: ReplicaId, volumes: Volumes) -> Result<(), String> {
+        self.clean_all(replica, volumes).map_err(|error| chain(&*error))
     }
 
     fn clean_all(&self, replica: ReplicaId, volumes: Volumes) -> Result<(), BoxError> {

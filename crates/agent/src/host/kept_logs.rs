@@ -2,17 +2,19 @@
 //!
 //! Each replica has a directory `logs/NAMESPACE/SERVICE/REPLICA` with the log files of its containers, and a file
 //! `replica` with its slot and revision. It remains after the removal of the replica, so that the reason of a failure
-//! can be read later. [`expired`] decides which logs are deleted.
+//! can be read later. [`retention`] decides which logs are deleted.
 //!
 //! Logs remain on their node. The replicated log would copy them to every server and into every backup.
 
+mod label;
+mod retention;
+
 use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use error_chain::chain;
@@ -25,17 +27,13 @@ use tokio::{
 use super::{Host, HostError, clean::remove_dir, make_dir};
 use crate::core::ContainerId;
 
-/// The retention time for logs of a removed replica.
-const MAX_AGE: Duration = Duration::from_secs(3 * 24 * 60 * 60);
-/// The number of removed replicas per service whose logs are kept.
-const MAX_REPLICAS_PER_SERVICE: usize = 10;
-/// The total size of the logs of all removed replicas on the node.
-const MAX_TOTAL_BYTES: u64 = 1 << 30;
+use label::{Kind, ReplicaLabel};
+use retention::expired;
+
 /// The interval at which expired logs are deleted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
-
-/// The file in a replica's log directory with its slot and revision.
-const LABEL_FILE: &str = "replica";
+/// The minimum interval of sweeps after attempts. A sweep reads all logs of a job, which can be thousands.
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -50,21 +48,14 @@ pub(crate) struct KeptLog {
     bytes: u64,
 }
 
-/// The slot and revision of a replica. Both are 0 for logs of an agent that did not store them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReplicaLabel {
-    pub(crate) slot: u32,
-    pub(crate) revision: u64,
-}
-
 impl Host {
     /// Creates a replica's log directory. It must exist before the start, so that clients can already follow the log.
     pub(super) fn make_log_dir(&self, assignment: &Assignment) -> Result<(), HostError> {
         let dir = self.log_dir(&assignment.service, assignment.replica);
         make_dir(&dir)?;
-        let label = ReplicaLabel { slot: assignment.slot.get(), revision: assignment.revision.0 };
+        let label = ReplicaLabel::of(assignment);
         if ReplicaLabel::read(&dir) != label
-            && let Err(error) = fs::write(dir.join(LABEL_FILE), label.to_string())
+            && let Err(error) = label.write(&dir)
         {
             // The replica does not need this file.
             tracing::warn!(dir = %dir.display(), %error, "cannot write the slot and revision of a log");
@@ -94,15 +85,34 @@ impl Host {
         Ok(kept)
     }
 
-    /// Starts the retention time of a removed replica's logs.
-    pub(super) fn end_log(&self, service: &ServiceKey, replica: ReplicaId) {
+    /// Starts the retention time of a removed replica's logs, and deletes the expired ones of its service.
+    pub(crate) fn end_log(&self, service: &ServiceKey, replica: ReplicaId, has_failed: bool) {
         let dir = self.log_dir(service, replica);
-        match File::open(&dir).and_then(|dir| dir.set_modified(SystemTime::now())) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(dir = %dir.display(), %error, "cannot update the time of a log");
+        let label = ReplicaLabel::read(&dir);
+        let touch = || File::open(&dir).and_then(|dir| dir.set_modified(SystemTime::now()));
+        let ended = match label.kind {
+            Kind::Attempt { run, .. } if has_failed => {
+                ReplicaLabel { kind: Kind::Attempt { run, has_failed }, ..label }.write(&dir)
             }
-            _ => {}
+            Kind::Replica | Kind::Attempt { .. } => touch(),
+            Kind::Attached => remove_dir(&dir).and_then(|()| self.remove_empty(service)),
+        };
+        if let Some(error) = ended.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            tracing::warn!(dir = %dir.display(), %error, "cannot mark the end of a log");
         }
+        if label.kind == Kind::Replica || self.claim_sweep() {
+            self.remove_old_logs_of(std::slice::from_ref(service));
+        }
+    }
+
+    /// Returns whether the end of an attempt may cause a sweep now.
+    fn claim_sweep(&self) -> bool {
+        let last = &mut self.state().last_log_sweep;
+        let is_due = last.is_none_or(|last| last.elapsed() >= MIN_SWEEP_INTERVAL);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
     }
 
     /// Deletes the expired logs of all services.
@@ -114,7 +124,7 @@ impl Host {
     }
 
     /// Deletes the expired logs of the given services. The next sweep retries after a failure.
-    pub(super) fn remove_old_logs_of(&self, services: &[ServiceKey]) {
+    fn remove_old_logs_of(&self, services: &[ServiceKey]) {
         if let Err(error) = self.try_to_remove_old_logs(services) {
             tracing::warn!(error = chain(&*error), "cannot remove old logs");
         }
@@ -184,22 +194,6 @@ pub(crate) fn spawn_sweeper(host: Host) -> JoinSet<()> {
     sweeper
 }
 
-/// Returns the logs of removed replicas that exceed the retention time, the number per service or the total size. The
-/// oldest are deleted first. Without `now`, ages are unknown.
-fn expired(mut removed: Vec<KeptLog>, now: Option<SystemTime>) -> Vec<KeptLog> {
-    removed.sort_by_key(|log| Reverse(log.ended));
-    let (mut bytes, mut of_service) = (0, BTreeMap::<ServiceKey, usize>::new());
-    removed.retain(|log| {
-        let count = of_service.entry(log.service.clone()).or_default();
-        *count += 1;
-        bytes += log.bytes;
-        // A time in the future means that the clock was set back.
-        let age = now.and_then(|now| now.duration_since(log.ended).ok()).unwrap_or_default();
-        age > MAX_AGE || *count > MAX_REPLICAS_PER_SERVICE || bytes > MAX_TOTAL_BYTES
-    });
-    removed
-}
-
 impl KeptLog {
     /// Returns `None` if the logs were deleted in the meantime.
     fn read(service: &ServiceKey, replica: ReplicaId, dir: &Path) -> io::Result<Option<KeptLog>> {
@@ -219,22 +213,6 @@ impl KeptLog {
     }
 }
 
-impl ReplicaLabel {
-    fn read(dir: &Path) -> ReplicaLabel {
-        let parse = |text: String| {
-            let (slot, revision) = text.trim().strip_prefix("slot ")?.split_once(" revision ")?;
-            Some(ReplicaLabel { slot: slot.parse().ok()?, revision: revision.parse().ok()? })
-        };
-        fs::read_to_string(dir.join(LABEL_FILE)).ok().and_then(parse).unwrap_or_default()
-    }
-}
-
-impl std::fmt::Display for ReplicaLabel {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        writeln!(f, "slot {} revision {}", self.slot, self.revision)
-    }
-}
-
 /// Returns the names and paths of all subdirectories. Empty if the directory does not exist.
 fn folders(dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
     let entries = match fs::read_dir(dir) {
@@ -251,51 +229,4 @@ fn folders(dir: &Path) -> io::Result<Vec<(String, PathBuf)>> {
         }
     }
     Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HOUR: Duration = Duration::from_secs(60 * 60);
-
-    fn log(service: &str, replica: u64, hours_ago: u32, mebibytes: u64) -> KeptLog {
-        KeptLog {
-            service: ServiceKey { namespace: "shop".parse().unwrap(), name: service.parse().unwrap() },
-            replica: ReplicaId(replica),
-            label: ReplicaLabel::default(),
-            ended: SystemTime::UNIX_EPOCH + 1_000 * HOUR - hours_ago * HOUR,
-            bytes: mebibytes << 20,
-        }
-    }
-
-    fn expired_ids(logs: Vec<KeptLog>) -> Vec<u64> {
-        let mut ids: Vec<u64> = expired(logs, Some(SystemTime::UNIX_EPOCH + 1_000 * HOUR))
-            .into_iter()
-            .map(|log| log.replica.0)
-            .collect();
-        ids.sort_unstable();
-        ids
-    }
-
-    #[test]
-    fn expires_logs_by_age_number_and_size_oldest_first() {
-        assert_eq!(
-            expired_ids(vec![log("web", 1, 71, 1), log("web", 2, 73, 1), log("gone", 3, 80, 1)]),
-            [2, 3]
-        );
-        assert_eq!(expired_ids((1..=12).map(|id| log("web", id, id as u32, 1)).collect()), [11, 12]);
-        let of_many = (1..=12).map(|id| log(&format!("web-{id}"), id, id as u32, 1)).collect();
-        assert_eq!(expired_ids(of_many), [0; 0], "the number is per service");
-        assert_eq!(expired_ids(vec![log("a", 1, 1, 600), log("b", 2, 3, 500), log("c", 3, 2, 400)]), [2]);
-    }
-
-    #[test]
-    fn reads_the_written_slot_and_revision() {
-        let dir = tempfile::tempdir().unwrap();
-        assert_eq!(ReplicaLabel::read(dir.path()), ReplicaLabel::default(), "logs of older agents have none");
-        let label = ReplicaLabel { slot: 3, revision: 12 };
-        fs::write(dir.path().join(LABEL_FILE), label.to_string()).unwrap();
-        assert_eq!(ReplicaLabel::read(dir.path()), label);
-    }
 }

@@ -86,7 +86,8 @@ impl Host {
                 seccomp: seccomp(container),
             })?;
             let stop_signal = compile::stop_signal(container, &image.config)?;
-            let init = container.init && !entrypoint::is_init(&spec);
+            let init =
+                compile::is_idle(assignment, container) || container.init && !entrypoint::is_init(&spec);
             let ephemeral_storage = container.resources.ephemeral_storage;
             let startable = Startable { spec, init, stop_signal, home: user.home, ephemeral_storage, image };
             containers.insert(container.name.clone(), startable);

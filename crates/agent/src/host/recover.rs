@@ -2,7 +2,8 @@
 //!
 //! All containers keep running until a server has sent the assignments, so a lost ledger stops no assigned replica.
 //! Only replicas with a sandbox and at least one running container get a record. All others are removed as orphans.
-//! State that is not visible on the host, such as a restart backoff, is reset.
+//! State that is not visible on the host, such as a restart backoff, is reset. An attempt of a run also gets a record
+//! if its containers have ended, because it must not start again.
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
@@ -33,7 +34,7 @@ impl Host {
     }
 }
 
-/// Returns `None` if no container of the replica runs.
+/// Returns `None` if no container of the replica runs, or for an attempt if there is none at all.
 fn record(
     assignment: &Assignment,
     address: Ipv4Addr,
@@ -41,7 +42,8 @@ fn record(
     now: Timestamp,
 ) -> Option<Record> {
     let own: Vec<_> = found.iter().filter(|(id, _)| id.replica == assignment.replica).collect();
-    if !own.iter().any(|(_, state)| matches!(state, ContainerStatus::Running { .. })) {
+    let is_attempt = assignment.attempt.is_some();
+    if !own.iter().any(|(_, state)| is_attempt || matches!(state, ContainerStatus::Running { .. })) {
         return None;
     }
     let template = &assignment.template;
@@ -59,6 +61,10 @@ fn record(
             stage: Stage::Starting,
             ..ContainerRecord::default()
         },
+        // The main container may have run and been discarded. The adoption then finds an unknown exit.
+        None if is_attempt && index == main && attempts[..inits].iter().all(Option::is_none) => {
+            ContainerRecord { attempt: 1, stage: Stage::Starting, ..ContainerRecord::default() }
+        }
         // A container without an attempt has either completed or waits for its start.
         None => {
             let later = attempts[index + 1..].iter().any(Option::is_some);
@@ -76,14 +82,22 @@ fn record(
 mod tests {
     use std::sync::Arc;
 
-    use model::{Exit, ExitCause, Millis};
+    use model::{AttemptRules, Exit, ExitCause, Millis};
 
     use super::*;
     use crate::compile::tests::{assignment, container};
 
     /// In `found`, `main.3` is running and `-main.3` has exited. The replica also has an init container and a sidecar.
     fn stages(found: &[&str], when: RestartWhen) -> Option<Vec<(u32, Stage)>> {
-        let mut assignment = assignment(&container("main"));
+        stages_of(found, when, None)
+    }
+
+    fn stages_of(
+        found: &[&str],
+        when: RestartWhen,
+        attempt: Option<AttemptRules>,
+    ) -> Option<Vec<(u32, Stage)>> {
+        let mut assignment = Assignment { attempt, ..assignment(&container("main")) };
         let template = Arc::make_mut(&mut assignment.template);
         (template.init, template.sidecars) = (vec![container("fetch")], vec![container("proxy")]);
         template.restart.when = when;
@@ -104,6 +118,15 @@ mod tests {
         let found: Vec<_> = found.iter().map(parse).collect();
         let record = record(&assignment, [10, 0, 0, 7].into(), &found, Timestamp(9))?;
         Some(record.containers.iter().map(|container| (container.attempt, container.stage)).collect())
+    }
+
+    #[test]
+    fn main_container_of_an_attempt_waits_only_if_it_cannot_have_run() {
+        use Stage::{Ended, Starting, Waiting};
+        let stages = |found| stages_of(found, RestartWhen::Never, Some(AttemptRules::default()));
+        assert_eq!(stages(&["fetch.1"]), Some(vec![(1, Starting), (0, Waiting), (0, Waiting)]));
+        assert_eq!(stages(&["proxy.1"]), Some(vec![(0, Ended), (1, Starting), (1, Starting)]));
+        assert_eq!(stages(&["-main.1"]), Some(vec![(0, Ended), (0, Ended), (1, Starting)]));
     }
 
     #[test]

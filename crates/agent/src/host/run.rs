@@ -86,6 +86,11 @@ impl Host {
         match self.runtime.start(&request) {
             Ok(started) => Ok(u32::try_from(started.pid).unwrap_or_default()),
             Err(StartError::Exists(_)) => self.take_over(&rid),
+            // An attempt is not started again. The monitor reports its exit, if only as an unknown one.
+            Err(error) if assignment.attempt.is_some() && error.may_have_run() => {
+                tracing::warn!(%id, error = chain(&error), "the result of a start is unknown");
+                Ok(0)
+            }
             Err(error) => {
                 let container =
                     assignment.template.containers().find(|container| container.name == id.container);

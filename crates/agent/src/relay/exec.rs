@@ -7,7 +7,7 @@ use std::{
 };
 
 use error_chain::chain;
-use model::{Name, ReplicaId};
+use model::{ExitCause, Name, ReplicaId};
 use proto::v1::{
     self,
     exec_input::Input,
@@ -22,11 +22,12 @@ use tokio::{
     time::timeout,
 };
 
-use super::{RelayStream, StreamError};
+use super::{RelayStream, StreamError, attach::Attachment};
 use crate::{
     async_fd,
     containers::exec::{self, Command, NotStarted},
     core::{ActionError, ContainerId},
+    event::EventSender,
     host::Host,
 };
 
@@ -46,19 +47,29 @@ pub(super) async fn serve(
     host: &Host,
     request: v1::open::NodeExec,
     stream: &mut RelayStream,
+    events: &EventSender,
 ) -> Result<(), StreamError> {
     let replica = ReplicaId(request.replica);
     let no_command = || StreamError::Failed("the request has no command".to_owned());
     let (start, settings) = request.into_parts().ok_or_else(no_command)?;
     let container = container_name(&start)?;
+    let attachment = if start.attach { Some(Attachment::claim(replica, events).await?) } else { None };
+    let end_attempt = |cause| {
+        if let Some(attachment) = attachment {
+            attachment.end(cause);
+        }
+    };
     let id = running(host, replica, container.clone()).await?;
     let started = started(host, replica, &container);
-    // The output of a file operation always ends with its process, and a slow client must get all of it.
-    let drain_timeout = if settings.file_operation.is_some() { Duration::MAX } else { OUTPUT_DRAIN_TIMEOUT };
+    // The output of a file operation ends with its process, and that of an attached command with its container. A slow
+    // client must get all of it.
+    let is_finite = settings.file_operation.is_some() || start.attach;
+    let drain_timeout = if is_finite { Duration::MAX } else { OUTPUT_DRAIN_TIMEOUT };
     let (mut command, pipes) = match begin(host, &id, &start, settings).await {
         Ok(started_command) => started_command,
-        Err(NotStarted { error, code: None }) => return Err(StreamError::Failed(error.reason)),
-        Err(NotStarted { error, code: Some(code) }) => {
+        Err(NotStarted { error, code }) => {
+            end_attempt(ExitCause::NotStarted { reason: error.reason.clone() });
+            let Some(code) = code else { return Err(StreamError::Failed(error.reason)) };
             stream.send(output(Output::Started(started))).await?;
             return report_failed_start(stream, &error.reason, code, start.tty).await;
         }
@@ -73,6 +84,10 @@ pub(super) async fn serve(
     let ended = forward_input(&mut command, stream, Some(input)).await;
     feeding.abort();
     let status = ended?;
+    end_attempt(match status {
+        ExecStatus::Code(code) => ExitCause::Code(code as u8),
+        ExecStatus::Signal(signal) => ExitCause::Signal(signal as u8),
+    });
     let drained = timeout(drain_timeout, async { while outputs.join_next().await.is_some() {} }).await;
     if drained.is_err() {
         outputs.abort_all();
@@ -124,6 +139,7 @@ async fn forward_input(
     mut input: Option<mpsc::Sender<bytes::Bytes>>,
 ) -> Result<ExecStatus, StreamError> {
     let resizes = command.tty.as_ref().and_then(|tty| tty.try_clone().ok());
+    let outbound = stream.sender();
     let ended = exec::wait(command);
     tokio::pin!(ended);
     loop {
@@ -138,6 +154,7 @@ async fn forward_input(
                 // A command that does not read its input must still be able to exit.
                 tokio::select! {
                     status = &mut ended => return status.map_err(StreamError::Failed),
+                    () = outbound.closed() => return Err(StreamError::Closed),
                     sent = open.send(bytes) => if sent.is_err() { input = None },
                 }
             }

@@ -104,7 +104,14 @@ impl Ledger {
     }
 
     fn open(path: &Path) -> Result<Ledger, LedgerError> {
-        let database = attempt(path, || Ok(Database::create(path)?))?;
+        let database = attempt(path, || {
+            let database = Database::create(path)?;
+            // redb syncs only the file. A new one must also keep its name after a power loss.
+            if let Some(folder) = path.parent() {
+                fs::File::open(folder)?.sync_all()?;
+            }
+            Ok(database)
+        })?;
         let database = Mutex::new(Some(database));
         let ledger = Ledger { database, path: path.to_owned(), is_ending: AtomicBool::new(false) };
         // Create the table now, so that reading an empty ledger needs no special case.

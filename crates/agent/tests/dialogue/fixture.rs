@@ -3,19 +3,28 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Assignment, Backoff, Bytes, ContainerSpec, CopyId, Desired, Health, ImageRef, MilliCpu, Millis, Mount,
-    Name, OnPartition, Port, Probe, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, Resources,
-    RestartWhen, RevisionNumber, ServiceKey, Slot, probe::ProbePort,
+    Assignment, AttemptRules, Backoff, Bytes, ContainerSpec, CopyId, Desired, Health, ImageRef, MilliCpu,
+    Millis, Mount, Name, OnPartition, Port, Probe, ProbeAction, Protocol, ReplicaId, ReplicaTemplate,
+    Resources, RestartWhen, RevisionNumber, ServiceKey, Slot, probe::ProbePort,
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Templates(BTreeMap<String, ReplicaTemplate>);
+pub(super) struct Templates(BTreeMap<String, ReplicaTemplate>, BTreeMap<String, AttemptRules>);
 
 impl Templates {
     pub(super) fn define(&mut self, command: &str, words: &[&str]) {
         match (command, words) {
             ("template", [name, options @ ..]) => {
                 self.0.insert(name.to_string(), template(options));
+            }
+            ("attempts", [name, options @ ..]) => {
+                let timeout = options.iter().find_map(|option| option.strip_prefix("timeout="));
+                let rules = AttemptRules {
+                    timeout: timeout.map(|ms| Millis(ms.parse().unwrap())),
+                    is_attached: options.contains(&"attached"),
+                    may_have_started: options.contains(&"may-have-started"),
+                };
+                self.1.insert(name.to_string(), rules);
             }
             ("container", [template, role, name, options @ ..]) => {
                 let template = self.0.get_mut(*template).expect("defined before");
@@ -45,6 +54,7 @@ impl Templates {
             desired,
             template: Arc::new(self.0[template].clone()),
             volumes: mounted.collect(),
+            attempt: self.1.get(template).copied(),
         }
     }
 }

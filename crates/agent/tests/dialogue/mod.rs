@@ -52,7 +52,8 @@ impl Dialogue {
         let (command, rest) = words.split_first().unwrap();
         match *command {
             // template NAME key=value..., container NAME ROLE CONTAINER key=value...
-            "template" | "container" => {
+            // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
+            "template" | "container" | "attempts" => {
                 self.templates.define(command, rest);
                 vec![]
             }
@@ -113,6 +114,19 @@ impl Dialogue {
             "written" => {
                 let written = Bytes(number(rest[1]) << 20);
                 self.send(Event::StorageMeasured { id: container(rest[0]), written })
+            }
+            // attach NUMBER
+            "attach" => {
+                let replica = ReplicaId(number(rest[0]));
+                match self.core.check_attach(replica) {
+                    Ok(()) => self.send(Event::Attached { replica }),
+                    Err(reason) => vec![short(&format!("refused: {reason}"))],
+                }
+            }
+            // detach NUMBER [CAUSE]
+            "detach" => {
+                let cause = rest.get(1).map(|cause| self.exit(cause).cause);
+                self.send(Event::Detached { replica: ReplicaId(number(rest[0])), cause })
             }
             "balanced" => self.send(Event::Balanced { serial: self.last_balance }),
             // cleaned NUMBER ok|REASON...

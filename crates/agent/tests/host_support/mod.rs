@@ -300,6 +300,7 @@ impl TestHost {
             desired,
             template: Arc::new(template),
             volumes: Default::default(),
+            attempt: None,
         }
     }
 

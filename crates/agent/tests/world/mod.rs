@@ -1,6 +1,8 @@
 //! A simulated host for the core: containers, sandboxes, load balancer, ledger, and actions that take time. Each change
 //! checks the invariants.
 
+mod attempts;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     net::Ipv4Addr,
@@ -12,9 +14,10 @@ use agent::core::{
     Record,
 };
 use model::{
-    Assignment, Backoff, Bytes, ContainerSpec, Desired, Dispatch, Exit, ExitCause, Health, ImageRef, Millis,
-    Name, OnPartition, Phase, Port, Probe, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, Resources,
-    RestartPolicy, RestartWhen, RevisionNumber, ServiceKey, Settings, Slot, Timestamp, probe::ProbePort,
+    Assignment, AttemptRules, Backoff, Bytes, ContainerSpec, Desired, Dispatch, Exit, ExitCause, Health,
+    ImageRef, Millis, Name, OnPartition, Phase, Port, Probe, ProbeAction, Protocol, ReplicaId,
+    ReplicaTemplate, Resources, RestartPolicy, RestartWhen, RevisionNumber, ServiceKey, Settings, Slot,
+    Timestamp, probe::ProbePort,
 };
 
 #[derive(Clone, Debug)]
@@ -51,7 +54,7 @@ pub(crate) struct World {
     wanted: BTreeMap<ReplicaId, Assignment>,
     /// Ids are never reused.
     next_id: u64,
-    names: [ReplicaId; 4],
+    names: [ReplicaId; 6],
     /// The templates of all replicas, including removed ones.
     templates: BTreeMap<ReplicaId, Arc<ReplicaTemplate>>,
     sequence: u64,
@@ -65,6 +68,7 @@ pub(crate) struct World {
     orders: BTreeMap<Option<ReplicaId>, VecDeque<Action>>,
     /// Whether init containers complete when they are started.
     init_containers_complete: bool,
+    attempts: attempts::History,
 }
 
 impl World {
@@ -74,8 +78,8 @@ impl World {
             now: Timestamp(1_000_000),
             leased_until: Timestamp(0),
             wanted: BTreeMap::new(),
-            next_id: 5,
-            names: [1, 2, 3, 4].map(ReplicaId),
+            next_id: 7,
+            names: [1, 2, 3, 4, 5, 6].map(ReplicaId),
             templates: BTreeMap::new(),
             sequence: 1,
             ledger: BTreeMap::new(),
@@ -85,6 +89,7 @@ impl World {
             in_force: vec![],
             orders: BTreeMap::new(),
             init_containers_complete: false,
+            attempts: attempts::History::default(),
         };
         world.start_agent();
         world
@@ -193,6 +198,7 @@ impl World {
         let id = self.names[index];
         let assignment = self.wanted.entry(id).or_insert_with(|| assignment(id, index, desired));
         self.templates.insert(id, Arc::clone(&assignment.template));
+        self.attempts.assigned(assignment);
         if assignment.desired.may_become(desired) {
             assignment.desired = desired;
         }
@@ -235,10 +241,8 @@ impl World {
                         self.commit();
                     }
                 }
-                Action::Report(_)
-                | Action::Exits(_)
-                | Action::ConfirmDirectory { .. }
-                | Action::ReopenSession => {}
+                Action::Report(all) => all.iter().for_each(|observed| self.attempts.reported(observed)),
+                Action::Exits(_) | Action::ConfirmDirectory { .. } | Action::ReopenSession => {}
                 Action::Balance { .. } => self.orders.entry(None).or_default().push_back(action),
                 Action::Prepare { assignment, .. } => self.order(assignment.replica, action),
                 Action::StartContainer { id, .. }
@@ -290,8 +294,10 @@ impl World {
             Action::StartContainer { id, .. } => self.start(id, well),
             Action::Signal { id, .. } => {
                 self.assert_out_of_balancer(&id);
+                self.attempts.signalled(&id);
                 if well {
-                    self.exits(&id, ExitCause::Signal(15));
+                    let is_graceful = self.attempts.contains(id.replica);
+                    self.exits(&id, if is_graceful { ExitCause::Code(0) } else { ExitCause::Signal(15) });
                 }
             }
             Action::Kill { id } => {
@@ -332,6 +338,7 @@ impl World {
             self.running().into_iter().find(|r| r.replica == id.replica && r.container == id.container);
         assert_eq!(twin, None, "{id} starts beside it");
         if well {
+            self.attempts.started(&id);
             self.containers.insert(id.clone(), ContainerStatus::Running { pid: 1, since: self.now });
         }
         let outlives_lease = well && self.needs_lease(id.replica) && self.kills_at() <= self.now;
@@ -377,6 +384,7 @@ impl World {
 
     fn exits(&mut self, id: &ContainerId, cause: ExitCause) {
         if let Some(state @ ContainerStatus::Running { .. }) = self.containers.get_mut(id) {
+            self.attempts.exited(id, &cause);
             let exit = Exit { cause, at: self.now, ran_for: Millis(1) };
             *state = ContainerStatus::Exited(exit.clone());
             self.send(Event::Exited { id: id.clone(), exit });
@@ -448,14 +456,17 @@ impl World {
 
     pub(crate) fn assert_converged(&self) {
         let mut expected = BTreeSet::new();
-        for assignment in self.wanted.values().filter(|a| a.desired == Desired::Running) {
+        let is_over = |a: &Assignment| self.attempts.has_result(a.replica);
+        for assignment in self.wanted.values().filter(|a| a.desired == Desired::Running && !is_over(a)) {
             for spec in assignment.template.sidecars.iter().chain([&assignment.template.main]) {
                 expected.insert((assignment.replica, spec.name.clone()));
             }
         }
         let running: Vec<_> = self.running().into_iter().map(|id| (id.replica, id.container)).collect();
         assert_eq!(running, expected.into_iter().collect::<Vec<_>>(), "{:#?}", self.core);
-        let with_sandbox = self.wanted.values().filter(|a| a.desired != Desired::Stopped);
+        // An attempt with a result does not get its sandbox back after a reboot.
+        let needs_none = |a: &Assignment| is_over(a) && !self.sandboxes.contains(&a.replica);
+        let with_sandbox = self.wanted.values().filter(|a| a.desired != Desired::Stopped && !needs_none(a));
         let with_sandbox: BTreeSet<ReplicaId> = with_sandbox.map(|a| a.replica).collect();
         assert_eq!(self.sandboxes, with_sandbox);
         assert_eq!(self.containers.len(), running.len(), "exits are discarded: {:?}", self.containers);
@@ -467,7 +478,9 @@ impl World {
     fn assert_balanced(&self) {
         let serving: BTreeSet<Ipv4Addr> =
             self.in_force.iter().flat_map(|port| &port.backends).map(|backend| *backend.ip()).collect();
-        let publishing = |a: &&Assignment| a.desired == Desired::Running && !a.template.ports.is_empty();
+        let publishing = |a: &&Assignment| {
+            a.desired == Desired::Running && !a.template.ports.is_empty() && a.attempt.is_none()
+        };
         let expected = self.wanted.values().filter(publishing).map(|a| address_of(a.replica)).collect();
         assert_eq!(serving, expected);
     }
@@ -477,9 +490,15 @@ fn address_of(replica: ReplicaId) -> Ipv4Addr {
     Ipv4Addr::from(0x0a00_0000 + replica.0 as u32)
 }
 
-/// Returns one of four kinds of replicas: published, with probes, with init container and sidecar, or plain. The second
-/// and third need a lease.
+/// Returns one of six kinds of replicas: published, with probes, with init container and sidecar, plain, and attempts
+/// like the first and the third. The second and third need a lease.
 fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
+    if let Some((like, timeout)) =
+        kind.checked_sub(4).map(|index| [(0, Some(Millis(5_000))), (2, None)][index])
+    {
+        let attempt = Some(AttemptRules { timeout, ..AttemptRules::default() });
+        return Assignment { attempt, ..assignment(replica, like, desired) };
+    }
     let mut main = container("main");
     let http = |failures| {
         let action = ProbeAction::Http { port: ProbePort::Number(80), path: "/".into() };
@@ -509,6 +528,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         desired,
         template: Arc::new(template),
         volumes: Default::default(),
+        attempt: None,
     }
 }
 

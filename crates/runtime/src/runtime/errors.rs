@@ -66,6 +66,15 @@ impl StartError {
         }
     }
 
+    /// Whether the program may have been executed before the start failed.
+    pub fn may_have_run(&self) -> bool {
+        match self {
+            StartError::Failed(failure) => failure.step == Step::Keeper,
+            StartError::Exists(_) | StartError::NoLauncher | StartError::Lost | StartError::Io(_) => true,
+            StartError::Plan(_) | StartError::Seccomp(_) | StartError::NotRunning(_) => false,
+        }
+    }
+
     pub(super) fn refused(refusal: Refusal, id: &ContainerId) -> StartError {
         match refusal {
             Refusal::Exists => StartError::Exists(id.clone()),

@@ -150,7 +150,7 @@ impl<'a> Start<'a> {
         sync::await_exec(&ours, &plan.process.argv[0])?;
         drop(ours);
         fs::rename(self.run_dir.join("plan.tmp"), self.run_dir.join("plan"))
-            .at(Step::RunDirectory, self.run_dir.display())?;
+            .at(Step::Keeper, self.run_dir.display())?;
 
         let started_ms = sys::unix_ms();
         let program_fds = handover::Handover::new(self, pipes, &log_dir, started_ms)?;

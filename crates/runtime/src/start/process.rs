@@ -48,7 +48,10 @@ pub(crate) fn become_application(
     // Changing the user resets this setting. If the keeper dies, nothing would read the output or record the exit
     // status.
     sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64).at(Step::Namespaces, "parent death signal")?;
-    let path = resolve(&plan.argv[0], &plan.env)?;
+    let path = match entry {
+        Entry::Init { .. } if plan.argv[0] == crate::IDLE_PROGRAM => String::new(),
+        Entry::Init { .. } | Entry::Direct => resolve(&plan.argv[0], &plan.env)?,
+    };
     let (argv, envp) = arguments(plan, &path, &entry, channel)?;
     move_stdio(stdio).at(Step::Exec, "stdio")?;
     sys::close_all_on_exec().at(Step::Exec, "close descriptors")?;

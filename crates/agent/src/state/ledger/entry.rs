@@ -209,6 +209,11 @@ pub(super) mod tests {
             desired: Desired::Running,
             template: Arc::new(template),
             volumes: Default::default(),
+            attempt: Some(model::AttemptRules {
+                timeout: Some(Millis(7)),
+                is_attached: true,
+                may_have_started: true,
+            }),
         };
         let mut record = Record::new(assignment, Timestamp(5));
         record.phase = Phase::Running;
