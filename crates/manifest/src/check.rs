@@ -3,10 +3,13 @@
 //! The rules check the complete spec. Each violation lists the values that it depends on. If one of them is already
 //! reported as invalid, the violation is dropped, because it would only be a consequence.
 
+mod modes;
+mod placement;
+
 use std::collections::BTreeMap;
 
 use model::{
-    AllowRule, ContainerSpec, Mount, Name, OnDrain, OnPartition, Probe, ProbeAction, Protocol,
+    AllowRule, ContainerSpec, Mode, Mount, Name, OnDrain, OnPartition, Probe, ProbeAction, Protocol,
     ReplicaTemplate, ServiceSpec, UpdateOrder, Values,
     probe::ProbePort,
     value_set::{MAX_SET_BYTES, UNNAMED, is_key, size_of},
@@ -15,6 +18,7 @@ use model::{
 use crate::describe::template::MAIN;
 use crate::path::Path;
 use crate::update::{is_zero, writes_to_host};
+pub(crate) use modes::stated;
 
 pub(crate) struct Violation {
     /// The field that the error message points to, or its closest parent that the manifest contains.
@@ -26,7 +30,25 @@ pub(crate) struct Violation {
     pub(crate) help: Option<String>,
 }
 
-pub(crate) fn service(spec: &ServiceSpec) -> Vec<Violation> {
+impl Violation {
+    fn new(at: Path, message: impl Into<String>, help: &str) -> Violation {
+        Violation {
+            at,
+            involves: Vec::new(),
+            label: None,
+            message: message.into(),
+            help: Some(help.to_owned()),
+        }
+    }
+
+    fn involving(mut self, path: &str) -> Violation {
+        self.involves.push(Path::of(path));
+        self
+    }
+}
+
+/// Checks the spec of the service or job with this name.
+pub(crate) fn service(name: &Name, spec: &ServiceSpec) -> Vec<Violation> {
     let mut violations = Vec::new();
     ports(spec, &mut violations);
     container_names(spec, &mut violations);
@@ -36,19 +58,21 @@ pub(crate) fn service(spec: &ServiceSpec) -> Vec<Violation> {
         capabilities(&path, container, &mut violations);
     }
     volume_owners(spec, &mut violations);
-    update(spec, &mut violations);
+    match &spec.mode {
+        Mode::Replicated => update(spec, &mut violations),
+        Mode::Global => {
+            update(spec, &mut violations);
+            modes::global(spec, &mut violations);
+        }
+        Mode::Job(job) => modes::job(spec, job, &mut violations),
+    }
+    placement::neighbours(name, &spec.placement, &mut violations);
     backoff(spec, &mut violations);
     allow_from(spec, &mut violations);
-    if spec.on_drain == OnDrain::Move && spec.template.volumes().is_empty() {
-        violations.push(Violation {
-            at: Path::of("spec.onDrain"),
-            involves: Vec::new(),
-            label: None,
-            message: "`onDrain: move` moves volumes, and this service has none".to_owned(),
-            help: Some(
-                "remove the line; replicas without volumes leave a drained node in any case".to_owned(),
-            ),
-        });
+    if spec.on_drain == OnDrain::Move && spec.template.volumes().is_empty() && spec.mode != Mode::Global {
+        let message = format!("`onDrain: move` moves volumes, and this {} has none", spec.mode.noun());
+        let help = "remove the line; replicas without volumes leave a drained node in any case";
+        violations.push(Violation::new(Path::of("spec.onDrain"), message, help));
     }
     violations
 }

@@ -154,7 +154,7 @@ pub(crate) fn command_line(text: &str) -> String {
 
 /// Returns how to write a field of Compose that `record` does not have.
 pub(crate) fn field(record: &str, key: &str, node: &Node) -> Option<String> {
-    if !["Service", "Sidecar", "InitContainer"].contains(&record) {
+    if !["Service", "Job", "Sidecar", "InitContainer"].contains(&record) {
         return None;
     }
     let resource = |name: &str, value: &str| Some(format!("write `resources: {{ {name}: {value} }}`"));
@@ -182,7 +182,7 @@ pub(crate) fn field(record: &str, key: &str, node: &Node) -> Option<String> {
             }
             Value::Scalar(_) | Value::Map(_) => None,
         },
-        "scale" => Some(format!("write `replicas: {}`", value.unwrap_or("1"))),
+        "scale" if record != "Job" => Some(format!("write `replicas: {}`", value.unwrap_or("1"))),
         "expose" => Some("write `ports: [{ name: http, port: 80 }]`, without `publish`".to_owned()),
         "links" | "external_links" => Some("remove it: replicas reach services by their names".to_owned()),
         "hostname" | "domainname" => {

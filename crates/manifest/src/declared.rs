@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    AllowRule, Declaration, Name, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
-    ValueSetDeclaration, ValueSetKey, Values,
+    AllowRule, Declaration, Mode, Name, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey,
+    ServiceSpec, Trigger, ValueSetDeclaration, ValueSetKey, Values,
 };
 use serde_json::Value as Json;
 
@@ -20,7 +20,7 @@ use crate::errors::{Errors, Problem};
 use crate::shape::{Form, Shape, SizeBudget};
 use crate::yaml::yaml;
 
-/// The parts of a service that a manifest contains.
+/// The parts of a service or job that a manifest contains.
 #[derive(Clone, Copy, Debug)]
 pub struct Declared<'a> {
     pub key: &'a ServiceKey,
@@ -62,28 +62,36 @@ impl Declared<'_> {
     }
 }
 
-/// Returns the manifest of a service as JSON, with the fields in the order of the schema.
+/// Returns the manifest of a service or job as JSON, with the fields in the order of the schema.
 pub fn to_json<'a>(declared: impl Into<Declared<'a>>, form: Form) -> Json {
-    describe::document().write(&declared.into().document(), form)
+    let document = declared.into().document();
+    document.shape().write(&document, form)
 }
 
-/// Returns the manifest of a service as YAML. [`parse`] turns it into the same service, without the values that
-/// manifests cannot contain: the digests of images and the number of restarts by users.
+/// Returns the manifest of a service or job as YAML. [`parse`] turns it into the same one, without the values that
+/// manifests cannot contain: the digests of images, the number of restarts by users, and [`Trigger::Attach`].
 pub fn to_yaml<'a>(declared: impl Into<Declared<'a>>, form: Form) -> String {
     yaml(&to_json(declared, form))
 }
 
-/// Checks a service that was not created by [`parse`]: it must be possible to write it as a valid manifest.
+/// Checks a service or job that was not created by [`parse`]: it must be possible to write it as a valid manifest.
 pub fn check<'a>(declared: impl Into<Declared<'a>>) -> Result<(), Errors> {
     let declared = declared.into();
     let mut expected = declared.document();
     expected.spec.template.restart_nonce = 0;
+    if let Mode::Job(job) = &mut expected.spec.mode
+        && job.trigger == Trigger::Attach
+    {
+        job.trigger = Trigger::Request;
+    }
     for container in expected.spec.template.containers_mut() {
         container.image.digest = None;
         container.value_refs_mut().for_each(|used| used.content = None);
     }
-    let revalidated = describe::document().revalidate(&expected, &mut SizeBudget::of_a_text());
-    if revalidated.as_ref() == Some(&expected) && rules::service(&expected.spec).is_empty() {
+    let revalidated = expected.shape().revalidate(&expected, &mut SizeBudget::of_a_text());
+    if revalidated.as_ref() == Some(&expected)
+        && rules::service(&declared.key.name, &expected.spec).is_empty()
+    {
         return Ok(());
     }
     // Error messages show lines of a manifest, so the service has to be written as one.

@@ -5,28 +5,29 @@
 
 pub(crate) mod allow_from;
 pub(crate) mod container;
+pub(crate) mod job;
 pub(crate) mod mount;
 pub(crate) mod namespace;
 mod nfs;
 pub(crate) mod placement;
 pub(crate) mod probe;
+pub(crate) mod service;
 pub(crate) mod template;
 pub(crate) mod value;
 pub(crate) mod value_set;
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use model::{ImagePolicy, Kind, Name, ServiceSpec, SessionAffinity, ValueSetKind, node::is_label_name};
+use model::{Kind, Name, ServiceSpec, ValueSetKind, node::is_label_name};
 use serde_json::Value as Json;
 
 use crate::leaf::word::{LABEL_NAME_PATTERN, LABEL_VALUE, NAME};
-use crate::leaf::{BOOLEAN, Int, Leaf, OneOf, TEXT};
+use crate::leaf::{Leaf, OneOf, TEXT};
 use crate::manual::Manual;
 use crate::shape::record::{Fields, Lens, Record, lens};
-use crate::shape::{Defs, List, Shape, Table, Via};
-use crate::update::{self, WrittenPolicy};
+use crate::shape::{Defs, Shape, Table};
 
-/// A document of the kind `Service`.
+/// A document of the kind `Service` or `Job`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Document {
     api_version: ApiVersion,
@@ -67,7 +68,13 @@ pub(crate) fn no_name() -> Name {
 
 impl Document {
     pub(crate) fn new(metadata: Metadata, spec: ServiceSpec) -> Document {
-        Document { api_version: ApiVersion::V1, kind: Kind::Service, metadata, spec }
+        let kind = if spec.is_job() { Kind::Job } else { Kind::Service };
+        Document { api_version: ApiVersion::V1, kind, metadata, spec }
+    }
+
+    /// Returns the description of documents of this kind.
+    pub(crate) fn shape(&self) -> &'static Record<Document> {
+        if self.spec.is_job() { job::document() } else { document() }
     }
 }
 
@@ -97,6 +104,7 @@ impl<S: Shape> Described for S {
 pub(crate) fn of_kind(kind: Kind) -> &'static dyn Described {
     match kind {
         Kind::Service => document(),
+        Kind::Job => job::document(),
         Kind::Config => value_set::document(ValueSetKind::Config),
         Kind::Secret => value_set::document(ValueSetKind::Secret),
         Kind::Namespace => namespace::document(),
@@ -118,7 +126,7 @@ fn make_document() -> Record<Document> {
             metadata(),
             lens!(metadata),
         )
-        .required("spec", "The desired state of the service.", service(), lens!(spec));
+        .required("spec", "The desired state of the service.", service::spec(), lens!(spec));
     let base = Document::new(Metadata::base(), template::base_service());
     Record::new(
         "Manifest",
@@ -184,109 +192,4 @@ pub(crate) fn named(value: Leaf<String>) -> Table<Leaf<String>> {
         key_is_good: is_label_name,
         value,
     }
-}
-
-/// A spec with its update policy as written. The defaults of the policy depend on the rest of the spec.
-#[derive(Clone, Debug)]
-pub(crate) struct Written {
-    pub(crate) spec: ServiceSpec,
-    pub(crate) update: WrittenPolicy,
-}
-
-pub(crate) fn service() -> Via<Record<Written>, ServiceSpec> {
-    static ABOUT_UPDATE: LazyLock<String> = LazyLock::new(|| {
-        let (last, others) = OUTSIDE_TEMPLATE.split_last().expect("there are such fields");
-        let others = others.join("`, `");
-        format!("How replicas are replaced when anything of the spec but `{others}` and `{last}` changes.")
-    });
-    let fields = Fields::<Written>::new()
-        .stated(
-            "replicas",
-            "How many replicas should run. Without it, a service keeps the number it has, and a new one gets 1.",
-            Int { min: 0, max: 10_000 },
-            lens!(spec.replicas),
-        )
-        .include(container::program(), lens!(spec.template.main))
-        .include(template::network(), lens!(spec.template))
-        .include(container::resources(), lens!(spec.template.main))
-        .include(container::health(), lens!(spec.template.main))
-        .include(container::rights(), lens!(spec.template.main))
-        .include(template::lifecycle(), lens!(spec.template))
-        .field("update", &ABOUT_UPDATE, update::shape(), lens!(update))
-        .include(settings(), lens!(spec))
-        .include(template::other_containers(), lens!(spec.template));
-    let base = Written { spec: template::base_service(), update: WrittenPolicy::unset() };
-    let about = "The desired state of a service. The fields of its main container are here, too.";
-    Via {
-        shape: Record::new("Service", about, base, fields),
-        into: |written| {
-            let update = written.update.resolve(&written.spec.template);
-            Some(ServiceSpec { update, ..written.spec })
-        },
-        from: |spec, form| Written { spec: spec.clone(), update: WrittenPolicy::of(spec, form) },
-    }
-}
-
-/// The names of the fields of a spec that are not part of the replica template. Changing them replaces no replica.
-pub(crate) static OUTSIDE_TEMPLATE: LazyLock<Vec<&str>> =
-    LazyLock::new(|| ["replicas", "update"].into_iter().chain(settings().names()).collect());
-
-/// Returns the fields outside of the replica template, apart from `replicas` and `update`.
-fn settings() -> Fields<ServiceSpec> {
-    Fields::<ServiceSpec>::new()
-        .field("placement", "The nodes on which replicas may run.", placement::rules(), lens!(placement))
-        .field(
-            "nodeLoss",
-            "When the replicas of a lost node are replaced.",
-            placement::node_loss(),
-            lens!(node_loss),
-        )
-        .field(
-            "onDrain",
-            "What happens to replicas with volumes when their node is drained. `wait`: they stay until `wharf volume move` \
-             moves them, or until the deadline of the drain. `move`: the cluster copies their volumes to another node first.",
-            placement::ON_DRAIN,
-            lens!(on_drain),
-        )
-        .field(
-            "dependsOn",
-            "Services of the same namespace. New replicas start once the rollouts of these services have ended.",
-            List { item: NAME, min: 0, max: 64 },
-            lens!(depends_on),
-        )
-        .field(
-            "imagePolicy",
-            "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: only if the \
-             manifest names another image than before.",
-            OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
-            lens!(image_policy),
-        )
-        .optional(
-            "allowFrom",
-            "Who may connect to the replicas, also through published ports. `[]` allows nobody. Without it, the rules of the \
-             namespace apply, or everybody may connect.",
-            allow_from::rules(),
-            lens!(allow_from),
-        )
-        .field(
-            "sessionAffinity",
-            "How the connections of a client are distributed over the ready replicas. `none`: in turn. `client-address`: all \
-             connections from one address go to the same replica. A change replaces no replica.",
-            OneOf(&[("none", SessionAffinity::None), ("client-address", SessionAffinity::ClientAddress)]),
-            lens!(session_affinity),
-        )
-        .field(
-            "dualStack",
-            "Whether the names of the service also lead to IPv6 addresses. Its programs should listen on `[::]`. A change \
-             replaces no replica.",
-            BOOLEAN,
-            lens!(dual_stack),
-        )
-        .field(
-            "preferLocal",
-            "Whether a node with ready replicas sends connections to those only. They then see the addresses of clients at \
-             published ports. Other nodes use all ready replicas. A change replaces no replica.",
-            BOOLEAN,
-            lens!(prefer_local),
-        )
 }

@@ -1,4 +1,4 @@
-//! The differences between two services, by field, as `wharf apply` shows them before it changes anything.
+//! The differences between two services or jobs, by field, as `wharf apply` shows them before it changes anything.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -6,7 +6,8 @@ use model::{ContainerSpec, Mount, ServiceSpec, ValueRef};
 use serde_json::Value as Json;
 
 use crate::declared::{Declared, DeclaredNamespace, namespace_to_json, to_json};
-use crate::describe::{self, OUTSIDE_TEMPLATE, Written, value::SOURCES};
+use crate::describe::service::{self, OUTSIDE_TEMPLATE};
+use crate::describe::{job, value::SOURCES};
 use crate::errors::Style;
 use crate::shape::{Form, Shape, Via, record::Record};
 use crate::yaml::scalar;
@@ -20,7 +21,7 @@ pub struct Change {
     pub old: Option<String>,
     /// `None` if the field was removed.
     pub new: Option<String>,
-    /// `true` if the field belongs to the replica template, so that the change replaces all replicas.
+    /// `true` if the field belongs to the replica template, so that the change creates a revision.
     pub restarts: bool,
 }
 
@@ -46,10 +47,15 @@ pub fn diff_namespace(old: Option<DeclaredNamespace<'_>>, new: DeclaredNamespace
 }
 
 /// Returns the name of the first field that a manifest would state differently for the two specs. Digests of images and
-/// contents of configs and secrets are not compared.
+/// contents of configs and secrets are not compared. If only one of them is a job, the result is `kind: Job`.
 pub fn differing_field(a: &ServiceSpec, b: &ServiceSpec) -> Option<String> {
-    static SHAPE: LazyLock<Via<Record<Written>, ServiceSpec>> = LazyLock::new(describe::service);
-    let (a, b) = (SHAPE.write(a, Form::Full), SHAPE.write(b, Form::Full));
+    static SERVICE: LazyLock<Via<Record<service::Written>, ServiceSpec>> = LazyLock::new(service::spec);
+    static JOB: LazyLock<Via<Record<job::Written>, ServiceSpec>> = LazyLock::new(job::spec);
+    let [a, b] = match (a.is_job(), b.is_job()) {
+        (false, false) => [a, b].map(|spec| SERVICE.write(spec, Form::Full)),
+        (true, true) => [a, b].map(|spec| JOB.write(spec, Form::Full)),
+        (true, false) | (false, true) => return Some("kind: Job".to_owned()),
+    };
     let mut names = a.as_object()?.keys().chain(b.as_object()?.keys());
     names.find(|name| a.get(name) != b.get(name)).cloned()
 }

@@ -3,11 +3,12 @@
 mod conflicts;
 mod lists;
 mod namespaces;
+mod references;
 mod value_sets;
 
 use std::fmt;
 
-use model::{Declaration, Kind, Name, Protocol, ServiceDeclaration, ServiceKey, ValueSetKind};
+use model::{Declaration, Kind, Mode, Name, Protocol, ServiceDeclaration, ServiceKey, ValueSetKind};
 
 use crate::check::{self, Violation};
 use crate::describe::{self, Document, Metadata};
@@ -16,7 +17,7 @@ use crate::errors::{Errors, Place, Problem};
 use crate::foreign::other_format;
 use crate::path::Path;
 use crate::reader::{Fault, Reader};
-use crate::shape::Shape;
+use crate::shape::{Shape, record::Record};
 use crate::source_lines::Lines;
 use crate::tree::{self, MANY_LINES, Node, Value};
 use crate::variables::{self, ReadVariable};
@@ -103,7 +104,7 @@ pub fn parse(source_name: &str, text: &str) -> Result<Manifests, Errors> {
 }
 
 /// Parses several texts that are applied together. It is an error if two of them declare the same object or publish the
-/// same port. Texts without a folder cannot name files.
+/// same port, or if their dependencies form a cycle. Texts without a folder cannot name files.
 pub fn parse_all(sources: &[Source<'_>]) -> Result<Manifests, Errors> {
     let no_files = |_: &str, _: &str| Err("only manifests on disk can name files".to_owned());
     let namespace = &TargetNamespace::Default(describe::default_namespace());
@@ -113,11 +114,11 @@ pub fn parse_all(sources: &[Source<'_>]) -> Result<Manifests, Errors> {
 /// Parses several texts that are applied together by a command.
 pub fn parse_all_in(sources: &[Source<'_>], inputs: Inputs<'_>) -> Result<Manifests, Errors> {
     let mut problems = Vec::new();
+    let lines: Vec<Lines<'_>> = sources.iter().map(Lines::of).collect();
     let mut all = ParsedDocuments::default();
     let mut left_out = 0;
-    for source in sources {
-        let lines = Lines::of(source);
-        let mut faults = read_source(source, &lines, &inputs, &mut all, &mut problems);
+    for (source, lines) in sources.iter().zip(&lines) {
+        let mut faults = read_source(source, lines, &inputs, &mut all, &mut problems);
         tree::hidden::explain(&lines.text, &mut faults);
         faults.sort_by_key(|fault| (fault.at.line, fault.at.column));
         // A text instead of a list or map often has many lines. The fault about its meaning names the fix.
@@ -134,6 +135,7 @@ pub fn parse_all_in(sources: &[Source<'_>], inputs: Inputs<'_>) -> Result<Manife
     }
     problems.extend(conflicts::declared_twice(&all.objects));
     problems.extend(conflicts::published_twice(&all.objects));
+    problems.extend(references::check(&all.objects));
     if problems.is_empty() {
         let objects = all.objects.into_iter().map(|parsed| parsed.declaration).collect();
         Ok(Manifests { objects, warnings: all.warnings })
@@ -143,25 +145,28 @@ pub fn parse_all_in(sources: &[Source<'_>], inputs: Inputs<'_>) -> Result<Manife
 }
 
 #[derive(Default)]
-struct ParsedDocuments {
-    objects: Vec<Parsed>,
+struct ParsedDocuments<'a> {
+    objects: Vec<Parsed<'a>>,
     warnings: Vec<Problem>,
 }
 
 /// A parsed object with the positions that conflicts with other objects refer to.
-struct Parsed {
+struct Parsed<'a> {
     declaration: Declaration,
     /// The position of the name.
     source: Place,
     /// The published ports with their positions. Empty if the document has errors.
     published: Vec<((u16, Protocol), Place)>,
+    /// The other services and jobs that it names. Empty if the document has errors.
+    references: Vec<references::Reference>,
+    lines: &'a Lines<'a>,
 }
 
-fn read_source(
+fn read_source<'a>(
     source: &Source<'_>,
-    lines: &Lines<'_>,
+    lines: &'a Lines<'a>,
     inputs: &Inputs<'_>,
-    documents: &mut ParsedDocuments,
+    documents: &mut ParsedDocuments<'a>,
     problems: &mut Vec<Problem>,
 ) -> Vec<Fault> {
     if source.text.len() > MAX_BYTES {
@@ -194,19 +199,22 @@ fn read_source(
             continue;
         }
         let mut reader = Reader::default();
-        match other_format(tree) {
-            Some(fault) => reader.faults.push(fault),
-            None => documents.objects.extend(read_object(kind, tree, inputs, &mut reader, lines)),
-        }
+        reader.faults.extend(other_format(tree));
+        let parsed =
+            reader.faults.is_empty().then(|| read_object(kind, tree, inputs, &mut reader, lines)).flatten();
         variables::suggest(tree, &mut reader.faults);
         if is_secret {
             value_sets::hide_values(tree, &mut reader.faults);
         }
         if reader.faults.is_empty() && documents.warnings.len() < Errors::SHOWN {
             let values = if is_secret { Values::Hidden } else { Values::Shown };
-            let found = warnings::of(tree, values).into_iter().take(Errors::SHOWN);
+            let service = parsed.as_ref().and_then(|parsed| parsed.declaration.as_service());
+            let of_spec =
+                service.and_then(|service| warnings::pre_deploy_without_volumes(tree, &service.spec));
+            let found = warnings::of(tree, values).into_iter().chain(of_spec).take(Errors::SHOWN);
             documents.warnings.extend(found.map(|fault| lines.problem(fault)));
         }
+        documents.objects.extend(parsed);
         faults.append(&mut reader.faults);
     }
     faults
@@ -219,15 +227,16 @@ fn kind_of(tree: &Node) -> Kind {
 }
 
 /// Reads a document. If it has errors, its object is still returned as long as its name is valid.
-fn read_object(
+fn read_object<'a>(
     kind: Kind,
     tree: &Node,
     inputs: &Inputs<'_>,
     reader: &mut Reader,
-    lines: &Lines<'_>,
-) -> Option<Parsed> {
+    lines: &'a Lines<'a>,
+) -> Option<Parsed<'a>> {
     let declaration = match kind {
-        Kind::Service => read_service(tree, inputs, reader),
+        Kind::Service => read_service(describe::document(), tree, inputs, reader),
+        Kind::Job => read_service(describe::job::document(), tree, inputs, reader),
         Kind::Config => value_sets::read(ValueSetKind::Config, tree, inputs, reader, lines),
         Kind::Secret => value_sets::read(ValueSetKind::Secret, tree, inputs, reader, lines),
         Kind::Namespace => namespaces::read(tree, inputs, reader),
@@ -240,15 +249,29 @@ fn read_object(
     }
     let valid_service = declaration.as_service().filter(|_| reader.faults.is_empty());
     let published = valid_service.map(|service| published_ports(tree, service, lines)).unwrap_or_default();
-    Some(Parsed { declaration, source: lines.place(tree.nearest(&name).place()), published })
+    let references = valid_service.map(|service| references::of(tree, service)).unwrap_or_default();
+    Some(Parsed {
+        declaration,
+        source: lines.place(tree.nearest(&name).place()),
+        published,
+        references,
+        lines,
+    })
 }
 
-fn read_service(tree: &Node, inputs: &Inputs<'_>, reader: &mut Reader) -> Option<Declaration> {
-    let Document { mut metadata, spec, .. } = describe::document().read(tree, reader)?;
+/// Reads a service or a job.
+fn read_service(
+    shape: &Record<Document>,
+    tree: &Node,
+    inputs: &Inputs<'_>,
+    reader: &mut Reader,
+) -> Option<Declaration> {
+    let Document { mut metadata, spec, .. } = shape.read(tree, reader)?;
     resolve_namespace(tree, inputs.namespace, &mut metadata.namespace, reader);
-    report(check::service(&spec), tree, reader);
+    report(check::stated(tree, &spec), tree, reader);
+    report(check::service(&metadata.name, &spec), tree, reader);
     let Metadata { name, namespace, labels, annotations } = metadata;
-    let keep_replicas = tree.at(&["spec", "replicas"]).is_none();
+    let keep_replicas = spec.mode == Mode::Replicated && tree.at(&["spec", "replicas"]).is_none();
     let service = ServiceDeclaration::new(ServiceKey { namespace, name }, spec);
     Some(Declaration::Service(ServiceDeclaration { labels, annotations, keep_replicas, ..service }))
 }

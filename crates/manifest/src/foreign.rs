@@ -32,6 +32,14 @@ pub(crate) fn other_format(tree: &Node) -> Option<Fault> {
                     "a namespace exists as soon as a service is in it; only one with settings has a manifest, which says \
                      `apiVersion: wharf/v1`"
                 }
+                Some(("Job" | "CronJob", _)) => {
+                    "wharf's manifests say `apiVersion: wharf/v1`, `kind: Job`, and have `schedule` and the container's \
+                     fields in `spec` itself"
+                }
+                Some(("DaemonSet", _)) => {
+                    "wharf's manifests say `apiVersion: wharf/v1`, `kind: Service`, and have `mode: global` and the \
+                     container's fields in `spec` itself"
+                }
                 Some(_) | None => {
                     "wharf's manifests say `apiVersion: wharf/v1`, `kind: Service`, and have the container's fields \
                      in `spec` itself"
@@ -77,11 +85,13 @@ fn not_a_manifest(tree: &Node) -> Option<Fault> {
 fn other_kind(kind: &str) -> &'static str {
     match kind {
         "Deployment" | "ReplicaSet" | "Pod" | "StatefulSet" => {
-            ": replicas, image and ports stand in its `spec`"
+            ": write `kind: Service`, with replicas, image and ports in its `spec`"
         }
-        "Ingress" => "; a port of it with `publish` is reached on every node",
+        "CronJob" => ": write `kind: Job`, with `schedule` in its `spec`",
+        "DaemonSet" => ": write `kind: Service`, with `mode: global` in its `spec`",
+        "Ingress" => "; a port of a service with `publish` is reached on every node",
         "ConfigMap" => ": write `kind: Config`",
-        "HorizontalPodAutoscaler" => "; its `replicas` are changed by `wharf scale`",
+        "HorizontalPodAutoscaler" => "; the `replicas` of a service are changed by `wharf scale`",
         _ => "",
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! A hint about a restriction names its equivalent, or says that it is lost.
 
+mod jobs;
+
 use crate::compose::ONE_ADDRESS;
 use crate::path::Path;
 use crate::suggest;
@@ -11,7 +13,7 @@ pub(crate) fn for_unknown(record: &str, key: &str, known: &[&str]) -> String {
     let here = |(records, name, _): &&(&str, &str, &str)| {
         *name == key && (records.is_empty() || records.split(' ').any(|r| r == record))
     };
-    if let Some((_, _, hint)) = HINTS.iter().find(here) {
+    if let Some((_, _, hint)) = jobs::HINTS.iter().chain(HINTS).find(here) {
         return (*hint).to_owned();
     }
     if let Some(near) = suggest::nearest(key, known) {
@@ -51,6 +53,9 @@ pub(crate) fn for_word(word: &str) -> Option<&'static str> {
     known.map(|(_, ours)| *ours)
 }
 
+/// The modes of Swarm and the type of Nomad that mean a job.
+pub(crate) const JOB_MODES: [&str; 3] = ["replicated-job", "global-job", "batch"];
+
 const WORDS: [(&str, &str); 8] = [
     ("unless-stopped", "always"),
     ("any", "always"),
@@ -62,7 +67,13 @@ const WORDS: [(&str, &str); 8] = [
     ("ClientIP", "client-address"),
 ];
 
-const NOT_A_MAP: [(&str, &str); 19] = [
+const NOT_A_MAP: [(&str, &str); 22] = [
+    (
+        "JobRestart",
+        "write `retries: 3` in `spec`; `restart` has only the pauses: `restart: { backoff: { base: 1m } }`",
+    ),
+    ("JobPlacement", "write `placement: { nodes: { disk: ssd } }`"),
+    ("PreDeploy", "each command is a map: `- { command: [./migrate, up], timeout: 10m }`"),
     ("Restart", "write `restart: { policy: always }`"),
     ("Port", "write `- { name: http, port: 8080 }`, with `publish: 80` to open it on every node"),
     ("Mount", "write `- { target: /data, hostPath: { path: /srv/data } }`"),
@@ -95,10 +106,14 @@ const HINTS: &[(&str, &str, &str)] = &[
         "services",
         "this looks like a Compose file: each service is a document of its own, with `kind: Service`",
     ),
-    ("Manifest", "version", "the version of the format is `apiVersion: wharf/v1`"),
-    ("Manifest", "name", "the name goes into `metadata.name`"),
-    ("Manifest", "namespace", "the namespace goes into `metadata.namespace`"),
-    ("Manifest", "data", "values belong to an object of their own, with `kind: Config` or `kind: Secret`"),
+    ("Manifest JobManifest", "version", "the version of the format is `apiVersion: wharf/v1`"),
+    ("Manifest JobManifest", "name", "the name goes into `metadata.name`"),
+    ("Manifest JobManifest", "namespace", "the namespace goes into `metadata.namespace`"),
+    (
+        "Manifest JobManifest",
+        "data",
+        "values belong to an object of their own, with `kind: Config` or `kind: Secret`",
+    ),
     ("Config Secret", "spec", "the values stand in `data`, or a single one in `value`"),
     ("Config Secret", "stringData", "write it as `data`: values are text as it is"),
     ("Config Secret", "binaryData", "write `data: { name: { base64: ... } }`"),
@@ -117,7 +132,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Service", "restartNonce", "remove it; `wharf rollout restart` replaces all replicas"),
     // Kubernetes.
     (
-        "Service",
+        "Service Job",
         "containers",
         "the main container's fields stand in `spec` itself, others in `spec.sidecars`",
     ),
@@ -126,7 +141,7 @@ const HINTS: &[(&str, &str, &str)] = &[
         "template",
         "there is no template: the fields of the pod and its main container stand in `spec` itself",
     ),
-    ("Service", "selector", "remove it: a service always means its own replicas"),
+    ("Service Job", "selector", "remove it: a service always means its own replicas"),
     ("Service", "type", "remove it: a port with `publish` is reached on every node"),
     ("Service", "strategy", "it is called `update` here, with `maxSurge` and `maxUnavailable`"),
     ("Update", "rollingUpdate", "`maxSurge` and `maxUnavailable` stand in `update` itself"),
@@ -139,7 +154,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("Service", "ipFamilies", "write `dualStack: true` for IPv6 in addition to IPv4"),
     ("Service", "ipFamilyPolicy", "write `dualStack: true` for IPv6 in addition to IPv4"),
     ("Service", "revisionHistoryLimit", "remove it: the last 10 revisions are kept"),
-    ("Service", "terminationGracePeriodSeconds", "write `stopGrace: 30s`"),
+    ("Service Job", "terminationGracePeriodSeconds", "write `stopGrace: 30s`"),
     ("Service", "restartPolicy", "write `restart: { policy: always }`, or `on-failure` or `never`"),
     ("", "livenessProbe", "write `health: { liveness: ... }`"),
     ("", "readinessProbe", "write `health: { readiness: ... }`"),
@@ -196,23 +211,38 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("", "lifecycle", "there are no hooks: handle the stop signal in the program, within `stopGrace`"),
     ("", "nodeSelector", "write `placement: { nodes: { disk: ssd } }`"),
     ("", "nodeName", "write `placement: { nodes: { wharf/name: host-1 } }`"),
-    ("", "affinity", "write `placement: { nodes: { disk: ssd } }`, or `placement: { spread: zone }`"),
+    (
+        "",
+        "affinity",
+        "write `placement`: `nodes: { disk: ssd }` selects nodes, `with: [db]` and `apartFrom: [cache]` refer to other services, and `onePer: node` separates replicas",
+    ),
+    ("Placement JobPlacement", "podAffinity", "write `with: [db]`"),
+    (
+        "Placement JobPlacement",
+        "podAntiAffinity",
+        "write `onePer: node`, or `apartFrom: [cache]` for other services",
+    ),
     ("", "topologySpreadConstraints", "write `placement: { spread: zone }`"),
     (
         "",
         "tolerations",
-        "nodes have no taints: label those that are meant, and write `placement: { nodes: ... }`",
+        "nodes are reserved with `wharf node reserve NODE database`: write `placement: { reserved: database }`, or `\"*\"` for all nodes",
     ),
-    ("Service", "hostAliases", "write `extraHosts: { db.example: 10.0.0.5 }`"),
-    ("Service", "extra_hosts", "write `extraHosts: { db.example: 10.0.0.5 }`"),
-    ("Service", "dnsConfig", "write `dnsSearch: [shop.example]`; the resolver is that of the node"),
+    ("Service Job", "hostAliases", "write `extraHosts: { db.example: 10.0.0.5 }`"),
+    ("Service Job", "extra_hosts", "write `extraHosts: { db.example: 10.0.0.5 }`"),
+    ("Service Job", "dnsConfig", "write `dnsSearch: [shop.example]`; the resolver is that of the node"),
     ("", "hostNetwork", "replicas have a network of their own; use `publish` on a port"),
     // Compose, Swarm and Nomad.
-    ("Service", "disconnect", "write `nodeLoss: { replaceAfter: 30s }`"),
-    ("Placement", "constraints", "it is called `nodes`, and is a map: `nodes: { disk: ssd }`"),
-    ("Placement", "preferences", "write `spread: zone`"),
-    ("Service", "constraint", "write `placement: { nodes: { disk: ssd } }`"),
-    ("Service", "spread", "it belongs to `placement`: `placement: { spread: zone }`"),
+    ("Service Job", "disconnect", "write `nodeLoss: { replaceAfter: 30s }`"),
+    ("Placement JobPlacement", "constraints", "it is called `nodes`, and is a map: `nodes: { disk: ssd }`"),
+    (
+        "Placement JobPlacement",
+        "max_replicas_per_node",
+        "write `onePer: node`; other limits are not possible",
+    ),
+    ("Placement JobPlacement", "preferences", "write `spread: zone`"),
+    ("Service Job", "constraint", "write `placement: { nodes: { disk: ssd } }`"),
+    ("Service Job", "spread", "it belongs to `placement`: `placement: { spread: zone }`"),
     ("", "environment", "it is called `env`, and is a map: `env: { NAME: value }`"),
     ("Config Secret", "env_file", "it is called `envFile`"),
     ("", "env_file", ENV_FILE),
@@ -245,18 +275,18 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("", "secrets", "mount it: `mounts: [{ target: /run/secrets/db, secret: db }]`, or use it in `env`"),
     ("", "configs", "mount it: `mounts: [{ target: /etc/app.conf, config: app }]`, or use it in `env`"),
     (
-        "Service Sidecar InitContainer",
+        "Service Job Sidecar InitContainer",
         "tmpfs",
         "it is a mount: `mounts: [{ target: /tmp, tmpfs: { size: 64Mi } }]`",
     ),
-    ("Service", "labels", "labels belong to `metadata`"),
-    ("Service", "annotations", "annotations belong to `metadata`"),
-    ("Service Sidecar InitContainer", "cpu", "it belongs to `resources`"),
-    ("Service Sidecar InitContainer", "memory", "it belongs to `resources`"),
-    ("Service Sidecar InitContainer", "pids", "it belongs to `resources`"),
-    ("Service Sidecar InitContainer", "readiness", "it belongs to `health`"),
-    ("Service Sidecar InitContainer", "liveness", "it belongs to `health`"),
-    ("Service Sidecar InitContainer", "startup", "it belongs to `health`"),
+    ("Service Job", "labels", "labels belong to `metadata`"),
+    ("Service Job", "annotations", "annotations belong to `metadata`"),
+    ("Service Job Sidecar InitContainer", "cpu", "it belongs to `resources`"),
+    ("Service Job Sidecar InitContainer", "memory", "it belongs to `resources`"),
+    ("Service Job Sidecar InitContainer", "pids", "it belongs to `resources`"),
+    ("Service Job Sidecar InitContainer", "readiness", "it belongs to `health`"),
+    ("Service Job Sidecar InitContainer", "liveness", "it belongs to `health`"),
+    ("Service Job Sidecar InitContainer", "startup", "it belongs to `health`"),
     ("Mount", "readOnly", "it belongs to `hostPath`: `hostPath: { path: ..., readOnly: true }`"),
     ("Mount", "source", "write `hostPath: { path: ... }`"),
     ("Mount", "size", "write `tmpfs: { size: 64Mi }`"),

@@ -2,13 +2,14 @@
 //!
 //! Each leaf completes the error message "`spec.x` must be ...", and suggests a fix if it can guess the intended value.
 //! The submodules contain specific types: [`amount`] (durations, CPU, memory, percentages), [`word`] (names, images,
-//! signals), [`path`], [`template`] (texts with values of configs and secrets), and [`meant`] (quantities in other
-//! notations, for suggestions). [`fix`] has the suggestions for all types.
+//! signals), [`path`], [`schedule`], [`template`] (texts with values of configs and secrets), and [`meant`] (quantities
+//! in other notations, for suggestions). [`fix`] has the suggestions for all types.
 
 pub(crate) mod amount;
 mod fix;
 pub(crate) mod meant;
 pub(crate) mod path;
+pub(crate) mod schedule;
 pub(crate) mod template;
 pub(crate) mod word;
 
@@ -250,6 +251,9 @@ impl<V: Copy + PartialEq> Shape for OneOf<V> {
         read_scalar(node, &self.expected(), reader, |scalar| {
             let known = self.0.iter().find(|(word, _)| *word == scalar.text);
             known.map(|(_, value)| *value).ok_or_else(|| {
+                if words.contains(&"replicated") && hints::JOB_MODES.contains(&scalar.text.as_str()) {
+                    return Invalid::Fix("remove the line, and write `kind: Job`".to_owned());
+                }
                 let foreign = hints::for_word(&scalar.text).filter(|word| words.contains(word));
                 match (suggest::nearest(&scalar.text, &words), foreign) {
                     (Some(near), _) => Invalid::Fix(format!("did you mean `{near}`?")),

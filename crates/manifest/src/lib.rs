@@ -1,4 +1,4 @@
-//! Manifests: the YAML format in which users declare services, configs and secrets.
+//! Manifests: the YAML format in which users declare services, jobs, configs and secrets.
 //!
 //! Each field is described once, in [`describe`]. The parser, the YAML and JSON output, the JSON schema, the reference
 //! in `manifests/README.md` and the suggestions for misspelt fields all use this description, so they cannot disagree.
@@ -10,7 +10,7 @@
 //!
 //! This crate reads no files itself and does not panic on any input.
 //!
-//! Start reading at [`document::parse_all`], then [`describe::service`].
+//! Start reading at [`document::parse_all`], then [`describe::service::spec`].
 
 mod characters;
 mod document;

@@ -1,5 +1,7 @@
 //! Warnings about values that are valid, but most likely not what was meant.
 
+use model::ServiceSpec;
+
 use crate::characters::{corrected, describe, is_quote, is_stray, look_alike};
 use crate::describe::value::{decimal_mode, decimal_mode_fix};
 use crate::path::Path;
@@ -24,6 +26,15 @@ pub(crate) fn of(document: &Node, values: Values) -> Vec<Fault> {
     let mut found = Vec::new();
     visit(document, &mut Path::default(), values, values == Values::Hidden, &mut found);
     found
+}
+
+/// Warns that commands which may expect the data of a service do not get it.
+pub(crate) fn pre_deploy_without_volumes(document: &Node, spec: &ServiceSpec) -> Option<Fault> {
+    let commands = document.at(&["spec", "preDeploy"]).filter(|_| !spec.template.pre_deploy.is_empty())?;
+    let volume = spec.template.volumes().pop_first()?;
+    let message = format!("`preDeploy` commands run without the volume `{volume}`");
+    let help = "only the replica can use its volume: change files in it with one of `initContainers`";
+    Some(Fault { message, at: commands.key_place(), related: None, help: Some(help.to_owned()) })
 }
 
 /// `is_exact` is whether programs receive the texts as they are, so that an invisible character inside them does harm.

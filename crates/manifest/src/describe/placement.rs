@@ -1,15 +1,35 @@
 //! The fields for placement rules and lost nodes.
 
-use model::{Millis, NodeLoss, OnDrain, PlacementRules};
+use model::{Millis, Node, NodeLoss, OnDrain, PlacementRules};
+use serde_json::json;
 
 use super::{named, template::DAY};
-use crate::leaf::OneOf;
 use crate::leaf::amount::Span;
-use crate::leaf::word::{LABEL_NAME, LABEL_VALUE};
+use crate::leaf::word::{LABEL_NAME, LABEL_VALUE, NAME, NAME_PATTERN};
+use crate::leaf::{BOOLEAN, Invalid, Leaf, OneOf, text};
+use crate::shape::List;
 use crate::shape::record::{Fields, Record, lens};
 
-pub(crate) fn rules() -> Record<PlacementRules> {
-    let fields = Fields::<PlacementRules>::new()
+pub(super) fn rules_of_service() -> Record<PlacementRules> {
+    let fields = rules().field(
+        "rebalance",
+        "Whether replicas move by themselves when they are spread unevenly, as after a drain. Volumes never move.",
+        BOOLEAN,
+        lens!(rebalance),
+    );
+    let about = "The nodes on which replicas may run. A change creates no new revision: only replicas on nodes that are no \
+                 longer allowed are replaced. Global services have only `nodes`, `apartFrom` and `reserved`.";
+    Record::new("Placement", about, PlacementRules::default(), fields)
+}
+
+pub(super) fn rules_of_job() -> Record<PlacementRules> {
+    let about = "The nodes on which the attempts of a job may start. A change starts no run.";
+    Record::new("JobPlacement", about, PlacementRules::default(), rules())
+}
+
+fn rules() -> Fields<PlacementRules> {
+    let services = || List { item: NAME, min: 0, max: 64 };
+    Fields::<PlacementRules>::new()
         .field(
             "nodes",
             "Labels that a node must have. Every node has its name as `wharf/name`. Replicas on nodes that \
@@ -22,11 +42,51 @@ pub(crate) fn rules() -> Record<PlacementRules> {
             "A label of the nodes, such as `zone`: replicas are spread evenly over its values, as far as capacity allows.",
             LABEL_NAME,
             lens!(spread),
-        );
-    let about = "The nodes on which replicas may run. A change creates no new revision: only replicas on nodes that are no \
-                 longer allowed are replaced.";
-    Record::new("Placement", about, PlacementRules::default(), fields)
+        )
+        .optional(
+            "onePer",
+            "At most one slot runs on each node, or on the nodes with the same value of a label. Further ones wait.",
+            ONE_PER,
+            lens!(one_per),
+        )
+        .field("with", "Services of the same namespace. A node must have a replica of each of them.", services(), lens!(with))
+        .field(
+            "apartFrom",
+            "Services of the same namespace. A node must not have a replica of any of them.",
+            services(),
+            lens!(apart_from),
+        )
+        .optional(
+            "reserved",
+            "Only the nodes that `wharf node reserve` has reserved for this purpose. `\"*\"`: all nodes, reserved or not. By \
+             default only nodes that are not reserved.",
+            PURPOSE,
+            lens!(reserved),
+        )
 }
+
+/// The word for the label that is different on each node.
+const NODE: &str = "node";
+
+const ONE_PER: Leaf<String> = Leaf {
+    expected: "`node`, or the name of a label such as `zone`",
+    read: |scalar| {
+        (LABEL_NAME.read)(scalar).map(|label| if label == NODE { Node::NAME_LABEL.to_owned() } else { label })
+    },
+    write: |label| json!(if label == Node::NAME_LABEL { NODE } else { label }),
+    schema: LABEL_NAME.schema,
+};
+
+const PURPOSE: Leaf<String> = Leaf {
+    expected: "a purpose such as `database`, or `\"*\"`",
+    read: |scalar| match text(scalar) {
+        Ok(PlacementRules::ANY_NODE) => Ok(scalar.text.clone()),
+        Ok(_) => (NAME.read)(scalar).map(|name| name.to_string()),
+        Err(_) => Err(Invalid::Fix("write the purpose from `wharf node reserve NODE PURPOSE`".to_owned())),
+    },
+    write: |purpose| json!(purpose),
+    schema: || json!({ "type": "string", "pattern": format!(r"^\*$|{NAME_PATTERN}") }),
+};
 
 pub(crate) const ON_DRAIN: OneOf<OnDrain> = OneOf(&[("wait", OnDrain::Wait), ("move", OnDrain::Move)]);
 

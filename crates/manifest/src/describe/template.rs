@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use model::{
-    Backoff, ContainerSpec, ImageRef, Millis, Name, OnPartition, Port, Protocol, ReplicaTemplate,
+    Backoff, ContainerSpec, ImageRef, Millis, Name, OnPartition, Port, PreDeploy, Protocol, ReplicaTemplate,
     RestartPolicy, RestartWhen, ServiceSpec,
 };
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::leaf::amount::Span;
 use crate::leaf::word::NAME;
 use crate::leaf::{Int, Invalid, Leaf, OneOf, text};
 use crate::shape::checked::Checked;
-use crate::shape::record::{Fields, Record, lens};
+use crate::shape::record::{Fields, Lens, Record, lens};
 use crate::shape::{List, Table};
 use crate::tree::Kind;
 
@@ -22,6 +22,9 @@ pub(crate) const MAIN: &str = "main";
 
 pub(crate) const HOUR: Millis = Millis::from_secs(3_600);
 pub(crate) const DAY: Millis = Millis::from_secs(24 * 3_600);
+
+/// The time limit of a program that runs to completion.
+pub(super) const TIMEOUT: Span = Span { min: Millis::from_secs(1), max: Millis::from_secs(30 * 24 * 3_600) };
 
 /// Returns the default values of all fields.
 pub(crate) fn base_service() -> ServiceSpec {
@@ -33,7 +36,17 @@ pub(crate) fn base_container(name: Name) -> ContainerSpec {
     ContainerSpec::new(name, ImageRef::named(String::new()))
 }
 
-pub(crate) fn network() -> Fields<ReplicaTemplate> {
+/// Returns the fields of the main container, and those of the network that it shares with the others.
+pub(super) fn main_container() -> Fields<ReplicaTemplate> {
+    Fields::<ReplicaTemplate>::new()
+        .include(container::program(), lens!(main))
+        .include(network(), Lens { get: |all| all, get_mut: |all| all })
+        .include(container::resources(), lens!(main))
+        .include(container::health(), lens!(main))
+        .include(container::rights(), lens!(main))
+}
+
+fn network() -> Fields<ReplicaTemplate> {
     Fields::<ReplicaTemplate>::new()
         .field(
             "ports",
@@ -128,7 +141,23 @@ fn port() -> Record<Port> {
     Record::new("Port", "A port that the replica listens on.", base, fields)
 }
 
-pub(crate) fn lifecycle() -> Fields<ReplicaTemplate> {
+pub(super) fn lifecycle_of_service() -> Fields<ReplicaTemplate> {
+    lifecycle("When a container that has ended is restarted.", restart())
+}
+
+pub(super) fn lifecycle_of_job() -> Fields<ReplicaTemplate> {
+    let fields = Fields::<RestartPolicy>::new().field(
+        "backoff",
+        "The pause before a retry: none before the first, then `base`, doubling up to `max`. Sidecars are restarted as in a \
+         service.",
+        backoff(),
+        lens!(backoff),
+    );
+    let about = "The pauses between the attempts of a slot. `retries` limits their number.";
+    lifecycle(about, Record::new("JobRestart", about, RestartPolicy::default(), fields))
+}
+
+fn lifecycle(about_restart: &'static str, restart: Record<RestartPolicy>) -> Fields<ReplicaTemplate> {
     Fields::<ReplicaTemplate>::new()
         .field(
             "stopGrace",
@@ -136,7 +165,7 @@ pub(crate) fn lifecycle() -> Fields<ReplicaTemplate> {
             Span { min: Millis::ZERO, max: HOUR },
             lens!(stop_grace),
         )
-        .field("restart", "When a container that has ended is restarted.", restart(), lens!(restart))
+        .field("restart", about_restart, restart, lens!(restart))
         .field(
             "onPartition",
             "`continue`: a replica continues to run while its node cannot reach the servers; when it is replaced \
@@ -180,6 +209,27 @@ fn backoff() -> Record<Backoff> {
         );
     let about = "The pause before a restart: none before the first, then `base`, doubling up to `max`. While all three fields have their defaults, pauses are shorter: they begin at 1s and grow by a quarter.";
     Record::new("Backoff", about, RestartPolicy::default().backoff, fields)
+}
+
+pub(super) fn pre_deploy() -> Fields<ReplicaTemplate> {
+    let about = "The program and its arguments, which no shell interprets. They replace entrypoint and cmd of the image.";
+    let fields =
+        Fields::<PreDeploy>::new().required("command", about, container::words(1), lens!(command)).optional(
+            "timeout",
+            "A command that runs for this long is stopped, and has failed. No limit by default.",
+            TIMEOUT,
+            lens!(timeout),
+        );
+    let about = "A command, such as a migration, that runs in the main container of the new revision, with its environment and \
+                 secrets. It gets no volumes, no init containers, and only the sidecars without volumes.";
+    let item = Record::new("PreDeploy", about, PreDeploy { command: Vec::new(), timeout: None }, fields);
+    Fields::<ReplicaTemplate>::new().field(
+        "preDeploy",
+        "Commands that run one after the other, once per rollout, before any new replica starts. If one fails, the old \
+         replicas stay. They do not run for a restart, scaling, a drain or a rollback.",
+        List { item, min: 0, max: 10 },
+        lens!(pre_deploy),
+    )
 }
 
 pub(crate) fn other_containers() -> Fields<ReplicaTemplate> {

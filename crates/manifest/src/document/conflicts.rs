@@ -8,11 +8,14 @@ use super::Parsed;
 use crate::errors::{Place, Problem};
 
 /// Returns a problem for each object that is declared a second time, services first.
-pub(super) fn declared_twice(all: &[Parsed]) -> Vec<Problem> {
-    let mut keyed: Vec<_> = all.iter().map(|parsed| (parsed.declaration.key(), &parsed.source, ())).collect();
+pub(super) fn declared_twice(all: &[Parsed<'_>]) -> Vec<Problem> {
+    let keyed =
+        all.iter().map(|Parsed { declaration, source, .. }| (declaration.key(), source, declaration.kind()));
+    let mut keyed: Vec<_> = keyed.collect();
     keyed.sort_by_key(|(key, ..)| Reverse(key.kind().stage()));
-    let message = |key: &ObjectKey, (), ()| {
-        format!("the {} `{}` is declared twice", key.kind().as_str().to_lowercase(), key.qualified_name())
+    let message = |key: &ObjectKey, first: Kind, second: Kind| match first == second {
+        true => format!("the {} `{}` is declared twice", first.as_str().to_lowercase(), key.qualified_name()),
+        false => format!("a service and a job are both called `{}`", key.qualified_name()),
     };
     let help = |key: &ObjectKey| match key.kind() == Kind::Namespace {
         true => "write one document with the fields of both",
@@ -22,10 +25,10 @@ pub(super) fn declared_twice(all: &[Parsed]) -> Vec<Problem> {
 }
 
 /// Returns a problem for each port of the nodes that a second service publishes.
-pub(super) fn published_twice(all: &[Parsed]) -> Vec<Problem> {
+pub(super) fn published_twice(all: &[Parsed<'_>]) -> Vec<Problem> {
     let published =
         all.iter().flat_map(|parsed| parsed.published.iter().map(move |(port, at)| (*port, at, parsed)));
-    let message = |(port, protocol): &(u16, Protocol), a: &Parsed, b: &Parsed| {
+    let message = |(port, protocol): &(u16, Protocol), a: &Parsed<'_>, b: &Parsed<'_>| {
         let [a, b] = [a, b].map(|parsed| parsed.declaration.key().qualified_name());
         format!("the services `{a}` and `{b}` both publish {port}/{}", protocol.as_str())
     };

@@ -15,7 +15,7 @@ pub(super) fn expand(documents: Vec<Node>, faults: &mut Vec<Fault>) -> Vec<Node>
                     message: "this item of the list is not a manifest".to_owned(),
                     at: other.place(),
                     related: None,
-                    help: Some("each one has `apiVersion: wharf/v1` and `kind`; services, configs and secrets can be applied".to_owned()),
+                    help: Some("each one has `apiVersion: wharf/v1` and `kind`; services, jobs, configs and secrets can be applied".to_owned()),
                 }),
             },
         }

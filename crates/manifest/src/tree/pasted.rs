@@ -31,7 +31,11 @@ const LINES: [(&str, &str, &str); 15] = [
     ("cat <<", HERE_DOCUMENT, HERE_DOCUMENT_FIX),
     ("eof", HERE_DOCUMENT, HERE_DOCUMENT_FIX),
     ("from ", "this looks like a Dockerfile", "build an image from it, and name that image in a manifest"),
-    ("job \"", "this looks like a job of Nomad", "write a manifest with `kind: Service` for each group"),
+    (
+        "job \"",
+        "this looks like a job of Nomad",
+        "write a manifest with `kind: Service` or `kind: Job` for each group",
+    ),
 ];
 
 const MERGE: &str = "this is a merge conflict of Git";

@@ -27,6 +27,7 @@ pub(super) fn explain(error: &ScanError, text: &str, at: Span) -> Fault {
         .or_else(|| indented_entry(error.info(), line(before), here, line_number))
         .or_else(|| value_with_colon(error.info(), here, line_number))
         .or_else(|| anchor_before(error.info(), text, at))
+        .or_else(|| unquoted_schedule(here, at))
     {
         return fault;
     }
@@ -125,6 +126,20 @@ fn anchor_before(info: &str, text: &str, at: Span) -> Option<Fault> {
     let is_defined = lines(text).take(at.line).any(|line| line.split([' ', '\t']).any(|word| word == anchor));
     (info.contains("unknown anchor") && is_defined)
         .then(|| anchor_of_other_document(Span { length: 1 + name.chars().count(), ..at }))
+}
+
+/// Explains a schedule that begins with a character that has a meaning in YAML.
+fn unquoted_schedule(line: &str, at: Span) -> Option<Fault> {
+    let (index, first) = line.char_indices().nth(at.column)?;
+    let example = match first {
+        '*' => "*/5 * * * *",
+        '@' => "@daily",
+        _ => return None,
+    };
+    let message = format!("a schedule that begins with `{first}` needs quotes");
+    let help = format!("write it like `schedule: \"{example}\"`");
+    let is_schedule = line[..index].trim_end().ends_with("schedule:");
+    is_schedule.then(|| plain_fault(Span { length: 1, ..at }, &message, Some(&help)))
 }
 
 /// Parts of the scanner's messages, each with our message and the fix. The first match is used.

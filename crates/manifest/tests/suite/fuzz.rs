@@ -34,7 +34,7 @@ fn damage() -> impl Strategy<Value = Damage> {
 }
 
 fn files() -> Vec<Vec<u8>> {
-    let folders = ["../../manifests", "tests/malformed", "tests/suspicious"];
+    let folders = ["../../manifests", "tests/good", "tests/malformed", "tests/suspicious"];
     let texts =
         folders.into_iter().flat_map(|folder| golden::files(folder, "yaml")).map(|file| golden::read(&file));
     let json = |text: &String| {

@@ -1,7 +1,9 @@
-//! Random services that a manifest can contain.
+//! Random services and jobs that a manifest can contain.
 //!
 //! All model types are built without `..`, so that a new field does not compile until it is added here. The round trips
 //! through YAML, JSON and the wire format then fail until the field is supported everywhere.
+
+mod modes;
 
 use std::{
     collections::BTreeMap,
@@ -33,12 +35,17 @@ impl Declaration {
 pub(crate) fn declaration() -> BoxedStrategy<Declaration> {
     let label_name = "[A-Za-z0-9]([A-Za-z0-9_./-]{0,10}[A-Za-z0-9])?";
     let labels = btree_map(label_name, "[^\\x00-\\x1f\\x7f-\\x9f]{0,12}", 0..3);
-    (name(), name(), labels, btree_map(label_name, text(), 0..3), spec())
-        .prop_map(|(namespace, name, labels, annotations, spec)| Declaration {
-            key: ServiceKey { namespace, name },
-            labels,
-            annotations,
-            spec,
+    (name(), name(), labels, btree_map(label_name, text(), 0..3), spec(), modes::mode())
+        .prop_map(|(namespace, name, labels, annotations, mut spec, mode)| {
+            for others in [&mut spec.depends_on, &mut spec.placement.with, &mut spec.placement.apart_from] {
+                others.retain(|other| *other != name);
+            }
+            Declaration {
+                key: ServiceKey { namespace, name },
+                labels,
+                annotations,
+                spec: modes::with_mode(spec, mode),
+            }
         })
         .boxed()
 }
@@ -124,6 +131,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
             let parts =
                 (update(replicas, only_stop_first), option::of(allow_from(&template.ports)), affinity);
             parts.prop_map(move |(update, allow_from, session_affinity)| ServiceSpec {
+                mode: Mode::Replicated,
                 replicas,
                 update,
                 placement: placement.clone(),
@@ -159,9 +167,21 @@ fn allow_from(ports: &[Port]) -> impl Strategy<Value = Vec<AllowRule>> + use<> {
 }
 
 fn placement() -> impl Strategy<Value = PlacementRules> {
-    let name = || "[A-Za-z0-9]([A-Za-z0-9_./-]{0,8}[A-Za-z0-9])?";
-    (btree_map(name(), "[ -~]{0,12}", 0..3), prop::option::of(name()))
-        .prop_map(|(nodes, spread)| PlacementRules { nodes, spread })
+    let label = || "[A-Za-z0-9]([A-Za-z0-9_./-]{0,8}[A-Za-z0-9])?";
+    let one_per = select(vec![Node::NAME_LABEL, "zone", "example.org/rack"]).prop_map(str::to_owned);
+    let reserved =
+        prop_oneof![Just(PlacementRules::ANY_NODE.to_owned()), name().prop_map(|name| name.to_string())];
+    let labels = (btree_map(label(), "[ -~]{0,12}", 0..3), option::of(label()), option::of(one_per));
+    (labels, vec(name(), 0..3), vec(name(), 0..3), option::of(reserved), any::<bool>())
+        .prop_map(|((nodes, spread, one_per), with, mut apart_from, reserved, rebalance)| {
+            apart_from.retain(|name| !with.contains(name));
+            PlacementRules { nodes, spread, one_per, with, apart_from, reserved, rebalance }
+        })
+        .boxed()
+}
+
+fn timeout() -> impl Strategy<Value = Millis> {
+    millis(1_000, 30 * DAY)
 }
 
 fn millis(min: u64, max: u64) -> impl Strategy<Value = Millis> {
@@ -234,17 +254,22 @@ fn template() -> BoxedStrategy<ReplicaTemplate> {
             };
             let (init, sidecars) = (containers(first, false), containers(second, true));
             let ports = ports.clone();
-            (main, init, sidecars).prop_map(move |(main, init, sidecars)| ReplicaTemplate {
-                main,
-                sidecars,
-                init,
-                ports: ports.clone(),
-                dns_search: dns_search.clone(),
-                extra_hosts: extra_hosts.clone(),
-                restart,
-                stop_grace,
-                on_partition,
-                restart_nonce: 0,
+            let command = (vec(text(), 1..3), option::of(timeout()));
+            let pre_deploy = vec(command.prop_map(|(command, timeout)| PreDeploy { command, timeout }), 0..3);
+            (main, init, sidecars, pre_deploy).prop_map(move |(main, init, sidecars, pre_deploy)| {
+                ReplicaTemplate {
+                    main,
+                    sidecars,
+                    init,
+                    pre_deploy,
+                    ports: ports.clone(),
+                    dns_search: dns_search.clone(),
+                    extra_hosts: extra_hosts.clone(),
+                    restart,
+                    stop_grace,
+                    on_partition,
+                    restart_nonce: 0,
+                }
             })
         })
         .boxed()

@@ -19,8 +19,10 @@ mod generated;
 mod properties;
 
 mod env_files;
+mod jobs;
 mod manual;
 mod namespaces;
+mod references;
 mod schema;
 mod value_sets;
 mod variables;

@@ -74,7 +74,7 @@ proptest! {
     }
 
     #[test]
-    fn diffs_contain_a_change_of_any_part(old in declaration(), other in declaration(), part in 0usize..10) {
+    fn diffs_contain_a_change_of_any_part(old in declaration(), other in declaration(), part in 0usize..13) {
         let spec = with_part_of(&old.spec, &other.spec, part);
         let new = Declaration { spec, ..old.clone() };
         let changes = manifest::diff(Some(old.declared()), new.declared());
@@ -110,6 +110,8 @@ fn with_part_of(spec: &ServiceSpec, other: &ServiceSpec, part: usize) -> Service
     let mut spec = spec.clone();
     let (main, from) = (&mut spec.template.main, &other.template.main);
     match part {
+        0 | 1 if spec.mode.as_job().is_some() && other.is_job() => spec.mode = other.mode.clone(),
+        0 | 1 if spec.mode.as_job().is_some() => spec.node_loss = other.node_loss,
         0 => spec.replicas = other.replicas,
         1 => spec.update = other.update,
         2 => main.image = from.image.clone(),
@@ -119,6 +121,9 @@ fn with_part_of(spec: &ServiceSpec, other: &ServiceSpec, part: usize) -> Service
         6 => main.mounts = from.mounts.clone(),
         7 => spec.template.ports.reverse(),
         8 => spec.template.sidecars.reverse(),
+        9 => spec.template.pre_deploy.reverse(),
+        10 => spec.placement.one_per.clone_from(&other.placement.one_per),
+        11 => spec.placement.with.clone_from(&other.placement.with),
         _ => main.mounts.reverse(),
     }
     spec

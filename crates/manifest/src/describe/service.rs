@@ -1,0 +1,148 @@
+//! The fields of a service's spec, and the settings that jobs share with it.
+
+use std::sync::LazyLock;
+
+use model::{ImagePolicy, Mode, PlacementRules, ServiceSpec, SessionAffinity};
+
+use super::{allow_from, job, placement, template};
+use crate::leaf::word::NAME;
+use crate::leaf::{BOOLEAN, Int, OneOf};
+use crate::shape::record::{Fields, Record, lens};
+use crate::shape::{List, Via};
+use crate::update::{self, WrittenPolicy};
+
+/// The spec of a service, and the fields as written whose defaults depend on the rest of it.
+#[derive(Clone, Debug)]
+pub(crate) struct Written {
+    spec: ServiceSpec,
+    is_global: bool,
+    replicas: Option<u32>,
+    update: WrittenPolicy,
+}
+
+pub(crate) fn spec() -> Via<Record<Written>, ServiceSpec> {
+    static ABOUT_UPDATE: LazyLock<String> = LazyLock::new(|| {
+        let names = outside_template_of_service();
+        let (last, others) = names.split_last().expect("there are such fields");
+        let others = others.join("`, `");
+        format!("How replicas are replaced when anything of the spec but `{others}` and `{last}` changes.")
+    });
+    let fields = Fields::<Written>::new()
+        .field(
+            "mode",
+            "`replicated`: as many replicas as `replicas` says. `global`: one on each node that `placement` allows, also on \
+             nodes that join later. It cannot be changed.",
+            OneOf(&[("replicated", false), ("global", true)]),
+            lens!(is_global),
+        )
+        .optional(
+            "replicas",
+            "How many replicas should run. Without it, a service keeps the number it has, and a new one gets 1. Global \
+             services do not have it.",
+            Int { min: 0, max: 10_000 },
+            lens!(replicas),
+        )
+        .include(template::main_container(), lens!(spec.template))
+        .include(template::lifecycle_of_service(), lens!(spec.template))
+        .field("update", &ABOUT_UPDATE, update::shape(), lens!(update))
+        .include(settings(), lens!(spec))
+        .include(template::pre_deploy(), lens!(spec.template))
+        .include(template::other_containers(), lens!(spec.template));
+    let base = Written {
+        spec: template::base_service(),
+        is_global: false,
+        replicas: None,
+        update: WrittenPolicy::unset(),
+    };
+    let about = "The desired state of a service. The fields of its main container are here, too.";
+    Via {
+        shape: Record::new("Service", about, base, fields),
+        into: |Written { spec, is_global, replicas, update }| {
+            let (mode, replicas) = match is_global {
+                true => (Mode::Global, 0),
+                false => (Mode::Replicated, replicas.unwrap_or(spec.replicas)),
+            };
+            Some(ServiceSpec { mode, replicas, update: update.resolve(&spec.template), ..spec })
+        },
+        from: |spec, form| {
+            let is_global = spec.mode == Mode::Global;
+            let replicas = (!is_global || spec.replicas > 0).then_some(spec.replicas);
+            Written { spec: spec.clone(), is_global, replicas, update: WrittenPolicy::of(spec, form) }
+        },
+    }
+}
+
+/// The names of the fields of services and jobs that are not part of the replica template. Changing them creates no
+/// revision.
+pub(crate) static OUTSIDE_TEMPLATE: LazyLock<Vec<&str>> =
+    LazyLock::new(|| [vec!["mode"], outside_template_of_service(), job::runs().names()].concat());
+
+fn outside_template_of_service() -> Vec<&'static str> {
+    ["replicas", "update"].into_iter().chain(settings().names()).collect()
+}
+
+/// Returns the fields outside of the replica template that both services and jobs have.
+pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<ServiceSpec> {
+    Fields::<ServiceSpec>::new()
+        .field("placement", "The nodes on which replicas may run.", placement, lens!(placement))
+        .field(
+            "nodeLoss",
+            "When the replicas of a lost node are replaced.",
+            placement::node_loss(),
+            lens!(node_loss),
+        )
+        .field(
+            "onDrain",
+            "What happens to replicas with volumes when their node is drained. `wait`: they stay until `wharf volume move` \
+             moves them, or until the deadline of the drain. `move`: the cluster copies their volumes to another node first.",
+            placement::ON_DRAIN,
+            lens!(on_drain),
+        )
+        .field(
+            "dependsOn",
+            "Services and jobs of the same namespace. New replicas start once the rollouts of these services have ended, and \
+             these jobs have succeeded. The jobs must have `trigger: change`.",
+            List { item: NAME, min: 0, max: 64 },
+            lens!(depends_on),
+        )
+        .field(
+            "imagePolicy",
+            "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: only if the \
+             manifest names another image than before.",
+            OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
+            lens!(image_policy),
+        )
+        .optional(
+            "allowFrom",
+            "Who may connect to the replicas, also through published ports. `[]` allows nobody. Without it, the rules of the \
+             namespace apply, or everybody may connect.",
+            allow_from::rules(),
+            lens!(allow_from),
+        )
+}
+
+/// Returns the fields of a service outside of the replica template, apart from `mode`, `replicas` and `update`.
+fn settings() -> Fields<ServiceSpec> {
+    shared_settings(placement::rules_of_service())
+        .field(
+            "sessionAffinity",
+            "How the connections of a client are distributed over the ready replicas. `none`: in turn. `client-address`: all \
+             connections from one address go to the same replica. A change replaces no replica.",
+            OneOf(&[("none", SessionAffinity::None), ("client-address", SessionAffinity::ClientAddress)]),
+            lens!(session_affinity),
+        )
+        .field(
+            "dualStack",
+            "Whether the names of the service also lead to IPv6 addresses. Its programs should listen on `[::]`. A change \
+             replaces no replica.",
+            BOOLEAN,
+            lens!(dual_stack),
+        )
+        .field(
+            "preferLocal",
+            "Whether a node with ready replicas sends connections to those only. They then see the addresses of clients at \
+             published ports. Other nodes use all ready replicas. A change replaces no replica.",
+            BOOLEAN,
+            lens!(prefer_local),
+        )
+}

@@ -1,0 +1,7 @@
+apiVersion: wharf/v1
+kind: Service
+metadata: { name: a }
+spec:
+  image: app:1
+  mounts: [{ target: /data, volume: data }]
+  preDeploy: [{ command: [./migrate] }]
