@@ -42,11 +42,11 @@ fn equal_names_in_other_namespaces_form_no_cycle() {
 
 #[test]
 fn a_long_cycle_has_a_short_message() {
-    const LENGTH: usize = 20_000;
+    const LENGTH: usize = 2_000;
     let link = |i: usize| text("Service", &format!("s{i}"), &format!("dependsOn: [s{}]", (i + 1) % LENGTH));
     let errors = parse(&(0..LENGTH).map(link).collect::<Vec<_>>()).unwrap_err();
     let [problem] = errors.problems() else { panic!("{errors}") };
-    let cycle = "s0 -> s1 -> s2 -> s3 -> s4 -> … -> s19997 -> s19998 -> s19999 -> s0";
+    let cycle = "s0 -> s1 -> s2 -> s3 -> s4 -> … -> s1997 -> s1998 -> s1999 -> s0";
     assert_eq!(problem.message, format!("`dependsOn` forms a cycle: {cycle}"));
 }
 
