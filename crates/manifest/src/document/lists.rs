@@ -10,7 +10,7 @@ pub(super) fn expand(documents: Vec<Node>, faults: &mut Vec<Fault>) -> Vec<Node>
         match items(&document) {
             None => expanded.push(document),
             Some(items) => match items.iter().find(|item| !is_object(item)) {
-                None => expanded.extend(items.iter().cloned()),
+                None => expanded.extend(items.iter().copied().cloned()),
                 Some(other) => faults.push(Fault {
                     message: "this item of the list is not a manifest".to_owned(),
                     at: other.place(),
@@ -24,21 +24,24 @@ pub(super) fn expand(documents: Vec<Node>, faults: &mut Vec<Fault>) -> Vec<Node>
 }
 
 /// Returns the items if the document is a list of objects.
-fn items(document: &Node) -> Option<&[Node]> {
-    let list = match &document.value {
-        Value::List(_) => document,
-        // `kind: List`, and the output of stale reads.
+fn items(document: &Node) -> Option<Vec<&Node>> {
+    let lists = match &document.value {
+        Value::List(_) => vec![document],
+        // `kind: List`, the output of stale reads, and that of `wharf get all`, which has a list for each kind.
         Value::Map(_) if !is_object(document) || is_list_of_kubernetes(document) => {
-            // The output of `wharf get all` has a list for each kind.
-            document.get("items").or_else(|| document.get("services"))?
+            ["items", "services", "jobs"].into_iter().filter_map(|key| document.get(key)).collect()
         }
         Value::Map(_) | Value::Scalar(_) => return None,
     };
-    match &list.value {
-        Value::List(items) => Some(items),
-        // The services of a Compose file.
-        Value::Map(_) | Value::Scalar(_) => None,
+    let mut all = Vec::new();
+    for list in &lists {
+        match &list.value {
+            Value::List(items) => all.extend(items),
+            // The services of a Compose file.
+            Value::Map(_) | Value::Scalar(_) => return None,
+        }
     }
+    (!lists.is_empty()).then_some(all)
 }
 
 fn is_object(node: &Node) -> bool {

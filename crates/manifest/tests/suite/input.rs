@@ -100,6 +100,7 @@ fn lists_of_manifests_are_read_like_documents() {
         format!("apiVersion: v1\nkind: List\nitems:\n  {inside}\n"),
         // The output of `wharf get all`, and of a stale read.
         format!("services:\n  {inside}\nreplicas:\n  - {{slot: 1}}\n"),
+        format!("services:\n{}jobs:\n{}", service("a"), service("b").replace("Service", "Job")),
         format!("stale: {{server: a}}\nitems:\n  {inside}\n"),
     ] {
         assert_eq!(names(&text), ["a", "b"], "{text}");
