@@ -1,4 +1,4 @@
-//! `wharf edit`: opens the manifest of a service, config or namespace in an editor, and applies the result.
+//! `wharf edit`: opens the manifest of a service, job, config or namespace in an editor, and applies the result.
 
 use std::{collections::BTreeSet, io::Write as _, path::Path, process::Command};
 
@@ -73,6 +73,7 @@ async fn read(
     };
     lookup::settle(client, [&mut target]).await;
     let found = query::service(client, &target.key(&global.namespace)).await?;
+    modify::check_changeable(&found.service)?;
     eprint(&modify::starting_point(&found));
     Ok((manifest::to_yaml(&found.service, Form::Short), Some((&found.service).into())))
 }

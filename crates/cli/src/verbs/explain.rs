@@ -74,8 +74,11 @@ fn explain(schema: &Schema<'_>, field: &str) -> Result<String, Failure> {
     let mut names: Vec<&str> = field.split('.').filter(|name| !name.is_empty()).collect();
     let named = names.first().and_then(|name| {
         let name = name.trim_end_matches('s').to_lowercase();
-        let name =
-            if ["deployment", "deploy", "svc", "pod"].contains(&name.as_str()) { "service" } else { &name };
+        let name = match name.as_str() {
+            "deployment" | "deploy" | "daemonset" | "svc" | "pod" => "service",
+            "cronjob" => "job",
+            name => name,
+        };
         kinds.iter().find(|(kind, _)| kind == name)
     });
     if named.is_some() {
@@ -174,6 +177,9 @@ mod tests {
         check("health.readiness.http", "service.spec.health.readiness.http  <object>", "\npath  <string>\n");
         check("ports", "service.spec.ports  <list of object>", "\npublish  <integer>\n");
         check("metadata.name", "service.metadata.name  <string>", "");
+        check("jobs", "job.spec  <object>\n  What the job runs", "\nschedule  <string>\n");
+        check("cronjob.spec.overlap", "job.spec.overlap  <forbid | allow>", "Default: forbid");
+        check("preDeploy", "service.spec.preDeploy  <list of object>", "\ncommand  <list of string");
         check("config.data", "config.data  <", "");
     }
 
@@ -185,6 +191,7 @@ mod tests {
             "{}",
             told("maxSurge")
         );
+        assert!(told("schedule").contains("did you mean job.spec.schedule?"), "{}", told("schedule"));
         assert!(told("image.x").contains("service.spec.image has no field x"), "{}", told("image.x"));
     }
 }

@@ -1,4 +1,4 @@
-//! `wharf set` and `wharf rollout resume`: apply a changed copy of a service, as if its manifest had been changed.
+//! `wharf set` and `wharf rollout resume`: apply a changed copy of a service or job, as if its manifest had changed.
 //!
 //! The copy is of the revision that runs, with its digests and values: a change after a rollback does not deploy the
 //! failed revision again.
@@ -7,6 +7,7 @@ use client::{Client, query, status::ServiceView, text::lines};
 use manifest::Manifests;
 use model::{
     ContainerSpec, Declaration, EnvValue, ImageRef, RolloutPhase, Service, ServiceDeclaration, ServiceSpec,
+    Trigger,
 };
 
 use super::apply::{self, Expected};
@@ -61,7 +62,11 @@ pub async fn resume(
 ) -> Result<Code, Failure> {
     let service = read(client, global, target).await?.service;
     if !matches!(service.rollout.phase, RolloutPhase::Paused { .. }) {
-        let failure = Failure::new(format!("the rollout of service {} is not paused", service.key));
+        let failure = Failure::new(format!(
+            "the rollout of {} {} is not paused",
+            service.spec.mode.noun(),
+            service.key
+        ));
         return Err(failure.help(format!("see `wharf rollout status {}`", service.key)));
     }
     change(client, &service, (&service).into(), waiting, |_| Ok(())).await
@@ -82,11 +87,22 @@ pub fn starting_point(found: &ServiceView) -> String {
     format!("{notice}{key}: this change starts from revision {revision}\n")
 }
 
+/// Refuses the job of a `wharf run`. Applying its manifest would turn it into a job that stays.
+pub fn check_changeable(service: &Service) -> Result<(), Failure> {
+    if service.spec.mode.as_job().is_some_and(|job| job.trigger == Trigger::Attach) {
+        let failure =
+            Failure::new(format!("job {} belongs to a `wharf run`, and cannot be changed", service.key));
+        return Err(failure.help("end that command, and start it again with other options"));
+    }
+    Ok(())
+}
+
 /// Returns the manifest of a service, as `wharf get services -o yaml` prints it.
 fn manifest_of(service: &Service) -> Result<ServiceDeclaration, Failure> {
-    let key = &service.key;
+    check_changeable(service)?;
+    let (noun, key) = (service.spec.mode.noun(), &service.key);
     let failure =
-        || Failure::new(format!("service {key} cannot be written as a manifest; nothing was changed"));
+        || Failure::new(format!("{noun} {key} cannot be written as a manifest; nothing was changed"));
     match manifest::parse("<service>", &manifest::to_yaml(service, manifest::Form::Short)) {
         Ok(parsed) => parsed.into_services().pop().ok_or_else(failure),
         // A rollback keeps the settings outside of the template. They can name a port that only the failed revision has.
@@ -96,7 +112,8 @@ fn manifest_of(service: &Service) -> Result<ServiceDeclaration, Failure> {
     }
 }
 
-async fn change(
+/// Applies a changed copy of a service or job, and waits if requested.
+pub(super) async fn change(
     client: &mut Client,
     service: &Service,
     expected: Expected,
@@ -179,7 +196,7 @@ fn find<'a>(spec: &'a mut ServiceSpec, of: &Service, name: &str) -> Result<&'a m
     let known: Vec<String> = spec.template.containers().map(|container| container.name.to_string()).collect();
     let found = spec.template.containers_mut().find(|container| container.name.as_str() == name);
     found.ok_or_else(|| {
-        let failure = Failure::new(format!("service {} has no container {name}", of.key));
+        let failure = Failure::new(format!("{} {} has no container {name}", of.spec.mode.noun(), of.key));
         failure.help(format!("its containers: {}", known.join(", ")))
     })
 }
