@@ -11,7 +11,7 @@ use super::{
 };
 use crate::args::{
     completion,
-    target::{Target, read_replica},
+    target::{Target, read_replica, read_service},
 };
 
 #[derive(Clone, Debug, ClapArgs)]
@@ -21,7 +21,8 @@ use crate::args::{
   wharf logs web.1 --previous    show the logs from before the last restart of the first replica
   wharf logs -f -l app=shop      follow all services with a label
 
-Each node keeps the logs of removed replicas for 3 days, for at most 10 replicas per service and 1 GiB in total.")]
+Each node keeps the logs of removed replicas for 3 days, for at most 10 replicas per service. It keeps those of the last \
+10 runs for 100 days. All of these logs share 1 GiB.")]
 pub struct Logs {
     /// Services, or single replicas as SERVICE.SLOT, such as web.3 for the third one (default: all services in the
     /// namespace)
@@ -44,6 +45,9 @@ pub struct Logs {
     /// Show only the replica with this ID, also if it was removed; see `wharf events`
     #[arg(long, value_name = "ID", value_parser = read_replica, conflicts_with = "revision")]
     pub replica: Option<ReplicaId>,
+    /// Show only this run of a job, or of preDeploy (default for a job: its last run); see `wharf get runs`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with_all = ["previous", "revision", "replica"])]
+    pub run: Option<u64>,
     /// Number of existing lines to show per container (default: all). `-n N` is accepted as well: a number is not taken
     /// as a namespace
     #[arg(long, value_name = "N", allow_negative_numbers = true, value_parser = Tail::read)]
@@ -202,9 +206,11 @@ pub struct Cp {
 #[command(after_help = "Examples:
   wharf run -it busybox -- sh                     open a shell in the network of the cluster
   wharf run postgres:17 -- pg_isready -h db       run a command, with its exit code
+  wharf run -it --from web -- rails console       use the image, environment and secrets of a service
 
-The container belongs to a temporary service, which is deleted afterwards. The image must contain `sleep`. Exit codes are \
-those of `wharf exec`. Declare programs that continue to run as services, with `wharf apply`.")]
+The container is removed when the command ends, and when `wharf run` ends or loses its connection. The command replaces \
+the entrypoint of the image. Exit codes are those of `wharf exec`. Declare programs that continue to run as services or \
+jobs, with `wharf apply`.")]
 pub struct Run {
     /// Connect standard input to the command
     #[arg(short, long)]
@@ -215,6 +221,10 @@ pub struct Run {
     /// Set an environment variable. Without a value, the value in the environment of wharf is used
     #[arg(short, long, value_name = "NAME[=VALUE]", value_parser = read_variable)]
     pub env: Vec<Variable>,
+    /// Instead of IMAGE: use the image, environment, secrets and network policy of this service or job, without its
+    /// volumes
+    #[arg(long, value_name = "NAME", value_parser = read_service, conflicts_with = "image", add = completion::services())]
+    pub from: Option<Target>,
     /// Accepted for users of other tools: the container is always removed
     #[arg(long, hide = true)]
     rm: bool,
@@ -225,22 +235,23 @@ pub struct Run {
     #[arg(long, hide = true, value_name = "POLICY", value_parser = ["Never"])]
     restart: Option<String>,
     /// Image to run
-    #[arg(value_name = "IMAGE")]
-    first: String,
+    #[arg(value_name = "IMAGE", required_unless_present = "from")]
+    first: Option<String>,
     /// Command and its arguments (default: sh)
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    pub command: Vec<String>,
+    command: Vec<String>,
 }
 
 impl Run {
-    /// The command in the container of the temporary service.
-    pub fn into_exec(self, target: Target) -> Exec {
-        let Run { interactive, tty, env, command, .. } = self;
-        let command = if command.is_empty() { vec!["sh".to_owned()] } else { command };
-        Exec { interactive, tty, container: None, user: None, env, workdir: None, target, command }
+    /// The command and its arguments. With `--from` there is no image, so the first argument belongs to them.
+    pub fn command(&self) -> Vec<String> {
+        let program = self.first.iter().filter(|_| self.from.is_some());
+        let command: Vec<String> = program.chain(&self.command).cloned().collect();
+        if command.is_empty() { vec!["sh".to_owned()] } else { command }
     }
 
+    /// The image, unless there is `--from`.
     pub fn image(&self) -> &str {
-        self.image.as_deref().unwrap_or(&self.first)
+        self.image.as_deref().or(self.first.as_deref()).unwrap_or_default()
     }
 }

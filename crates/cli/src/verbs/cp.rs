@@ -5,14 +5,19 @@
 
 mod archive;
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use bytes::Bytes;
 use client::{
     Client,
     exec_stream::{self, ExecStream},
     query,
+    status::ReplicaView,
 };
+use model::{Desired, Mode};
 use proto::v1::{
     self, ReplicaSelector,
     exec_output::{Output, exited::How},
@@ -99,12 +104,26 @@ impl Container {
         container: Option<String>,
     ) -> Result<Container, Failure> {
         let key = lookup::key(client, global, &target).await;
-        let replicas = query::service(client, &key).await?.service.spec.replicas;
-        if target.slot.is_none() && replicas > 1 {
-            let failure = Failure::new(format!("service {key} has {replicas} replicas"));
-            return Err(failure.help(format!("name one of them: {key}.1")));
+        let found = query::service(client, &key).await?;
+        let slots_of = |replicas: &[ReplicaView]| {
+            let running = replicas.iter().filter(|one| one.replica.desired == Desired::Running);
+            running.map(|one| one.replica.slot.get()).collect()
+        };
+        let slots: BTreeSet<u32> = match found.service.spec.mode {
+            Mode::Replicated => (1..=found.service.spec.replicas).collect(),
+            Mode::Global => slots_of(&found.replicas),
+            Mode::Job(_) => slots_of(&found.attempts),
+        };
+        let first = slots.first().copied().unwrap_or(1);
+        if target.slot.is_none() && slots.len() > 1 {
+            let failure = Failure::new(format!(
+                "{} {key} has {} replicas",
+                found.service.spec.mode.noun(),
+                slots.len()
+            ));
+            return Err(failure.help(format!("name one of them: {key}.{first}")));
         }
-        let replica = target.selector().or(Some(ReplicaSelector { replica: Some(Replica::Slot(1)) }));
+        let replica = target.selector().or(Some(ReplicaSelector { replica: Some(Replica::Slot(first)) }));
         Ok(Container { start: v1::ExecStart { container, ..exec_stream::start(&key, replica) } })
     }
 

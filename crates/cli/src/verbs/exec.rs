@@ -13,6 +13,7 @@ use client::{
     exec_stream::{self, ExecInput, ExecStream},
     query,
 };
+use model::ServiceKey;
 use proto::v1::{self, Reason, exec_input::Input, exec_output::Output, exec_output::exited::How};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
@@ -27,27 +28,50 @@ use crate::{
 
 pub async fn run(global: &Global, args: args::Exec) -> Result<ExitCode, Failure> {
     let ran = async { command(&mut connect(global).await?, global, args).await };
-    ran.await.map_err(|failure| match failure.exit_code() {
-        Code::Done => failure,
-        _ => failure.code(Code::NotRun),
-    })
+    ran.await.map_err(not_run)
 }
 
-async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Result<ExitCode, Failure> {
-    if args.tty && !std::io::stdin().is_terminal() {
+/// Gives a failure the exit code that distinguishes it from those of the command. A broken pipe remains a success.
+pub(super) fn not_run(failure: Failure) -> Failure {
+    match failure.exit_code() {
+        Code::Done => failure,
+        _ => failure.code(Code::NotRun),
+    }
+}
+
+pub(super) fn check_terminal(tty: bool) -> Result<(), Failure> {
+    if tty && !std::io::stdin().is_terminal() {
         let failure = Failure::new("--tty requires a terminal as standard input");
         return Err(failure.help("omit --tty (-t)"));
     }
+    Ok(())
+}
+
+async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Result<ExitCode, Failure> {
+    check_terminal(args.tty)?;
     let key = lookup::key(client, global, &args.target).await;
     let start = v1::ExecStart {
         container: args.container.clone(),
         command: args.command.clone(),
         tty: args.tty,
-        size: if args.tty { size() } else { None },
         stdin: args.interactive,
         ..exec_stream::start(&key, args.target.selector())
     };
-    let first = proto::exec::first(start, settings(&args)?);
+    let env = environment(&args.env)?;
+    let settings = v1::ExecSettings { user: args.user, env, working_dir: args.workdir, file_operation: None };
+    connect_streams(client, key, start, settings).await
+}
+
+/// Starts a command, connects it with the standard streams of this program, and returns its exit code.
+pub(super) async fn connect_streams(
+    client: &mut Client,
+    key: ServiceKey,
+    start: v1::ExecStart,
+    settings: v1::ExecSettings,
+) -> Result<ExitCode, Failure> {
+    let (tty, interactive) = (start.tty, start.stdin);
+    let first =
+        proto::exec::first(v1::ExecStart { size: if tty { size() } else { None }, ..start }, settings);
     let has_settings = matches!(first, Input::StartWith(_));
     let ExecStream { input, mut output } = match exec_stream::open(client, first).await {
         Ok(stream) => stream,
@@ -58,12 +82,12 @@ async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Resu
         Err(status) => return Err(query::explain_refusal(client, &[key], status).await.into()),
     };
     // Without --interactive, Ctrl-C is not passed to the command: it ends this program, and with it the command.
-    let raw = if args.tty && args.interactive { Some(RawTerminal::enter()?) } else { None };
-    if args.interactive {
+    let raw = if tty && interactive { Some(RawTerminal::enter()?) } else { None };
+    if interactive {
         let input = input.clone();
         tokio::spawn(async move { input.send_all(tokio::io::stdin()).await });
     }
-    if args.tty {
+    if tty {
         tokio::spawn(send_resizes(input.clone()));
     }
     let ended = tokio::select! {
@@ -76,21 +100,17 @@ async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Resu
     ended
 }
 
-fn settings(args: &args::Exec) -> Result<v1::ExecSettings, Failure> {
+/// Returns the entries `NAME=VALUE` for the variables of `--env`.
+pub(super) fn environment(variables: &[args::Variable]) -> Result<Vec<String>, Failure> {
     let mut env = Vec::new();
-    for args::Variable { name, value } in &args.env {
+    for args::Variable { name, value } in variables {
         let value = match value {
             Some(value) => Some(value.clone()),
             None => local_value(name)?,
         };
         env.extend(value.map(|value| format!("{name}={value}")));
     }
-    Ok(v1::ExecSettings {
-        user: args.user.clone(),
-        env,
-        working_dir: args.workdir.clone(),
-        file_operation: None,
-    })
+    Ok(env)
 }
 
 /// Returns the value of a variable in this program's environment; `None` if it is not set.

@@ -1,85 +1,151 @@
 //! `wharf run`: runs a command in a container of its own.
 //!
-//! The cluster only has services, so this creates a temporary one whose container waits, runs the command in it like
-//! `wharf exec`, and deletes it.
+//! The container is the attempt of an attached run: of a temporary job for an image, or of the service or job in
+//! `--from`. It waits until this program adds the command as `wharf exec` does, and ends with that command or its
+//! connection. The cluster also ends a run to which nobody attaches, so nothing stays behind if this program is killed.
 
-use std::process::ExitCode;
+mod start;
 
-use client::Client;
-use manifest::Manifests;
-use model::ServiceKey;
-use proto::v1;
+use std::{process::ExitCode, time::Duration};
+
+use client::{Client, exec_stream, query};
+use model::{Declaration, Mode, RunCause, RunNumber, ServiceKey, Trigger};
+use proto::v1::{self, replica_selector::Replica};
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::{apply, exec};
 use crate::{
     args::{self, Global},
     connect::connect,
-    exit::{Code, Failure},
-    output::{be_quiet, clock},
+    exit::{Code, Failure, OrFail as _},
+    lookup,
+    output::be_quiet,
     signals::Signals,
-    wait,
 };
 
-/// How long to wait for the container, including the transfer of its image.
-const START_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15 * 60);
+/// How long the removal of a run may delay the exit.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What this command has created in the cluster, and removes at its end.
+enum Created {
+    Nothing,
+    Job(ServiceKey),
+    /// A run with this idempotency key, also while its request is not answered yet.
+    Run(ServiceKey, u64),
+}
 
 pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> {
     // The output belongs to the command.
     be_quiet();
-    let client = &mut connect(global).await.map_err(|failure| failure.code(Code::NotRun))?;
-    let manifests = manifest(global, args.image())?;
-    let service = manifests.clone().into_services().remove(0).key;
+    let client = &mut connect(global).await.map_err(exec::not_run)?;
     let mut interrupt = Signals::ctrl_c()?;
+    let mut created = Created::Nothing;
     let ended = tokio::select! {
-        ended = run_in(client, global, &service, manifests, args) => ended,
-        _ = interrupt.next() => Ok(Code::Interrupted.into()),
+        ended = run_attached(client, global, &args, &mut created) => ended.map_err(exec::not_run),
+        () = interrupt.next() => Ok(Code::Interrupted.into()),
     };
-    let request = v1::DeleteRequest { services: vec![(&service).into()], ..Default::default() };
-    match (client.delete(request).await, ended) {
-        (Err(status), Ok(_)) => {
-            let failure = Failure::from(status).code(Code::NotRun);
-            Err(failure.help(format!("delete the temporary service with `wharf delete {service}`")))
-        }
-        (_, ended) => ended,
-    }
+    // After a failure the cluster removes the run by itself, only later.
+    let _ = timeout(CLEANUP_TIMEOUT, remove(client, created)).await;
+    ended
 }
 
-async fn run_in(
+async fn run_attached(
     client: &mut Client,
     global: &Global,
-    service: &ServiceKey,
-    manifests: Manifests,
-    args: args::Run,
+    args: &args::Run,
+    created: &mut Created,
 ) -> Result<ExitCode, Failure> {
-    let not_run = |failure: Failure| failure.code(Code::NotRun);
-    let targets = apply::apply(client, manifests, None).await.map_err(not_run)?;
-    if wait::follow(client, targets, START_TIMEOUT).await.map_err(not_run)? != Code::Done {
-        let failure =
-            Failure::new("the container did not start").help("the image must contain the program `sleep`");
-        return Err(not_run(failure));
+    exec::check_terminal(args.tty)?;
+    let settings = v1::ExecSettings { env: exec::environment(&args.env)?, ..Default::default() };
+    let mut random = [0; 8];
+    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())
+        .or_fail("cannot generate a random key for the run")?;
+    let random = u64::from_ne_bytes(random);
+    let (key, run) = match &args.from {
+        Some(target) => {
+            let key = lookup::key(client, global, target).await;
+            *created = Created::Run(key.clone(), random);
+            let run = start_run(client, &key, random).await?;
+            (key, run)
+        }
+        None => {
+            let name = format!("run-{:012x}", random >> 16).parse().or_fail("the job has no valid name")?;
+            let key = ServiceKey { namespace: global.namespace.clone(), name };
+            let job = temporary_job(&key, args.image())?;
+            *created = Created::Job(key.clone());
+            declare(client, &job).await?;
+            (key, RunNumber(1))
+        }
+    };
+    let replica = start::wait(client, &key, run).await?;
+    let start = v1::ExecStart {
+        command: args.command(),
+        tty: args.tty,
+        stdin: args.interactive,
+        attach: true,
+        ..exec_stream::start(&key, Some(v1::ReplicaSelector { replica: Some(Replica::Id(replica.0)) }))
+    };
+    let code = exec::connect_streams(client, key, start, settings).await?;
+    // The run has ended with its command. A cancellation could replace its result.
+    if let Created::Run(..) = created {
+        *created = Created::Nothing;
     }
-    let target = service.to_string().parse().map_err(Failure::new)?;
-    exec::run(global, args.into_exec(target)).await
+    Ok(code)
 }
 
-/// A service whose container does nothing until the command runs in it.
-fn manifest(global: &Global, image: &str) -> Result<Manifests, Failure> {
-    let name = format!("run-{:x}", clock::now().0 ^ (u64::from(std::process::id()) << 40));
+async fn start_run(client: &mut Client, key: &ServiceKey, random: u64) -> Result<RunNumber, Failure> {
+    match client
+        .start_run(v1::StartRunRequest { service: Some(key.into()), key: random, attached: true })
+        .await
+    {
+        Ok(started) => Ok(RunNumber(started.into_inner().run)),
+        Err(status) => Err(query::explain_refusal(client, std::slice::from_ref(key), status).await.into()),
+    }
+}
+
+/// Returns a job that gets one attached run, and is then removed.
+fn temporary_job(key: &ServiceKey, image: &str) -> Result<Vec<Declaration>, Failure> {
     let manifest = json!({
         "apiVersion": "wharf/v1",
-        "kind": "Service",
-        "metadata": { "name": name, "namespace": global.namespace.to_string() },
-        "spec": {
-            "image": image,
-            "command": ["sleep", "2147483647"],
-            "health": "none",
-            "stopGrace": "1s",
-            "update": { "minReady": "0s", "onFailure": "pause" },
-        },
+        "kind": "Job",
+        "metadata": { "name": key.name.as_str(), "namespace": key.namespace.as_str() },
+        "spec": { "image": image, "stopGrace": "1s" },
     });
-    manifest::parse("run", &manifest.to_string()).map_err(|errors| {
+    let mut manifests = manifest::parse("run", &manifest.to_string()).map_err(|errors| {
         let reason = errors.problems().first().map(|problem| problem.message.clone()).unwrap_or_default();
-        Failure::new(format!("{image:?} cannot be run")).because(reason).code(Code::NotRun)
-    })
+        Failure::new(format!("{image:?} cannot be run")).because(reason)
+    })?;
+    for declared in manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
+        if let Mode::Job(job) = &mut declared.spec.mode {
+            job.trigger = Trigger::Attach;
+        }
+    }
+    Ok(manifests.objects)
+}
+
+async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure> {
+    let request: v1::ApplyRequest = job.iter().collect();
+    let results = client.apply(request).await?.into_inner().into_results();
+    // A server of an earlier version stores a service without replicas instead.
+    let is_job = |result: &proto::ObjectResult| matches!(result, proto::ObjectResult::Service(result) if result.resolved.as_ref().is_some_and(|spec| spec.mode.is_some()));
+    if results.iter().any(is_job) { Ok(()) } else { Err(apply::unsupported("jobs, which `wharf run` needs")) }
+}
+
+async fn remove(client: &mut Client, created: Created) -> Result<(), Failure> {
+    match created {
+        Created::Nothing => {}
+        Created::Job(key) => {
+            client.delete(v1::DeleteRequest { services: vec![(&key).into()], ..Default::default() }).await?;
+        }
+        Created::Run(service, key) => {
+            let runs = query::service(client, &service).await?.service.runs;
+            if let Some(run) = runs.active().find(|run| run.cause == RunCause::Attached { key }) {
+                let request =
+                    v1::CancelRunRequest { service: Some((&service).into()), run: Some(run.number.0) };
+                client.cancel_run(request).await?;
+            }
+        }
+    }
+    Ok(())
 }

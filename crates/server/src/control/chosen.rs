@@ -4,7 +4,7 @@ use crate::grpc_errors::{invalid, not_found};
 use std::{cmp::Reverse, sync::Arc};
 
 use manager::View;
-use model::{Name, Observed, Phase, Replica, ReplicaId, ServiceKey, Slot};
+use model::{Name, Observed, Phase, Replica, ReplicaId, RunCause, ServiceKey, Slot, Trigger};
 use proto::v1::{self, replica_selector};
 use tonic::Status;
 
@@ -70,11 +70,19 @@ impl Chosen {
         is_meant && *service == self.service
     }
 
-    /// The selected replicas that exist, sorted by slot, and within a slot from newest to oldest.
+    /// The selected replicas that exist, sorted by slot, and within a slot from newest to oldest. Attempts of
+    /// `preDeploy` and `wharf run --from` are selected only by their id.
     pub(super) fn existing<'a>(&self, view: &'a View) -> Vec<&'a Arc<Replica>> {
+        let job = view.state.service(&self.service).and_then(|service| service.spec.mode.as_job());
+        let is_own = |replica: &Replica| match view.state.run_of(replica).map(|run| run.cause) {
+            None => replica.run.is_none(),
+            Some(RunCause::Change | RunCause::Request { .. } | RunCause::Schedule { .. }) => true,
+            Some(RunCause::Attached { .. }) => job.is_some_and(|job| job.trigger == Trigger::Attach),
+            Some(RunCause::PreDeploy) => false,
+        };
         let is_meant = |replica: &&Arc<Replica>| match self.only {
-            None => true,
-            Some(Only::Slot(slot)) => replica.slot == slot,
+            None => is_own(replica),
+            Some(Only::Slot(slot)) => replica.slot == slot && is_own(replica),
             Some(Only::Replica(id)) => replica.id == id,
         };
         let mut found: Vec<_> = view.state.replicas_of(&self.service).filter(is_meant).collect();

@@ -1,11 +1,11 @@
 //! Commands in containers: selects a replica, opens a relay to its node, and copies input and output.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use manager::View;
-use model::{NodeId, Phase, Replica, ReplicaId};
+use manager::{Request, RunRequest, View};
+use model::{NodeId, Phase, Replica, ReplicaId, RunNumber, ServiceKey};
 use proto::v1::{self, relay_frame::Frame};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -18,6 +18,17 @@ use crate::{
 
 const QUEUE: usize = 256;
 
+/// The time in which a node reports the end of a run whose client has disconnected.
+const ABANDONED_RUN_DELAY: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    /// The node has ended the stream.
+    ByNode,
+    /// The client has disconnected.
+    Abandoned,
+}
+
 impl Control {
     pub(super) async fn do_exec(
         &self,
@@ -28,15 +39,35 @@ impl Control {
         let no_start = || invalid("a command begins with start");
         let start = proto::exec::start(&first).ok_or_else(no_start)?;
         let chosen = Chosen::read(&start.namespace, &start.service, start.replica.as_ref())?;
+        if start.attach && (chosen.replica_id().is_none() || start.container.is_some()) {
+            return Err(invalid("an attached command names the id of its replica, and no container"));
+        }
         let view = self.leaders_view().await?;
         chosen.check(&view)?;
         let (replica, node) = self.select_replica(&chosen, &view)?;
+        let attached = view.state.replica(replica).and_then(|replica| replica.run).filter(|_| start.attach);
         let wanted = first.input.and_then(|first| v1::open::NodeExec::of(replica.0, first));
         let wanted = wanted.ok_or_else(no_start)?;
         let relay = self.relays.open(node, v1::open::Request::Exec(wanted)).await?;
         let (to_user, outbound) = mpsc::channel(QUEUE);
-        tokio::spawn(pump(relay, input, to_user));
+        let control = self.clone();
+        tokio::spawn(async move {
+            let is_abandoned = pump(relay, input, to_user).await == End::Abandoned;
+            if let Some(run) = attached.filter(|_| is_abandoned) {
+                control.cancel_abandoned(chosen.key().clone(), run).await;
+            }
+        });
         Ok(Box::pin(ReceiverStream::new(outbound)))
+    }
+
+    /// Cancels a run whose client is gone, unless its node ends it first. The node cannot see the end of the stream
+    /// behind input that the command does not read.
+    async fn cancel_abandoned(&self, service: ServiceKey, run: RunNumber) {
+        sleep(ABANDONED_RUN_DELAY).await;
+        let request = RunRequest::Cancel { run: Some(run) };
+        if let Err(status) = self.request(Request::Run { service, request }).await {
+            tracing::debug!(%status, "a run without a client was not cancelled");
+        }
     }
 
     /// The running replica on a connected node that comes first: ready replicas before others, then by slot.
@@ -68,7 +99,7 @@ async fn pump(
     mut relay: Relay,
     mut input: Streaming<v1::ExecInput>,
     to_user: mpsc::Sender<Result<v1::ExecOutput, Status>>,
-) {
+) -> End {
     let to_agent = relay.sender();
     let inward = async move {
         while let Ok(Some(message)) = input.message().await {
@@ -77,25 +108,28 @@ async fn pump(
             }
         }
         // The input has ended, or the agent accepts no more of it. The command may still send output.
-        std::future::pending::<()>().await;
+        std::future::pending().await
     };
     let outward = async {
         loop {
             let item = match relay.next().await {
                 Ok(Some(Frame::ExecOutput(output))) => Ok(output),
                 Ok(Some(_)) => continue,
-                Ok(None) => return,
+                Ok(None) => return End::ByNode,
                 Err(status) => Err(status),
             };
             let failed = item.is_err();
-            if to_user.send(item).await.is_err() || failed {
-                return;
+            if to_user.send(item).await.is_err() {
+                return End::Abandoned;
+            }
+            if failed {
+                return End::ByNode;
             }
         }
     };
     tokio::select! {
-        () = inward => {}
-        () = outward => {}
-        () = to_user.closed() => {}
+        end = inward => end,
+        end = outward => end,
+        () = to_user.closed() => End::Abandoned,
     }
 }
