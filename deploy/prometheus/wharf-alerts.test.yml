@@ -87,3 +87,36 @@ tests:
               summary: shop/broken restarts again and again
               description: "Container main of replica 1: `wharf logs broken -n shop --previous`."
       - { <<: *restarts, eval_time: 20m }
+
+  - name: a job fails, another server leads, and a later run succeeds
+    interval: 1m
+    input_series:
+      - { series: 'wharf_job_last_run_failed{instance="host-1",namespace="shop",service="dump"}', values: "0x5 1x4 stale" }
+      - { series: 'wharf_job_last_run_failed{instance="host-2",namespace="shop",service="dump"}', values: "_x12 1x8 0x20" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: WharfJobFailed, exp_alerts: [] }
+      - &failed
+        eval_time: 7m
+        alertname: WharfJobFailed
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: shop, service: dump }
+            exp_annotations:
+              summary: The last run of job shop/dump failed or has an unknown result
+              description: "`wharf describe dump -n shop` has the reason; a successful run ends this alert."
+      - { <<: *failed, eval_time: 11m }
+      - { eval_time: 30m, alertname: WharfJobFailed, exp_alerts: [] }
+
+  - name: a scheduled job that hangs, and one that succeeds every minute
+    interval: 1m
+    input_series:
+      - { series: 'wharf_job_success_due_timestamp_seconds{namespace="shop",service="hangs"}', values: "600x90" }
+      - { series: 'wharf_job_success_due_timestamp_seconds{namespace="shop",service="works"}', values: "120+60x90" }
+    alert_rule_test:
+      - { eval_time: 65m, alertname: WharfJobOverdue, exp_alerts: [] }
+      - eval_time: 75m
+        alertname: WharfJobOverdue
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: shop, service: hangs }
+            exp_annotations:
+              summary: Job shop/hangs has not succeeded for two scheduled times
+              description: "`wharf describe hangs -n shop` shows its runs and what it waits for."

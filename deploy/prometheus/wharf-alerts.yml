@@ -169,3 +169,22 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.service }} is slowed down by its processor limit"
           description: "Container {{ $labels.container }} of replica {{ $labels.slot }} is held back in {{ $value | humanizePercentage }} of the time."
+
+  - name: wharf-jobs
+    rules:
+      - alert: WharfJobFailed
+        expr: max without (instance, role) (wharf_job_last_run_failed) == 1
+        keep_firing_for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last run of job {{ $labels.namespace }}/{{ $labels.service }} failed or has an unknown result"
+          description: "`wharf describe {{ $labels.service }} -n {{ $labels.namespace }}` has the reason; a successful run ends this alert."
+
+      # This also finds runs that hang, find no node or are skipped. The hour is for runs that take longer than their interval.
+      - alert: WharfJobOverdue
+        expr: time() - max without (instance, role) (wharf_job_success_due_timestamp_seconds) > 3600
+        keep_firing_for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Job {{ $labels.namespace }}/{{ $labels.service }} has not succeeded for two scheduled times"
+          description: "`wharf describe {{ $labels.service }} -n {{ $labels.namespace }}` shows its runs and what it waits for."

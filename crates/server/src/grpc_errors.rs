@@ -1,6 +1,6 @@
 //! Converts errors to gRPC statuses, with a message for people and a reason for programs.
 
-use manager::RequestError;
+use manager::{RequestError, RunError};
 use proto::v1::Reason;
 use store::Rejected;
 use tonic::Status;
@@ -37,6 +37,7 @@ pub(crate) fn request_error(error: RequestError) -> Status {
         RequestError::Images(_) => Reason::ImageUnresolved,
         RequestError::Values(_) => Reason::Invalid,
         RequestError::Volume(_) => Reason::Conflict,
+        RequestError::Run(error) => run_error(error),
         RequestError::NoNodes | RequestError::NoReadyNodes { .. } | RequestError::NodeNotReported { .. } => {
             Reason::NodeSilent
         }
@@ -55,6 +56,14 @@ pub(crate) fn request_error(error: RequestError) -> Status {
     refuse(reason, error.to_string())
 }
 
+fn run_error(error: &RunError) -> Reason {
+    match error {
+        RunError::NotAJob(_) | RunError::NoRollouts(_) | RunError::NotActive(_) => Reason::Conflict,
+        RunError::Active { .. } | RunError::TooMany(_) => Reason::RunActive,
+        RunError::NoRun { .. } => Reason::NotFound,
+    }
+}
+
 fn rejection(rejected: &Rejected) -> Reason {
     match rejected {
         Rejected::NoService(_) | Rejected::NoNode(_) => Reason::NotFound,
@@ -63,6 +72,7 @@ fn rejection(rejected: &Rejected) -> Reason {
         Rejected::NoRevision { .. } => Reason::NoRevision,
         Rejected::PortTaken { .. } => Reason::PortTaken,
         Rejected::TooManyPushedImages | Rejected::TooManyNamespaces => Reason::Invalid,
+        Rejected::OtherMode { .. } => Reason::Invalid,
         Rejected::NoValueSet(_) | Rejected::NoNamespace(_) => Reason::NotFound,
         Rejected::NamespaceInUse { .. } => Reason::NamespaceInUse,
         Rejected::ValueSetInUse { .. } => Reason::ValuesInUse,
@@ -71,6 +81,7 @@ fn rejection(rejected: &Rejected) -> Reason {
             Reason::VolumeInUse
         }
         Rejected::Conflict { .. }
+        | Rejected::NotScalable { .. }
         | Rejected::Stale { .. }
         | Rejected::TokenChanged(_)
         | Rejected::TokenNameTaken(_)

@@ -13,6 +13,7 @@ use crate::grpc_errors::invalid;
 
 mod images;
 mod objects;
+mod replicas;
 mod volumes;
 
 /// The most services or images that one line of the audit log names.
@@ -116,6 +117,7 @@ of_one_service! {
     UndoRequest = "undo";
     RestartRequest = "restart";
     PauseRequest = "pause";
+    CancelRunRequest = "cancel run";
 }
 
 impl RequiresPermissions for v1::StatusRequest {
@@ -188,6 +190,8 @@ fn changed_node(asked: &v1::ChangeNodeRequest) -> Vec<String> {
         Change::Label(_) => "label",
         Change::Remove(_) => "remove",
         Change::Drain(_) => "drain",
+        Change::Reserve(reserve) if reserve.purpose.is_some() => "reserve",
+        Change::Reserve(_) => "unreserve",
     });
     let mut about = user_text(&asked.node);
     about.extend(change.map(str::to_owned));
@@ -318,6 +322,8 @@ audit_result! {
     UndoResponse { generation, revision };
     RestartResponse { generation, revision };
     PauseResponse { revision };
+    StartRunResponse { run };
+    CancelRunResponse { runs };
     RotateDataKeyResponse { key };
     RevokeAccessTokenResponse { name };
 }

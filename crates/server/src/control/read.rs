@@ -215,7 +215,16 @@ fn service_status(view: &View, service: &Arc<model::Service>, now: Timestamp) ->
         up_to_date: counts.up_to_date,
         namespace_allow_from: allow_from_to_wire(view.state.namespace_rules(service)),
         unprotected_nodes: unprotected_nodes(view, service),
+        wanted: Some(counts.wanted),
+        attempt_nodes: attempt_nodes(view, service).collect(),
     }
+}
+
+/// Iterates over the ids and names of the nodes that ran the kept attempts of a job or service.
+fn attempt_nodes(view: &View, service: &model::Service) -> impl Iterator<Item = (u64, String)> {
+    let attempts = service.runs.iter().flat_map(|run| &run.attempts);
+    let ids: BTreeSet<NodeId> = attempts.filter_map(|attempt| attempt.node).collect();
+    ids.into_iter().filter_map(|id| Some((id.0, view.state.node(id)?.info.name.to_string())))
 }
 
 /// Returns the names of the nodes that do not enforce the rules about callers of a service.

@@ -9,6 +9,7 @@ use model::{MilliCpu, Node, NodeReadiness, Scheduling, Service, ServiceKey, Wait
 pub(super) fn describe(page: &mut Page, view: &View) {
     describe_nodes(page, view);
     describe_services(page, view);
+    super::jobs::describe(page, view);
 }
 
 fn describe_nodes(page: &mut Page, view: &View) {
@@ -65,6 +66,7 @@ fn describe_services(page: &mut Page, view: &View) {
     let services: Vec<(Labels, &Service)> = view
         .state
         .services()
+        .filter(|service| !service.spec.is_job())
         .map(|service| {
             let ServiceKey { namespace, name } = &service.key;
             (vec![("namespace", namespace.to_string()), ("service", name.to_string())], &**service)
@@ -79,7 +81,7 @@ fn describe_services(page: &mut Page, view: &View) {
             labels.zip(numbers.into_iter().map(f64::from)),
         );
     };
-    let wanted = services.iter().map(|(_, service)| service.wanted()).collect();
+    let wanted = counts.iter().map(|counts| counts.wanted).collect();
     replicas("wanted", "Desired replicas", wanted);
     let ready = counts.iter().map(|counts| counts.ready).collect();
     replicas("ready", "Replicas that are ready for requests", ready);
@@ -125,5 +127,7 @@ fn reason(waiting: &WaitingOn) -> &'static str {
         WaitingOn::Node { .. } | WaitingOn::NodeReturn { .. } | WaitingOn::Lease { .. } => "node",
         WaitingOn::Dependency { .. } => "dependency",
         WaitingOn::Decision { .. } => "decision",
+        WaitingOn::Run { .. } => "run",
+        WaitingOn::SkippedNode { .. } => "skipped_node",
     }
 }

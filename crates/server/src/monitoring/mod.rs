@@ -6,6 +6,7 @@
 
 mod cluster;
 pub(crate) mod http;
+mod jobs;
 mod requests;
 
 use std::{path::PathBuf, sync::Arc, time::Duration, time::SystemTime};

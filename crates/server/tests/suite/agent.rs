@@ -77,10 +77,20 @@ impl Agent {
 
     /// Like [`Agent::start`], for an agent that already has replicas.
     pub(crate) async fn start_with(server: &Server, node: u64, observed: Vec<Observed>) -> Agent {
-        let images = vec![NodeImage::named("hello:latest", digest(1))];
+        Agent::open(server, hello(node, observed, Vec::new())).await
+    }
+
+    /// Like [`Agent::start`], for an agent that can run attempts.
+    pub(crate) async fn start_for_runs(server: &Server, node: u64) -> Agent {
+        Agent::open(server, Hello { level: model::FeatureLevel::RUNS, ..hello(node, Vec::new(), Vec::new()) })
+            .await
+    }
+
+    async fn open(server: &Server, hello: Hello) -> Agent {
+        let (node, images) = (hello.node.id, vec![NodeImage::named("hello:latest", digest(1))]);
         let mut client = server.agents().await;
         let (outbound, messages) = mpsc::channel(QUEUE);
-        let first = AgentMessage::Hello(hello(node, observed, images.clone()));
+        let first = AgentMessage::Hello(Hello { images: images.clone(), ..hello });
         outbound.send((&first).into()).await.unwrap();
         let inbound = client.session(ReceiverStream::new(messages)).await.unwrap().into_inner();
         let (to_opens, opens) = mpsc::unbounded_channel();
@@ -90,7 +100,6 @@ impl Agent {
         let heartbeats = tokio::spawn(send_heartbeats(outbound.clone()));
         let tasks = vec![receiver, heartbeats];
         let assigned = BTreeMap::new();
-        let node = NodeId(node);
         let mut agent = Agent { node, outbound, opens, dispatches, ended, client, assigned, images, tasks };
         agent.next_dispatch().await;
         agent

@@ -17,12 +17,12 @@ async fn logs(control: &mut Control, request: v1::LogsRequest) -> Streaming<v1::
     control.logs(request).await.unwrap().into_inner()
 }
 
-async fn line(lines: &mut Streaming<v1::LogLine>) -> String {
+pub(crate) async fn line(lines: &mut Streaming<v1::LogLine>) -> String {
     let line = in_time("a line", lines.message()).await.unwrap().expect("the stream goes on");
     String::from_utf8(line.text.to_vec()).unwrap()
 }
 
-async fn end(lines: &mut Streaming<v1::LogLine>) -> Result<(), Status> {
+pub(crate) async fn end(lines: &mut Streaming<v1::LogLine>) -> Result<(), Status> {
     let end = in_time("the end", lines.message()).await?;
     assert_eq!(end, None, "the stream goes on");
     Ok(())

@@ -21,6 +21,7 @@ mod exec;
 mod images;
 mod logs;
 mod peers;
+mod runs;
 mod sessions;
 
 mod disk;

@@ -6,8 +6,11 @@
 //!
 //! With `follow`, the stream includes all selected replicas that start later, from their first line on. It ends if the
 //! services are deleted, or if this server loses the leadership; the client then retries with the next leader.
+//!
+//! A request for a [`run`], or for one job, selects the attempts of a run instead.
 
 mod reader;
+mod run;
 mod selection;
 mod sources;
 
@@ -22,6 +25,7 @@ use tonic::Status;
 
 use self::{
     reader::Reader,
+    run::RunLogs,
     selection::Selection,
     sources::{Source, source},
 };
@@ -41,9 +45,13 @@ impl Control {
         let view = self.leaders_view().await?;
         let (to_user, outbound) = mpsc::channel(QUEUE);
         let (relays, names_services) = (self.relays.clone(), selection.can_be_several());
+        let run = RunLogs::select(&request, &view)?;
         let (follow, previous) = (request.follow, request.previous);
         let reader = Reader { relays, views, request, names_services, to_user };
-        if follow && !previous {
+        if let Some(run) = run {
+            selection.check_container(&view, &selection.chosen(&view))?;
+            tokio::spawn(run.read(reader, view));
+        } else if follow && !previous {
             selection.check(&view)?;
             tokio::spawn(follow_all(reader, selection, view));
         } else {

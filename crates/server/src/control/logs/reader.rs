@@ -28,19 +28,34 @@ impl Reader {
         self.request.follow && !self.request.previous
     }
 
-    /// Reads to the end of the log. When following, waits for an agent that disconnected, and resumes at the last line.
-    pub(super) async fn read(mut self, source: Source) -> Result<(), Status> {
-        let (replica, node) = (source.replica, source.node);
-        self.request = v1::LogsRequest {
+    /// Returns a reader whose request is that for the node of one replica.
+    pub(super) fn narrowed_to(self, source: &Source) -> Reader {
+        let request = v1::LogsRequest {
             namespace: source.service.namespace.to_string(),
             service: source.service.name.to_string(),
             replica: None,
             previous: source.previous,
             revision: None,
+            run: None,
             others: Vec::new(),
             labels: Default::default(),
             ..self.request
         };
+        Reader { request, ..self }
+    }
+
+    /// Makes the next request begin shortly before the last line that was read.
+    pub(super) fn resume_at(&mut self, position: &LogPosition) {
+        if let Some(since) = position.resume_unix_ms() {
+            self.request.tail = None;
+            self.request.since_unix_ms = self.request.since_unix_ms.max(Some(since));
+        }
+    }
+
+    /// Reads to the end of the log. When following, waits for an agent that disconnected, and resumes at the last line.
+    pub(super) async fn read(mut self, source: Source) -> Result<(), Status> {
+        let (replica, node) = (source.replica, source.node);
+        self = self.narrowed_to(&source);
         let mut position = LogPosition::default();
         loop {
             let session = self.relays.session_of(node);
@@ -54,10 +69,7 @@ impl Reader {
             if !self.agent_is_back(replica, node, session).await {
                 return Ok(());
             }
-            if let Some(since) = position.resume_unix_ms() {
-                self.request.tail = None;
-                self.request.since_unix_ms = Some(since);
-            }
+            self.resume_at(&position);
         }
     }
 
@@ -70,7 +82,8 @@ impl Reader {
         back.await.is_ok() && has_another()
     }
 
-    async fn read_on(&self, source: &Source, position: &mut LogPosition) -> Result<(), Status> {
+    /// Sends the lines after `position`. Cancel safe: `position` contains exactly the lines that were sent.
+    pub(super) async fn read_on(&self, source: &Source, position: &mut LogPosition) -> Result<(), Status> {
         let wanted = v1::open::NodeLogs { replica: source.replica.0, request: Some(self.request.clone()) };
         let mut relay = self.relays.open(source.node, v1::open::Request::Logs(wanted)).await?;
         let mut again = position.clone();
@@ -79,10 +92,9 @@ impl Reader {
             if again.skips(&line) {
                 continue;
             }
+            let Ok(permit) = self.to_user.reserve().await else { return Ok(()) };
             position.note(&line);
-            if self.send_line(source, line).await.is_err() {
-                return Ok(());
-            }
+            permit.send(Ok(self.named(source, line)));
         }
         Ok(())
     }
@@ -100,13 +112,11 @@ impl Reader {
             ..v1::LogLine::default()
         };
         // Fails if the client has disconnected.
-        let _ = self.send_line(source, line).await;
+        let _ = self.to_user.send(Ok(self.named(source, line))).await;
     }
 
-    async fn send_line(&self, source: &Source, line: v1::LogLine) -> Result<(), Disconnected> {
+    fn named(&self, source: &Source, line: v1::LogLine) -> v1::LogLine {
         let service = self.names_services.then(|| v1::ServiceKey::from(&source.service));
-        self.to_user.send(Ok(v1::LogLine { service, ..line })).await.map_err(|_| Disconnected)
+        v1::LogLine { service, ..line }
     }
 }
-
-struct Disconnected;

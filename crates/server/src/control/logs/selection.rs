@@ -95,7 +95,7 @@ impl Selection {
         self.check_container(view, &chosen)
     }
 
-    fn check_container(&self, view: &View, chosen: &[Chosen]) -> Result<(), Status> {
+    pub(super) fn check_container(&self, view: &View, chosen: &[Chosen]) -> Result<(), Status> {
         let Some(wanted) = &self.container else { return Ok(()) };
         let mut known = Vec::new();
         for key in chosen.iter().map(Chosen::key) {

@@ -148,8 +148,11 @@ fn all(chosen: &[Chosen], selection: &Selection, view: &View, kept: &[Kept]) -> 
 /// The previous run of each slot: of the current replica if one of its containers was restarted, else the replica that
 /// ended last.
 fn previous_runs(chosen: &Chosen, view: &View, kept: &[Kept]) -> Vec<Source> {
-    let is_meant =
-        |kept: &&Kept| kept.slot > 0 && chosen.includes(&kept.source.service, kept.slot, kept.source.replica);
+    let is_meant = |kept: &&Kept| {
+        kept.slot > 0
+            && chosen.includes(&kept.source.service, kept.slot, kept.source.replica)
+            && !is_beside_service(&kept.source, view)
+    };
     let among = chosen.existing(view);
     let slots: BTreeSet<u32> = among
         .iter()
@@ -174,6 +177,12 @@ fn previous_runs(chosen: &Chosen, view: &View, kept: &[Kept]) -> Vec<Source> {
         others.min_by_key(|kept| kept.ended_ms_ago).map(|kept| kept.source.clone())
     };
     slots.into_iter().filter_map(before).collect()
+}
+
+/// Returns whether the log is that of a `preDeploy` command or of `wharf run --from`, whose slot is not one of the service.
+fn is_beside_service(source: &Source, view: &View) -> bool {
+    let service = view.state.service(&source.service).filter(|service| !service.spec.is_job());
+    service.is_some_and(|service| service.runs.iter().any(|run| run.attempt(source.replica).is_some()))
 }
 
 /// Asks all nodes at once which logs they have of these services.

@@ -1,0 +1,187 @@
+//! The logs of the attempts of one run, including attempts whose replicas are removed.
+//!
+//! An attempt is followed while it runs, and read once more from the last line after it has ended. So no line is lost,
+//! and the stream does not wait until a node notices the end. Start at [`RunLogs::read`].
+
+use std::{collections::BTreeSet, time::Duration};
+
+use manager::View;
+use model::{Attempt, NodeId, ReplicaId, Run, RunCause, RunNumber, ServiceKey};
+use proto::{position::LogPosition, v1};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
+use tonic::Status;
+
+use super::{of_task, reader::Reader, sources::Source};
+use crate::{
+    control::{chosen::Chosen, read::leadership_lost},
+    event_loop::Stopped,
+    grpc_errors::{invalid, not_found, stopped},
+};
+
+/// Attempts that end sooner are only read after their end, which costs their node much less than following.
+const FOLLOW_AFTER: Duration = Duration::from_millis(100);
+/// The longest pause before a node that did not answer is asked again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of logs that are read at the same time without `follow`.
+const CONCURRENT_READS: usize = 16;
+
+/// The run that a request selects.
+#[derive(Clone, Debug)]
+pub(super) struct RunLogs {
+    chosen: Chosen,
+    number: RunNumber,
+    follow: bool,
+}
+
+impl RunLogs {
+    /// Returns the run that the request names, or the last run if it names only a job. `None` for other requests.
+    pub(super) fn select(request: &v1::LogsRequest, view: &View) -> Result<Option<RunLogs>, Status> {
+        let is_plain = !request.service.is_empty()
+            && request.others.is_empty()
+            && request.revision.is_none()
+            && !request.previous;
+        if !is_plain {
+            let refusal =
+                "a run needs the name of exactly one job or service, without a revision or `previous`";
+            return request.run.map_or(Ok(None), |_| Err(invalid(refusal)));
+        }
+        let chosen = Chosen::read(&request.namespace, &request.service, request.replica.as_ref())?;
+        let key = chosen.key();
+        // The caller reports a service that does not exist.
+        let Some(service) = view.state.service(key) else { return Ok(None) };
+        let run = match request.run.map(RunNumber) {
+            Some(number) => service.runs.get(number).ok_or_else(|| {
+                not_found(format!(
+                    "{key} has no run {number}; `wharf get runs {key}` lists those that are kept"
+                ))
+            })?,
+            None if !service.spec.is_job() || chosen.replica_id().is_some() => return Ok(None),
+            None => service.runs.iter().next_back().ok_or_else(|| {
+                not_found(format!("job {key} has not run yet; `wharf job run {key}` starts a run"))
+            })?,
+        };
+        Ok(Some(RunLogs { number: run.number, follow: request.follow, chosen }))
+    }
+
+    /// Sends the lines of all attempts. With `follow`, returns after the end of the run.
+    pub(super) async fn read(self, reader: Reader, mut view: View) {
+        let (mut views, to_user) = (reader.views.clone(), reader.to_user.clone());
+        let (mut reading, mut known, mut failed) = (JoinSet::new(), BTreeSet::new(), None);
+        let failed = loop {
+            let room = self.concurrency(&view).saturating_sub(reading.len());
+            let new = self.readable(&view).filter(|(attempt, _)| !known.contains(&attempt.replica));
+            for (attempt, node) in new.take(room).collect::<Vec<_>>() {
+                known.insert(attempt.replica);
+                reading.spawn(self.clone().read_or_explain(reader.clone(), attempt.clone(), node));
+            }
+            let may_grow = self.follow && self.run(&view).is_some_and(|run| run.end.is_none());
+            if reading.is_empty() && !may_grow {
+                break failed;
+            }
+            tokio::select! {
+                Some(ended) = reading.join_next() => failed = failed.or(of_task(ended).err()),
+                changed = views.changed(), if may_grow => match changed {
+                    Ok(()) => view = views.borrow_and_update().clone(),
+                    Err(_) => break Some(stopped(Stopped)),
+                },
+                () = to_user.closed() => return,
+            }
+            if !view.is_leader || self.follow && failed.is_some() {
+                break failed.or(Some(leadership_lost()));
+            }
+        };
+        if let Some(status) = failed {
+            // Fails if the client has disconnected.
+            let _ = to_user.send(Err(status)).await;
+        }
+    }
+
+    fn key(&self) -> &ServiceKey {
+        self.chosen.key()
+    }
+
+    fn run<'a>(&self, view: &'a View) -> Option<&'a Run> {
+        view.state.service(self.key())?.runs.get(self.number)
+    }
+
+    /// A followed run is read as wide as it runs, so the lines of consecutive attempts keep their order.
+    fn concurrency(&self, view: &View) -> usize {
+        let job = view.state.service(self.key()).and_then(|service| service.spec.mode.as_job());
+        let is_attached = self.run(view).is_some_and(|run| matches!(run.cause, RunCause::Attached { .. }));
+        match self.follow {
+            true => job.filter(|_| !is_attached).map_or(1, |job| job.parallelism.max(1) as usize),
+            false => CONCURRENT_READS,
+        }
+    }
+
+    /// Iterates over the selected attempts that may have a log, with their nodes, oldest first.
+    fn readable<'a>(&'a self, view: &'a View) -> impl Iterator<Item = (&'a Attempt, NodeId)> {
+        let attempts = self.run(view).into_iter().flat_map(|run| &run.attempts);
+        attempts
+            .filter(|attempt| attempt.started_at.is_some() || attempt.end.is_some())
+            .filter(|attempt| self.chosen.includes(self.key(), attempt.slot.get(), attempt.replica))
+            .filter_map(|attempt| Some((attempt, attempt.node?)))
+    }
+
+    fn has_ended(&self, view: &View, replica: ReplicaId) -> bool {
+        view.observed.replica(replica).is_some_and(|seen| seen.has_ended())
+            || self.run(view).and_then(|run| run.attempt(replica)).is_none_or(|attempt| attempt.end.is_some())
+    }
+
+    /// When following, the error of one log becomes a line, so that the others continue.
+    async fn read_or_explain(self, reader: Reader, attempt: Attempt, node: NodeId) -> Result<(), Status> {
+        let source = Source { service: self.key().clone(), replica: attempt.replica, node, previous: false };
+        match self.read_attempt(reader.clone().narrowed_to(&source), &source).await {
+            Ok(()) => Ok(()),
+            Err(_) if self.follow && !reader.views.borrow().is_leader => Err(leadership_lost()),
+            // An attempt that failed before its start may have no log.
+            Err(_) if attempt.started_at.is_none() => Ok(()),
+            Err(status) if self.follow => {
+                reader.send_error(&source, attempt.slot.get(), &status).await;
+                Ok(())
+            }
+            Err(status) => Err(status),
+        }
+    }
+
+    async fn read_attempt(&self, mut reader: Reader, source: &Source) -> Result<(), Status> {
+        let (mut views, mut position) = (reader.views.clone(), LogPosition::default());
+        let has_ended = |view: &View| self.has_ended(view, source.replica);
+        loop {
+            let is_live = self.follow && timeout(FOLLOW_AFTER, until(&mut views, has_ended)).await.is_err();
+            reader.request.follow = is_live;
+            let session = reader.relays.session_of(source.node);
+            let read = tokio::select! {
+                read = reader.read_on(source, &mut position) => read,
+                () = until(&mut views, has_ended), if is_live => Ok(()),
+            };
+            match read {
+                Ok(()) if is_live => until(&mut views, has_ended).await,
+                Ok(()) => return Ok(()),
+                Err(status) => {
+                    let is_silent = proto::reason::reason(&status) == Some(v1::Reason::NodeSilent);
+                    let is_over = views.has_changed().is_err() || {
+                        let view = views.borrow();
+                        !view.is_leader || has_ended(&view) && is_lost(&view, source.node)
+                    };
+                    if !self.follow || !is_silent || is_over {
+                        return Err(status);
+                    }
+                    let is_back = |_: &View| reader.relays.session_of(source.node) != session;
+                    // The node is asked again in any case.
+                    let _ = timeout(RETRY_INTERVAL, until(&mut views, is_back)).await;
+                }
+            }
+            reader.resume_at(&position);
+        }
+    }
+}
+
+fn is_lost(view: &View, node: NodeId) -> bool {
+    view.state.node(node).is_none_or(|node| node.down_since.is_some())
+}
+
+/// Waits until a condition holds, or the server stops.
+async fn until(views: &mut watch::Receiver<View>, holds: impl FnMut(&View) -> bool) {
+    let _ = views.wait_for(holds).await;
+}
