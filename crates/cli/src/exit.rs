@@ -35,7 +35,7 @@ impl Code {
     /// Printed at the end of `wharf --help`.
     pub const TABLE: &'static str = "\
 Exit codes of commands that change services or wait:
-  0  success                       4  rollout failed and paused
+  0  success                       4  rollout paused or run failed
   1  usage, refusal or connection  5  timeout
   2  invalid manifest              6  no node can run a replica
   3  rolled back                   7  superseded by another change

@@ -23,6 +23,7 @@ mod exit;
 #[cfg(test)]
 mod golden_tests;
 mod host;
+mod log_stream;
 mod lookup;
 mod manifests;
 mod output;
@@ -45,6 +46,7 @@ use crate::{
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
+    std::sync::LazyLock::force(&output::clock::STARTED);
     // The program of the demo image is not a user command, so the grammar does not have it.
     if std::env::args_os().nth(1).is_some_and(|verb| verb == "hello") {
         return demo::hello::run();

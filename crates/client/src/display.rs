@@ -157,6 +157,12 @@ pub fn slot_name(replica: &Replica) -> String {
     format!("{}.{}", replica.service, replica.slot)
 }
 
+/// The name of a replica in tables. That of an attempt includes its run: `backup.1(run-7)`.
+pub fn replica_label(replica: &Replica) -> String {
+    let run = replica.run.map(|run| format!("(run-{run})"));
+    slot_name(replica) + &run.unwrap_or_default()
+}
+
 /// The time between two steps; `None` if one of them has not happened yet.
 pub fn elapsed(from: Option<Timestamp>, to: Option<Timestamp>) -> Option<String> {
     Some(roughly(to?.since(from?)))

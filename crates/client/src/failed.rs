@@ -17,7 +17,8 @@ pub struct Failed<'a> {
 
 impl<'a> Failed<'a> {
     pub fn of(found: &'a ServiceView) -> Option<Failed<'a>> {
-        let service = &found.service;
+        // The results of a job are those of its runs.
+        let service = Some(&found.service).filter(|service| !service.spec.is_job())?;
         let (declared, instead) = match (found.rolled_back, &service.rollout.phase) {
             (Some(declared), _) => (declared, Some(service.revision)),
             (None, RolloutPhase::Paused { .. }) => {

@@ -22,6 +22,7 @@ pub mod watch;
 pub mod display;
 pub mod failed;
 pub mod policy;
+pub mod runs;
 pub mod text;
 pub mod views;
 

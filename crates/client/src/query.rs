@@ -2,7 +2,7 @@
 //!
 //! The errors suggest the object that was probably meant. Start at [`status`].
 
-use model::{Name, ServiceKey};
+use model::{Mode, Name, ServiceKey};
 use proto::v1::{self, Reason, status_request::Services};
 
 use crate::{
@@ -109,6 +109,16 @@ pub async fn unknown_service(client: &mut Client, key: &ServiceKey) -> Error {
     no_such_service(key, &known)
 }
 
+/// The error for a job that does not exist.
+pub async fn unknown_job(client: &mut Client, key: &ServiceKey) -> Error {
+    let answer = status(client, StatusQuery::namespace(&key.namespace)).await;
+    let all = answer.iter().flat_map(|answer| &answer.services);
+    let jobs = all.filter(|found| found.service.spec.is_job()).map(|found| found.service.key.name.as_str());
+    Error::new(format!("there is no job {} in namespace {}", key.name, key.namespace))
+        .help("list all jobs with `wharf get jobs -A`")
+        .suggest(key.name.as_str(), jobs)
+}
+
 fn no_such_service(key: &ServiceKey, known: &[ServiceKey]) -> Error {
     let failure = Error::new(format!("there is no service {} in namespace {}", key.name, key.namespace));
     if let Some(elsewhere) = known.iter().find(|other| other.name == key.name) {
@@ -161,13 +171,18 @@ pub async fn require_service<'a>(
 
 /// Returns the replicas in a slot, which are two while one replaces the other. An empty slot is an error.
 pub fn require_slot(found: &ServiceView, slot: u32) -> Result<Vec<&ReplicaView>, Error> {
-    let in_slot: Vec<_> = found.replicas.iter().filter(|found| found.replica.slot.get() == slot).collect();
+    let in_slot: Vec<_> = found.in_slots().iter().filter(|found| found.replica.slot.get() == slot).collect();
     if !in_slot.is_empty() {
         return Ok(in_slot);
     }
-    let (name, replicas) = (&found.service.key.name, count(found.service.spec.replicas, "replica"));
-    let help = format!("it is scaled to {replicas}; list them with `wharf get replicas {name}`");
-    Err(Error::new(format!("service {name} has no replica in slot {slot}")).help(help))
+    let (name, mode) = (&found.service.key.name, &found.service.spec.mode);
+    let replicas = count(found.wanted, "replica");
+    let help = match mode {
+        Mode::Replicated => format!("it is scaled to {replicas}; list them with `wharf get replicas {name}`"),
+        Mode::Global => format!("list its replicas with `wharf get replicas {name}`"),
+        Mode::Job(_) => format!("only active runs have replicas; list all runs with `wharf get runs {name}`"),
+    };
+    Err(Error::new(format!("{} {name} has no replica in slot {slot}", mode.noun())).help(help))
 }
 
 pub fn require_node<'a>(answer: &'a ClusterStatus, name: &str) -> Result<&'a NodeView, Error> {

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    AllowRule, Bytes, Event, EventKind, MilliCpu, Node, NodeId, NodeReadiness, Observed, Replica, Revision,
-    RevisionNumber, Service, ServiceKey, Timestamp, Usage,
+    AllowRule, Bytes, Event, EventKind, MilliCpu, Mode, Node, NodeId, NodeReadiness, Observed, Replica,
+    Revision, RevisionNumber, Service, ServiceKey, Timestamp, Usage,
 };
 use proto::{DecodeError, allow_from_from_wire, v1};
 
@@ -38,9 +38,15 @@ pub struct ServiceView {
     pub rolled_back: Option<RevisionNumber>,
     /// Oldest first.
     pub revisions: Vec<Revision>,
-    /// Ordered by slot.
+    /// Ordered by slot, without attempts of runs.
     pub replicas: Vec<ReplicaView>,
+    /// The replicas that are attempts of runs, until their nodes have removed them.
+    pub attempts: Vec<ReplicaView>,
+    /// The names of the nodes in [`Service::runs`]. Removed nodes are missing.
+    pub attempt_nodes: BTreeMap<NodeId, String>,
     pub waiting_on: Vec<Waiting>,
+    /// The number of slots that the service should have. For a global service it depends on the nodes.
+    pub wanted: u32,
     pub ready: u32,
     pub available: u32,
     pub up_to_date: u32,
@@ -128,6 +134,16 @@ impl ServiceView {
         self.revisions.iter().find(|revision| revision.number == number)
     }
 
+    /// Returns the replicas that names such as `web.1` mean: those of a service, or the attempts of a job.
+    pub fn in_slots(&self) -> &[ReplicaView] {
+        if self.service.spec.is_job() { &self.attempts } else { &self.replicas }
+    }
+
+    /// Iterates over the replicas and the attempts.
+    pub fn all_replicas(&self) -> impl Iterator<Item = &ReplicaView> {
+        self.replicas.iter().chain(&self.attempts)
+    }
+
     fn read(found: v1::ServiceStatus, names: &NodeNames) -> Result<ServiceView, DecodeError> {
         let waiting = |waiting: v1::WaitingOnStatus| {
             let on = model::WaitingOn::try_from(waiting.waiting_on.unwrap_or_default())?;
@@ -144,11 +160,17 @@ impl ServiceView {
             }
             service.spec = service.spec.with_template((*runs.template).clone());
         }
+        let all: Vec<_> = found.replicas.into_iter().map(ReplicaView::read).collect::<Result<_, _>>()?;
+        let (attempts, replicas) = all.into_iter().partition(|found| found.replica.run.is_some());
+        let wanted = found.wanted.filter(|_| service.spec.mode == Mode::Global);
         Ok(ServiceView {
+            wanted: wanted.unwrap_or(service.spec.replicas),
             service,
             rolled_back,
             revisions,
-            replicas: found.replicas.into_iter().map(ReplicaView::read).collect::<Result<_, _>>()?,
+            replicas,
+            attempts,
+            attempt_nodes: found.attempt_nodes.into_iter().map(|(id, name)| (NodeId(id), name)).collect(),
             waiting_on: found.waiting_on.into_iter().map(waiting).collect::<Result<_, DecodeError>>()?,
             ready: found.ready,
             available: found.available,
@@ -156,6 +178,13 @@ impl ServiceView {
             namespace_allow_from: allow_from_from_wire(found.namespace_allow_from)?,
             unprotected_nodes: found.unprotected_nodes,
         })
+    }
+}
+
+impl Waiting {
+    /// Whether it names a node that a global service leaves out. Nothing waits for such a node.
+    pub fn is_skipped_node(&self) -> bool {
+        matches!(self.on, model::WaitingOn::SkippedNode { .. })
     }
 }
 

@@ -155,7 +155,7 @@ fn services_and_replicas(typed: &OsStr) -> Vec<String> {
             let name =
                 if is_qualified { format!("{}/{}", key.namespace, key.name) } else { key.name.to_string() };
             let mut slots: Vec<String> =
-                found.replicas.iter().map(|found| format!("{name}.{}", found.replica.slot)).collect();
+                found.in_slots().iter().map(|found| format!("{name}.{}", found.replica.slot)).collect();
             slots.dedup();
             if has_slot { slots } else { vec![name] }
         };
@@ -190,7 +190,13 @@ fn names_of_kind(kind: Kind, typed: &OsStr) -> Vec<String> {
         Kind::Nodes => return status(|_| StatusQuery::nodes(), node_names),
         Kind::Namespaces => return all_namespaces(),
         Kind::Volumes => return all_volumes(),
-        Kind::All | Kind::Services | Kind::Replicas | Kind::Revisions | Kind::Events => {
+        Kind::All
+        | Kind::Services
+        | Kind::Jobs
+        | Kind::Runs
+        | Kind::Replicas
+        | Kind::Revisions
+        | Kind::Events => {
             return services_and_replicas(typed);
         }
     };

@@ -110,6 +110,12 @@ fn advice(error: &Error, typed: &[String]) -> Option<String> {
                     .or_else(|| equivalent(typed, Some(option)).map(use_instead)),
             }
         }
+        // In Nomad, `job run` takes a file.
+        ErrorKind::ValueValidation if typed.iter().take(2).eq(["job", "run"]) => {
+            let value = text(error, ContextKind::InvalidValue)?;
+            let is_file = value.rsplit_once('.')?.1.starts_with(char::is_alphabetic);
+            equivalent(typed, None).filter(|_| is_file).map(use_instead)
+        }
         // An option that has no value here, such as --dry-run=client.
         ErrorKind::TooManyValues => {
             let option = text(error, ContextKind::InvalidArg).filter(|option| option.starts_with("--"))?;

@@ -32,10 +32,11 @@ impl Stale {
 
 #[derive(Clone, Debug, ClapArgs)]
 #[command(after_help = "Examples:
-  wharf get all                    list the services and replicas of the namespace
+  wharf get all                    list the services, jobs and replicas of the namespace
   wharf get services -A            list the services of all namespaces
   wharf get replicas web -o wide   list the replicas of a service with their last exits
   wharf get services web -o yaml   print the manifest and the status of a service
+  wharf get runs backup            list the last runs of a job
   wharf get replicas --watch       print the replicas again after each change
 
 The names of kubectl, such as pods and deployments, are accepted as well.")]
@@ -57,7 +58,7 @@ pub struct Ps {
 /// The objects of one kind to list, and how.
 #[derive(Clone, Debug, ClapArgs)]
 pub struct SelectedObjects {
-    /// Names of the objects; of services for their replicas and revisions. With replicas also SERVICE.SLOT, such as
+    /// Names of the objects; of services or jobs for their replicas, runs and revisions. With replicas also SERVICE.SLOT, such as
     /// web.3: a slot is the numbered position of a replica in its service
     #[arg(value_name = "NAME", add = completion::objects())]
     pub names: Vec<String>,
@@ -126,7 +127,7 @@ pub struct Top {
   wharf describe config/nginx, wharf describe secret/db, wharf describe namespace/shop
   wharf describe db --from web --port 5432   tell whether web may connect, and which rule decides")]
 pub struct Describe {
-    /// SERVICE, such as web or shop/web; SERVICE.SLOT, such as web.3 for its third replica; node/NAME, config/NAME,
+    /// SERVICE or JOB, such as web or shop/web; SERVICE.SLOT, such as web.3 for its third replica; node/NAME, config/NAME,
     /// secret/NAME or namespace/NAME
     #[arg(value_name = "TARGET", required = true, value_parser = DescribeTarget::check, add = completion::objects())]
     targets: Vec<String>,

@@ -18,8 +18,12 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
     All,
-    #[value(aliases = ["service", "svc", "deployments", "deployment", "deploy", "statefulsets", "statefulset", "sts"])]
+    #[value(aliases = ["service", "svc", "deployments", "deployment", "deploy", "statefulsets", "statefulset", "sts", "daemonsets", "daemonset", "ds"])]
     Services,
+    #[value(aliases = ["job", "cronjobs", "cronjob", "cj"])]
+    Jobs,
+    #[value(aliases = ["run"])]
+    Runs,
     #[value(aliases = ["replica", "pods", "pod", "po"])]
     Replicas,
     #[value(aliases = ["node", "no"])]
@@ -42,12 +46,12 @@ impl Kind {
     /// The start of the names of these objects, such as `node/` in `node/host-1`. `None` for kinds without names.
     fn prefix(self) -> Option<&'static str> {
         match self {
-            Kind::Services | Kind::Replicas => Some("service/"),
+            Kind::Services | Kind::Jobs | Kind::Replicas => Some("service/"),
             Kind::Nodes => Some("node/"),
             Kind::Configs => Some("config/"),
             Kind::Secrets => Some("secret/"),
             Kind::Namespaces => Some("namespace/"),
-            Kind::All | Kind::Revisions | Kind::Volumes | Kind::Events => None,
+            Kind::All | Kind::Runs | Kind::Revisions | Kind::Volumes | Kind::Events => None,
         }
     }
 }
@@ -173,6 +177,7 @@ mod tests {
         };
         check(&["service", "web"], &["service/web"]);
         check(&["deploy", "web", "shop/api"], &["service/web", "service/shop/api"]);
+        check(&["cronjob", "dump"], &["service/dump"]);
         check(&["pod", "web.1"], &["service/web.1"]);
         check(&["node", "node/vm"], &["node/vm"]);
         check(&["cm", "site"], &["config/site"]);

@@ -14,8 +14,10 @@ mod edit;
 pub mod foreign;
 mod image;
 mod inspect;
+mod job;
 mod kind;
 mod node;
+mod rebalance;
 mod recovery;
 mod registry;
 pub mod target;
@@ -50,8 +52,10 @@ pub use self::{
         CallerArg, Describe, DescribeTarget, Doctor, Events, Explain, Get, Ps, SelectedObjects, Stale,
         Support, Top, TopKind,
     },
+    job::Job,
     kind::{Kind, KindName, OneService, Selector, SeveralServices, leading_kind, with_kind},
     node::{Cordon, Drain, Node, Uncordon},
+    rebalance::Rebalance,
     recovery::{Backup, BackupKey, DataKeys, LockKeys, Recover, Restore},
     registry::{Registry, RegistryLogin},
     value::Tail,
@@ -198,17 +202,17 @@ fn without_empty_variables(command: Command) -> Command {
 pub enum Verb {
     /// Run a cluster on this machine for development, until Ctrl-C
     Dev(Dev),
-    /// Create or update services, configs, secrets and namespaces from manifests
+    /// Create or update services, jobs, configs, secrets and namespaces from manifests
     Apply(Apply),
     /// Show the changes that applying manifests would make
     Diff(Diff),
-    /// List services, replicas, nodes, revisions, configs or secrets
+    /// List services, jobs, runs, replicas, nodes, revisions, configs or secrets
     Get(Get),
     /// List replicas
     Ps(Ps),
     /// Show the CPU and memory usage of nodes or replicas
     Top(Top),
-    /// Show details of a service, replica, node, config or secret
+    /// Show details of a service, job, replica, node, config or secret
     Describe(Describe),
     /// Print services, replicas, nodes, configs or secrets as JSON
     #[command(hide = true, after_help = "The same as `wharf describe -o json`.")]
@@ -220,25 +224,30 @@ pub enum Verb {
     Set(Set),
     /// Edit the manifest of a service or config, and apply it
     Edit(Edit),
-    /// Delete services, configs and secrets
+    /// Delete services, jobs, configs and secrets
     Delete(Delete),
     /// Delete services
     #[command(hide = true)]
     Rm(Rm),
     /// Set the number of replicas of a service
     Scale(Scale),
-    /// Print the logs of services
+    /// Print the logs of services and jobs
     Logs(Logs),
     /// Run a command in a running container
     Exec(Exec),
     /// Run a command in a new container, which is removed afterwards
     Run(Run),
+    /// Manage jobs: start or cancel runs, suspend or resume schedules
+    #[command(subcommand, alias = "cronjob")]
+    Job(Job),
     /// Copy files between a replica and this host
     Cp(Cp),
     /// Forward local ports to a replica
     PortForward(PortForward),
     /// Replace all replicas of services, without changing the services
     Restart(Restart),
+    /// Move replicas to spread them evenly over the nodes
+    Rebalance(Rebalance),
     /// Show, undo, retry or restart rollouts
     #[command(subcommand)]
     Rollout(Rollout),
@@ -261,7 +270,7 @@ pub enum Verb {
     /// Manage registry credentials of the nodes
     #[command(subcommand)]
     Registry(Registry),
-    /// Manage nodes: cordon, drain, label or remove them
+    /// Manage nodes: cordon, drain, label, reserve or remove them
     #[command(subcommand)]
     Node(Node),
     /// Drain nodes, and wait until they are empty

@@ -18,17 +18,40 @@ pub struct Target {
 }
 
 /// Prefixes that are never a namespace in another meaning.
-const KINDS: [&str; 7] =
-    ["service/", "services/", "svc/", "replica/", "replicas/", "deployment.apps/", "statefulset.apps/"];
-/// Kinds of kubectl that can also be the name of a namespace.
-const FOREIGN_KINDS: [&str; 9] =
-    ["deploy", "deployment", "deployments", "pod", "pods", "po", "sts", "statefulset", "statefulsets"];
+const KINDS: [&str; 9] = [
+    "service/",
+    "services/",
+    "svc/",
+    "replica/",
+    "replicas/",
+    "deployment.apps/",
+    "statefulset.apps/",
+    "job.batch/",
+    "cronjob.batch/",
+];
+/// Kinds that can also be the name of a namespace.
+const FOREIGN_KINDS: [&str; 13] = [
+    "deploy",
+    "deployment",
+    "deployments",
+    "pod",
+    "pods",
+    "po",
+    "sts",
+    "statefulset",
+    "statefulsets",
+    "job",
+    "jobs",
+    "cronjob",
+    "cronjobs",
+];
 
 impl FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Target, String> {
         let stripped = KINDS.iter().find_map(|kind| text.strip_prefix(kind));
+        let stripped = stripped.or_else(|| text.strip_prefix("job/").filter(|rest| rest.contains('/')));
         let bare = stripped.unwrap_or(text);
         let (namespace, rest) = match bare.split_once('/') {
             Some((namespace, rest)) => (Some(read_name(namespace)?), rest),
@@ -187,6 +210,8 @@ mod tests {
         let deploy = Target { may_be_kind: true, ..target(Some("deploy"), "web", None) };
         assert_eq!("deploy/web".parse(), Ok(deploy));
         assert_eq!("service/deploy/web".parse(), Ok(target(Some("deploy"), "web", None)));
+        assert_eq!("job/dump".parse(), Ok(Target { may_be_kind: true, ..target(Some("job"), "dump", None) }));
+        assert_eq!("job/shop/dump".parse(), Ok(target(Some("shop"), "dump", None)));
         for wrong in ["web.0", "web.x", "Web", "", "a/b/c", "/web", "web/"] {
             assert!(wrong.parse::<Target>().is_err(), "{wrong:?}");
         }

@@ -39,8 +39,9 @@ impl Since {
         if let Ok(ago) = read_duration(text) {
             return Ok(Since::Ago(ago));
         }
-        let local =
-            || text.parse::<DateTime>().ok()?.to_zoned(zone.clone()).ok().map(|time| time.timestamp());
+        let local = || {
+            text.parse::<DateTime>().ok()?.to_zoned_datetime(zone.clone()).ok().map(|time| time.timestamp())
+        };
         let moment = text.parse::<jiff::Timestamp>().ok().or_else(local).ok_or_else(|| {
             format!(
                 "{text:?} is neither a duration, such as 10m or 2d, nor a time, such as 2026-01-31, \"2026-01-31 12:00\" or \

@@ -53,6 +53,7 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
             started_at: at(60_000),
             progressed_at: at(60_000),
             available: 0,
+            awaited_run: None,
             phase: RolloutPhase::RolledBack {
                 back_to: RevisionNumber(1),
                 reason: "web.1@2 was not ready within 3s of its start".to_owned(),
@@ -61,6 +62,7 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
         },
         deleting_since: None,
         virtual_address: Some([10, 114, 52, 105].into()),
+        runs: Default::default(),
     }
 }
 
@@ -89,6 +91,8 @@ fn replica(id: u64, slot: u32, node: Option<NodeId>) -> Replica {
         placed_at: node.map(|_| at(1_002)),
         stop_reason: None,
         volumes: Default::default(),
+        run: None,
+        target: None,
     }
 }
 
@@ -196,7 +200,10 @@ pub fn view(service: Service) -> ServiceView {
         ready: count_slots(&service, &replicas, is_ready),
         available: count_slots(&service, &replicas, is_ready),
         up_to_date: count_slots(&service, &replicas, |view| view.replica.revision == service.revision),
+        wanted: service.spec.replicas,
         replicas,
+        attempts: Vec::new(),
+        attempt_nodes: [(NodeId(7), "vm".to_owned())].into(),
         rolled_back: Some(service.rollout.to).filter(|declared| *declared != service.revision),
         service,
         namespace_allow_from: None,

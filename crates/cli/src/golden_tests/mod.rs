@@ -5,6 +5,7 @@
 
 mod callers;
 pub(crate) mod fixtures;
+mod jobs;
 mod verdicts;
 
 use model::ServiceDeclaration;
@@ -111,7 +112,7 @@ fn manual_lists_all_fields_of_json() {
         let fields = json.as_object().map(|fields| fields.keys().map(String::as_str).collect::<Vec<_>>());
         let listed = match object {
             // The manifest has its own page.
-            "service" => &listed[1..],
+            "service" | "job" => &listed[1..],
             _ => &listed[..],
         };
         assert_eq!(fields.as_deref(), Some(listed), "{object}");
@@ -123,6 +124,10 @@ fn manual_lists_all_fields_of_json() {
     check("rollout", &service["status"]["rollout"]);
     check("replica", &service["status"]["replicas"][0]);
     check("container", &service["status"]["replicas"][0]["containers"][0]);
+    let job = to_json(views::job(&jobs::scheduled(), clock().now));
+    check("job", &job["status"]);
+    check("run", &job["status"]["runs"][0]);
+    check("attempt", &job["status"]["runs"][0]["attempts"][0]);
     check("revision", &to_json(views::revision(web, &web.revisions[0])));
     check("node", &to_json(views::node(&answer.nodes[0])));
     check("image", &to_json(views::image(&v1::Image::default())));

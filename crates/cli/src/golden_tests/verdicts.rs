@@ -30,7 +30,7 @@ fn completed() -> RolloutPhase {
     RolloutPhase::Completed { at: fixtures::at(70_000) }
 }
 
-fn told(verdict: &Verdict) -> String {
+pub(super) fn told(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Open { step, unplaceable } => {
             let detail = step.detail.as_deref().map(|detail| format!("; {detail}")).unwrap_or_default();
@@ -83,7 +83,7 @@ fn results_of_waiting() {
 
     let scaled_to = |replicas: u32| {
         let mut found = found(completed());
-        found.service.spec.replicas = replicas;
+        (found.service.spec.replicas, found.wanted) = (replicas, replicas);
         (found.ready, found.available, found.up_to_date) = (replicas, replicas, replicas);
         found
     };

@@ -1,10 +1,16 @@
 //! Formats times for users: ages, and dates in the local time zone.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::LazyLock,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
 
 use client::display::format_time;
 use jiff::tz::TimeZone;
 use model::{Millis, Timestamp};
+
+/// The start of this command.
+pub static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The current time and the time zone. The time is that of the server's clock if known, so that ages do not depend on
 /// the clock of this machine.
@@ -38,6 +44,11 @@ impl Clock {
             s if s < 86_400 => format!("{}h{}m", s / 3_600, s / 60 % 60),
             s => format!("{}d{}h", s / 86_400, s / 3_600 % 24),
         }
+    }
+
+    /// Formats the time until `then`, like an age.
+    pub fn until(&self, then: Timestamp) -> String {
+        Clock { now: then, zone: self.zone.clone() }.age(self.now)
     }
 
     /// Formats a time for users, with its time zone: `2026-11-23 07:18:52+01:00`.

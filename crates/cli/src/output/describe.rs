@@ -1,4 +1,8 @@
-//! The output of `wharf describe` for services, slots and nodes.
+//! The output of `wharf describe` for services, slots, configs, secrets and namespaces, and the parts that `jobs` and
+//! `nodes` share with them.
+
+mod jobs;
+mod nodes;
 
 use std::fmt::Write;
 
@@ -7,18 +11,16 @@ use client::{
     failed::Failed,
     namespaces::NamespaceView,
     policy,
-    status::{EventView, NodeView, ReplicaView, ServiceView},
+    status::{EventView, ReplicaView, ServiceView, Waiting},
     text::one_line,
     views,
 };
-use model::{ContainerObserved, ContainerState, Observed, Revision, Scheduling, Service, ValueSet};
+use model::{ContainerObserved, ContainerState, Observed, Revision, Service, ValueSet};
 use owo_colors::OwoColorize;
 use proto::v1;
 
-use super::{
-    clock::Clock,
-    tables::{self, Width},
-};
+pub use self::{jobs::job, nodes::node};
+use super::clock::Clock;
 
 /// A text that is built line by line. Writing to a string cannot fail.
 #[derive(Default)]
@@ -52,13 +54,13 @@ impl Page {
 pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> String {
     let service = &found.service;
     let mut page = Page::default();
-    page.title(&format!("service {}", service.key));
+    page.title(&format!("{} {}", service.spec.mode.noun(), service.key));
     page.indented(&manifest::to_yaml(service, manifest::Form::Short));
     page.heading("Status");
     page.fact("created", format_args!("{} ago", clock.age(service.created_at)));
     page.fact("generation", service.generation);
     page.fact("revision", service.revision);
-    let (wanted, ServiceView { ready, available, up_to_date, .. }) = (service.spec.replicas, found);
+    let ServiceView { wanted, ready, available, up_to_date, .. } = found;
     let counts =
         format_args!("{wanted} wanted, {ready} ready, {available} available, {up_to_date} up to date");
     page.fact("replicas", counts);
@@ -76,10 +78,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
         page.line(format_args!("  {}", failed.reason));
         page.indented(&manifest::render_diff(&failed.changes(), &manifest::Style::COLOURS));
     }
-    if !found.waiting_on.is_empty() {
-        page.heading("Waiting on");
-        found.waiting_on.iter().for_each(|waiting| page.line(format_args!("  {}", waiting.text)));
-    }
+    waiting_sections(&mut page, found);
     page.heading("Callers");
     policy::callers(found).iter().for_each(|line| page.line(format_args!("  {line}")));
     page.heading("Replicas");
@@ -87,10 +86,24 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
         page.line("  none");
     }
     found.replicas.iter().for_each(|found| replica(&mut page, found, clock));
+    if !service.runs.kept.is_empty() {
+        jobs::runs_section(&mut page, found, clock);
+    }
     page.heading("Revisions");
     found.revisions.iter().for_each(|of| revision(&mut page, of, service));
     events_section(&mut page, events, clock);
     page.0
+}
+
+fn waiting_sections(page: &mut Page, found: &ServiceView) {
+    let (skipped, awaited): (Vec<&Waiting>, _) =
+        found.waiting_on.iter().partition(|waiting| waiting.is_skipped_node());
+    for (heading, all) in [("Waiting on", awaited), ("Nodes that are left out", skipped)] {
+        if !all.is_empty() {
+            page.heading(heading);
+            all.iter().for_each(|waiting| page.line(format_args!("  {}", waiting.text)));
+        }
+    }
 }
 
 /// Describes a config with its values, or a secret with their sizes.
@@ -140,8 +153,8 @@ pub fn namespace(found: &NamespaceView, clock: &Clock) -> String {
 /// Describes one slot: its events and its replicas, which can be two while one replaces the other.
 pub fn slot(found: &ServiceView, slot: u32, events: &[EventView], clock: &Clock) -> String {
     let mut page = Page::default();
-    page.title(&format!("slot {slot} of service {}", found.service.key));
-    let in_slot = found.replicas.iter().filter(|found| found.replica.slot.get() == slot);
+    page.title(&format!("slot {slot} of {} {}", found.service.spec.mode.noun(), found.service.key));
+    let in_slot = found.in_slots().iter().filter(|found| found.replica.slot.get() == slot);
     in_slot.for_each(|found| replica(&mut page, found, clock));
     let begins = format!("slot {slot}: ");
     let of_slot: Vec<EventView> =
@@ -164,69 +177,6 @@ pub fn last_lines(failures: &[(String, Result<Vec<String>, String>)]) -> String 
     page.0
 }
 
-/// The readiness, scheduling state and problems of a node, each with its duration and reason.
-fn node_conditions(page: &mut Page, found: &NodeView, clock: &Clock) {
-    let since = found.since.map(|since| format!(", for {}", clock.age(since))).unwrap_or_default();
-    let because = |reason: Option<&str>| reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-    let reason = because(found.reason.as_deref());
-    page.fact("state", format_args!("{}{since}{reason}", found.readiness.as_str()));
-    if let Some(free) = found.used.as_ref().filter(|used| used.is_disk_low()).and_then(|used| used.free_disk)
-    {
-        page.fact("", display::low_disk(free));
-    }
-    if let Some(reason) = &found.isolated {
-        page.fact("", format_args!("network problem: {reason}"));
-    }
-    match &found.node.scheduling {
-        Scheduling::Open => {}
-        Scheduling::Cordoned { since, reason } => {
-            let reason = because(reason.as_deref());
-            page.fact("", format_args!("cordoned, for {}{reason}", clock.age(*since)));
-        }
-        Scheduling::Draining { since, deadline, reason } => {
-            let word = if found.replicas == 0 { "drained" } else { "draining" };
-            let by = deadline.map(|at| format!(", deadline {}", clock.time(at)));
-            let (by, reason) = (by.unwrap_or_default(), because(reason.as_deref()));
-            page.fact("", format_args!("{word}, for {}{by}{reason}", clock.age(*since)));
-        }
-    }
-}
-
-pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> String {
-    let info = &found.node.info;
-    let mut page = Page::default();
-    page.title(&format!("node {}", info.name));
-    node_conditions(&mut page, found, clock);
-    page.fact("id", info.id);
-    page.fact("registered", format_args!("{} ago", clock.age(found.node.registered_at)));
-    page.fact("address", info.address);
-    if let Some(subnet) = found.node.subnet {
-        page.fact("subnet", subnet);
-    }
-    if !info.address.is_loopback() {
-        let encryption = if found.encrypts { "WireGuard" } else { "none" };
-        page.fact("encryption", encryption);
-    }
-    page.fact("agent", format_args!("version {}", info.agent_version));
-    for (name, value) in &found.labels {
-        page.fact("label", format_args!("{name}={value}"));
-    }
-    page.fact("cpu", format_args!("{} of {} reserved", found.allocated_cpu, info.cpu));
-    let (used, all) = (found.allocated_memory.roughly(), info.memory.roughly());
-    page.fact("memory", format_args!("{used} of {all} reserved"));
-    if let Some(used) = &found.used {
-        let memory = used.memory.roughly();
-        page.fact("usage", format_args!("cpu {}, memory {memory} (whole host)", used.cpu));
-    }
-    page.heading("Replicas");
-    if replicas.is_empty() {
-        page.line("  none");
-    } else {
-        page.indented(&tables::replicas(replicas, clock, Width::Normal).to_string());
-    }
-    page.0
-}
-
 fn rollout(page: &mut Page, service: &Service, clock: &Clock) {
     let rollout = &service.rollout;
     let from = rollout.from.map_or_else(String::new, |from| format!("from revision {from} "));
@@ -242,7 +192,7 @@ fn replica(page: &mut Page, found: &ReplicaView, clock: &Clock) {
     let ReplicaView { replica, observed, node } = found;
     let seen = observed.as_ref();
     let state = display::state(replica, seen);
-    let name = display::slot_name(replica);
+    let name = display::replica_label(replica);
     let node = node.as_ref().map_or_else(|| "not scheduled".to_owned(), |node| format!("on {node}"));
     page.indented(&format!("{} revision {} {node}: {state} ({})", name.bold(), replica.revision, replica.id));
     let timeline = seen.map(|seen| seen.timeline).unwrap_or_default();

@@ -20,6 +20,7 @@ pub mod notices;
 pub mod options;
 pub mod plan;
 pub mod progress;
+pub mod runs;
 pub mod table;
 pub mod tables;
 pub mod template;

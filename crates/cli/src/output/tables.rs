@@ -44,7 +44,7 @@ pub fn services(found: &[&ServiceView], clock: &Clock, width: Width) -> Table {
         let service = &found.service;
         let normal = vec![
             service.key.to_string(),
-            format!("{}/{}", found.ready, service.spec.replicas),
+            format!("{}/{}", found.ready, found.wanted),
             found.up_to_date.to_string(),
             service.revision.to_string(),
             display::rollout(service).to_owned(),
@@ -67,11 +67,13 @@ pub fn replicas(found: &[&ReplicaView], clock: &Clock, width: Width) -> Table {
     let row = |found: &&ReplicaView| {
         let ReplicaView { replica, observed, node } = found;
         let seen = observed.as_ref();
+        let ready = if seen.is_some_and(|seen| seen.ready_since.is_some()) { "yes" } else { "no" };
         let normal = vec![
-            display::slot_name(replica),
+            display::replica_label(replica),
             replica.revision.to_string(),
             display::state(replica, seen).to_owned(),
-            if seen.is_some_and(|seen| seen.ready_since.is_some()) { "yes" } else { "no" }.to_owned(),
+            // An attempt never becomes ready.
+            or_dash(replica.run.is_none().then_some(ready)),
             or_dash(seen.map(display::restarts)),
             or_dash(node.as_ref()),
             clock.age(replica.created_at),
@@ -164,7 +166,7 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
     );
     let row = |(of, revision): &(&ServiceView, &Revision)| {
         let (status, reason) = display::revision_status(&revision.status);
-        let replicas = of.replicas.iter().filter(|found| found.replica.revision == revision.number).count();
+        let replicas = of.in_slots().iter().filter(|found| found.replica.revision == revision.number).count();
         let star = if revision.number == of.service.revision { " *" } else { "" };
         let image = &revision.template.main.image;
         let normal = vec![

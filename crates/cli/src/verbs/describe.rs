@@ -1,4 +1,4 @@
-//! `wharf describe`: shows details of a service, a slot, a node, a config, a secret or a namespace, and answers whether a
+//! `wharf describe`: shows details of a service, a job, a slot, a node, a config, a secret or a namespace, and answers whether a
 //! caller may connect to a service.
 
 use client::{
@@ -6,7 +6,7 @@ use client::{
     namespaces::{self, NamespaceView},
     policy::{self, AskedPort},
     query::{self, StatusQuery},
-    status::{ClusterStatus, ReplicaView},
+    status::{ClusterStatus, ReplicaView, ServiceView},
     value_sets::{self, Found},
     views::{self, to_json},
 };
@@ -83,7 +83,7 @@ async fn may_connect(
         Ok(caller) => {
             let calling = query::require_service(client, &answer, &caller).await?;
             let address = |replica: &ReplicaView| Some(replica.observed.as_ref()?.address?.into());
-            let addresses = calling.replicas.iter().filter_map(address).collect();
+            let addresses = calling.all_replicas().filter_map(address).collect();
             (format!("service {caller}"), Caller { service: Some(caller), addresses })
         }
         Err(address) => (format!("address {address}"), Caller { service: None, addresses: vec![address] }),
@@ -134,7 +134,7 @@ async fn json_of(client: &mut Client, global: &Global, object: &Described) -> Re
         Described::Service(target) => {
             let (found, answer) = query::service_with_status(client, &target.key(&global.namespace)).await?;
             eprint(&notices::text(&answer));
-            let Some(slot) = target.slot else { return Ok(to_json(views::service(&found))) };
+            let Some(slot) = target.slot else { return Ok(views::job_or_service(&found, answer.now)) };
             Ok(query::require_slot(&found, slot)?.into_iter().map(views::replica).map(to_json).collect())
         }
         Described::ValueSet(found) => {
@@ -154,7 +154,7 @@ async fn node(client: &mut Client, name: &str) -> Result<(), Failure> {
     let found = query::require_node(&answer, name)?;
     eprint(&notices::text(&answer));
     let id: NodeId = found.node.info.id;
-    let all = answer.services.iter().flat_map(|service| &service.replicas);
+    let all = answer.services.iter().flat_map(ServiceView::all_replicas);
     let here: Vec<&ReplicaView> = all.filter(|found| found.replica.node == Some(id)).collect();
     print(&describe::node(found, &here, &Clock::at(answer.now)))
 }
@@ -167,7 +167,8 @@ async fn service(client: &mut Client, global: &Global, target: &Target) -> Resul
     eprint(&notices::text(&answer));
     let clock = Clock::at(answer.now);
     let Some(slot) = target.slot else {
-        print(&describe::service(found, &answer.events, &clock))?;
+        let page = if found.service.spec.is_job() { describe::job } else { describe::service };
+        print(&page(found, &answer.events, &clock))?;
         return print_last_lines(client, &answer, &key, last_log_lines::failures(found)).await;
     };
     let in_slot = query::require_slot(found, slot)?.into_iter();

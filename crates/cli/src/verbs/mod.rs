@@ -19,6 +19,7 @@ mod exec;
 mod explain;
 mod get;
 mod image;
+mod job;
 mod join;
 mod logs;
 mod man;
@@ -26,6 +27,7 @@ mod members;
 mod modify;
 mod node;
 mod port_forward;
+mod rebalance;
 pub mod recovery;
 mod registry;
 mod rollout;
@@ -82,9 +84,11 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Logs(args) => logs::run(&mut connect(global).await?, global, args).await?,
         Verb::Exec(args) => return exec::run(global, args).await,
         Verb::Run(args) => return run::run(global, args).await,
+        Verb::Job(verb) => job::run(&mut connect(global).await?, global, verb).await?,
         Verb::Cp(args) => cp::run(&mut connect(global).await?, global, args).await?,
         Verb::PortForward(args) => port_forward::run(&mut connect(global).await?, global, args).await?,
         Verb::Restart(args) => rollout::restart(&mut connect(global).await?, global, args).await?,
+        Verb::Rebalance(args) => rebalance::run(global, args).await?,
         Verb::Wait(args) => rollout::wait_for(&mut connect(global).await?, global, args).await?,
         Verb::Rollout(args) => {
             rollout::run(&mut connect_for(global, args.consistency()).await?, global, args).await?

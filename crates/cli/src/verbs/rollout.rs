@@ -112,7 +112,7 @@ async fn status(
         }
         return wait::interruptible(client, vec![last_rollout(&found)], waiting.timeout).await;
     }
-    let (code, text) = match wait::rollout_result(&found.service) {
+    let (code, text) = match wait::rollout_result(&found) {
         _ if found.service.deleting_since.is_some() => {
             (Code::Superseded, format!("{key} is being deleted\n"))
         }

@@ -92,7 +92,7 @@ async fn cluster(global: &Global, secrets: &mut Secrets) -> String {
         let answer = query::status(&mut client, StatusQuery::all().with_events(EVENT_LIMIT)).await?;
         let mut text = format!("{:#?}\n", servers.into_inner());
         let nodes = answer.nodes.iter().map(views::node).map(to_json);
-        let services = answer.services.iter().map(views::service).map(to_json);
+        let services = answer.services.iter().map(|found| views::job_or_service(found, answer.now));
         for mut found in nodes.chain(services) {
             secrets.hide(&mut found);
             text += &format!("{found:#}\n");

@@ -79,7 +79,7 @@ fn nodes(answer: &ClusterStatus, options: &ListOptions) -> Result<List, Failure>
 fn replicas(answer: &ClusterStatus, used: &Used, options: &ListOptions) -> Result<List, Failure> {
     let mut all: Vec<ReplicaUsage> = Vec::new();
     for service in &answer.services {
-        for found in &service.replicas {
+        for found in service.all_replicas() {
             all.push(views::replica_usage(service, found, used.get(&found.replica.id)));
         }
     }

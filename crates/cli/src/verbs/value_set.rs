@@ -88,7 +88,7 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     let declaration =
         v1::ValueSetDeclaration { set: Some((&key).into()), values, merge: true, ..Default::default() };
     let client = &mut connect(global).await?;
-    let request = v1::ApplyRequest { value_sets: vec![declaration], brief: true, ..Default::default() };
+    let request = v1::ApplyRequest { value_sets: vec![declaration], brief: false, ..Default::default() };
     let response = client.apply(request).await?.into_inner();
     if response.value_sets.is_empty() {
         return Err(apply::unsupported(apply::VALUE_SETS));

@@ -14,9 +14,9 @@ use model::{
     waiting::roughly,
 };
 
-use super::{WaitTarget, hints};
+use super::{WaitTarget, hints, runs::RunOutputs};
 use crate::{
-    output::progress::Progress,
+    output::{is_quiet, progress::Progress, report},
     wait::last_log_lines::{self, LogSource},
 };
 
@@ -90,8 +90,15 @@ impl ExitReporter {
         }
     }
 
-    /// After a failure, prints the last log lines of revisions whose containers did not exit, but never became ready.
-    pub async fn explain(&self, client: &mut Client, last: Option<&ClusterStatus>, progress: &mut Progress) {
+    /// After a failure, prints the last log lines of revisions whose containers did not exit, but never became ready,
+    /// and those of failed runs. The output of a job is not repeated.
+    pub(super) async fn explain(
+        &self,
+        client: &mut Client,
+        last: Option<&ClusterStatus>,
+        outputs: &RunOutputs,
+        progress: &mut Progress,
+    ) {
         for found in last.iter().flat_map(|answer| &answer.services) {
             let (key, rollout) = (&found.service.key, &found.service.rollout);
             let has_failed = !matches!(rollout.phase, RolloutPhase::Completed { .. });
@@ -99,7 +106,16 @@ impl ExitReporter {
                 continue;
             }
             let to = self.awaited.get(key).copied().unwrap_or(rollout.to);
-            if let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(to)).await
+            if let Some((heading, source)) = last_log_lines::of_failed_run(found) {
+                if found.service.spec.is_job() && outputs.has_printed(key) {
+                    continue;
+                }
+                let lines = last_log_lines::read(client, key, source).await;
+                let text = text(&format!("{key}: {heading}"), lines, &mut Vec::new());
+                // The lines are part of the error, which `--quiet` does not omit.
+                if is_quiet() { report(&format!("{text}\n")) } else { progress.note(&text) }
+            } else if !found.service.spec.is_job()
+                && let Ok(lines) = last_log_lines::read(client, key, LogSource::Revision(to)).await
                 && !lines.is_empty()
             {
                 progress.note(&text(&format!("revision {to} of {key}"), Ok(lines.clone()), &mut Vec::new()));
@@ -156,10 +172,11 @@ fn note_hint(lines: &[String], found: &ServiceView, progress: &mut Progress) -> 
     hint.inspect(|hint| progress.note(&format!("  help: {hint}"))).is_some()
 }
 
-/// Whether the replica belongs to the awaited revision. That is assumed for replicas that were removed.
+/// Whether the replica belongs to the awaited revision. That is assumed for replicas that were removed. Attempts of runs do not count.
 fn is_of_target(found: &ServiceView, replica: ReplicaId, target: RevisionNumber) -> bool {
     let known = found.replicas.iter().find(|known| known.replica.id == replica);
-    known.is_none_or(|known| known.replica.revision == target)
+    let is_attempt = found.service.runs.iter().any(|run| run.attempt(replica).is_some());
+    !is_attempt && known.is_none_or(|known| known.replica.revision == target)
 }
 
 fn describe(exit: &Exit) -> String {

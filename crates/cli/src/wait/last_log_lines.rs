@@ -11,7 +11,7 @@ use client::{
     status::{ReplicaView, ServiceView},
     text::printable,
 };
-use model::{ContainerObserved, ReplicaId, RevisionNumber, ServiceKey};
+use model::{ContainerObserved, ReplicaId, RevisionNumber, RunNumber, RunResult, ServiceKey};
 use proto::v1::{self, replica_selector};
 
 /// The maximum number of lines per failure.
@@ -28,6 +28,8 @@ pub enum LogSource {
     Replica(ReplicaId),
     /// The replica of this revision that wrote the most recent line.
     Revision(RevisionNumber),
+    /// One slot of a run: the attempt that wrote the most recent line.
+    Run { number: RunNumber, slot: u32 },
 }
 
 /// Returns the last lines, oldest first; empty if nothing was written. An error is the reason why they cannot be read.
@@ -35,19 +37,23 @@ pub async fn read(client: &mut Client, service: &ServiceKey, of: LogSource) -> R
     let (replica, revision) = match of {
         LogSource::Replica(id) => (Some(replica_selector::Replica::Id(id.0)), None),
         LogSource::Revision(number) => (None, Some(number.0)),
+        LogSource::Run { slot, .. } => (Some(replica_selector::Replica::Slot(slot)), None),
     };
     // Servers of earlier versions would misunderstand this query. They refuse it in this form.
     let target = v1::LogsTarget {
         service: Some(service.into()),
         replica: replica.map(|replica| v1::ReplicaSelector { replica: Some(replica) }),
     };
-    let request = v1::LogsRequest {
-        namespace: service.namespace.to_string(),
-        others: vec![target],
-        revision,
-        tail: Some(MAX_LINES as u64),
-        previous: revision.is_none(),
-        ..v1::LogsRequest::default()
+    let (namespace, tail) = (service.namespace.to_string(), Some(MAX_LINES as u64));
+    let request = v1::LogsRequest { namespace, tail, ..v1::LogsRequest::default() };
+    let request = match of {
+        LogSource::Run { number, .. } => {
+            let (service, run) = (service.name.to_string(), Some(number.0));
+            v1::LogsRequest { service, run, replica: target.replica, ..request }
+        }
+        LogSource::Replica(_) | LogSource::Revision(_) => {
+            v1::LogsRequest { others: vec![target], revision, previous: revision.is_none(), ..request }
+        }
     };
     let reading = async {
         let mut stream = client.logs(request).await?.into_inner();
@@ -93,10 +99,22 @@ fn last(mut lines: Vec<v1::LogLine>) -> Vec<String> {
 pub fn failures(found: &ServiceView) -> Vec<(String, LogSource)> {
     let rollout = &found.service.rollout;
     let failed = display::rollout_failure(&rollout.phase).map(|_| rollout.to);
-    let revision =
-        failed.map(|number| (format!("revision {number}, which failed"), LogSource::Revision(number)));
+    let of_revision = |number| (format!("revision {number}, which failed"), LogSource::Revision(number));
+    let revision = of_failed_run(found).or(failed.map(of_revision));
     let others = found.replicas.iter().filter(|found| Some(found.replica.revision) != failed);
     revision.into_iter().chain(others.filter_map(of_replica).take(MAX_REPLICAS)).collect()
+}
+
+/// Returns the log source of the last run of a job, or of the last rollout's `preDeploy`, if that has failed.
+pub fn of_failed_run(found: &ServiceView) -> Option<(String, LogSource)> {
+    let run = match found.service.spec.is_job() {
+        true => client::runs::of_job(&found.service).find(|run| run.end.is_some()),
+        false => super::runs::of_rollout(found, found.service.rollout.to),
+    };
+    let run = run.filter(|run| run.result() == Some(RunResult::Failed))?;
+    let attempt = run.attempts.iter().rfind(|attempt| attempt.result() == Some(RunResult::Failed))?;
+    let source = LogSource::Run { number: run.number, slot: attempt.slot.get() };
+    Some((format!("{}, which failed", run.label()), source))
 }
 
 /// The maximum number of replicas whose lines are printed. The others have usually failed for the same reason.

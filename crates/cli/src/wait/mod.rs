@@ -2,12 +2,14 @@
 //!
 //! [`follow`] watches the services of several targets. For each status, the pure function [`evaluate`] returns a
 //! [`Verdict`]: the progress of a target, or its result. The exit code of the command is the worst result. After
-//! scaling down, a target is reached only when the processes of surplus replicas have ended ([`leftovers`]).
+//! scaling down, a target is reached only when the processes of surplus replicas have ended ([`leftovers`]). The
+//! output of jobs and of `preDeploy` commands is printed before the result ([`runs`]).
 
 mod exits;
 mod hints;
 pub mod last_log_lines;
 mod leftovers;
+mod runs;
 mod verdict;
 
 use std::{
@@ -18,7 +20,7 @@ use std::{
 use client::{Client, query::StatusQuery, status::ClusterStatus, text::lines, watch::StatusWatch};
 use model::{Generation, RevisionNumber, ServiceKey, Unplaceable};
 
-use self::exits::ExitReporter;
+use self::{exits::ExitReporter, runs::RunOutputs};
 pub use self::{
     leftovers::surplus,
     verdict::{Verdict, current_step, evaluate, rollout_result},
@@ -26,7 +28,7 @@ pub use self::{
 use crate::{
     args::Waiting,
     exit::{Code, Failure},
-    output::{eprint, progress::Progress},
+    output::{eprint, progress::Progress, report},
     signals::Signals,
 };
 
@@ -113,19 +115,22 @@ pub async fn follow(
         unplaceable_since: BTreeMap::new(),
         progress: Progress::new(),
         exits: ExitReporter::default(),
+        outputs: RunOutputs::default(),
+        jobs: BTreeSet::new(),
         last: None,
         deadline: Instant::now() + timeout,
     };
     waiting.watch(StatusWatch::after_change(client, &query)).await?;
     if waiting.worst == Code::Done {
-        eprint(&waiting.last.as_ref().map(warnings).unwrap_or_default());
+        report(&waiting.last.as_ref().map(warnings).unwrap_or_default());
     } else {
-        waiting.exits.explain(client, waiting.last.as_ref(), &mut waiting.progress).await;
+        waiting.exits.explain(client, waiting.last.as_ref(), &waiting.outputs, &mut waiting.progress).await;
     }
     Ok(waiting.worst)
 }
 
-/// Returns warnings of nodes about ready replicas, for example that nothing is mounted at a volume of the image.
+/// Returns warnings of nodes about ready replicas, for example that nothing is mounted at a volume of the image,
+/// and about nodes that global services leave out.
 fn warnings(answer: &ClusterStatus) -> String {
     let mut messages = BTreeSet::new();
     for service in &answer.services {
@@ -133,6 +138,8 @@ fn warnings(answer: &ClusterStatus) -> String {
         let ready = observed.filter(|observed| observed.ready_since.is_some());
         messages
             .extend(ready.filter_map(|observed| Some((&service.service.key, observed.message.as_ref()?))));
+        let left_out = service.waiting_on.iter().filter(|waiting| waiting.is_skipped_node());
+        messages.extend(left_out.map(|waiting| (&service.service.key, &waiting.text)));
     }
     lines(messages.into_iter().map(|(service, message)| format!("warning: {service}: {message}")))
 }
@@ -143,6 +150,9 @@ struct Follower {
     unplaceable_since: BTreeMap<String, Instant>,
     progress: Progress,
     exits: ExitReporter,
+    outputs: RunOutputs,
+    /// The names of the targets that are jobs, also after their deletion.
+    jobs: BTreeSet<String>,
     last: Option<ClusterStatus>,
     deadline: Instant,
 }
@@ -150,22 +160,32 @@ struct Follower {
 impl Follower {
     /// Returns when all targets have ended or the deadline has passed. Fails if no server answers.
     async fn watch(&mut self, mut watching: StatusWatch) -> Result<(), Failure> {
+        let mut tick = Instant::now() + Progress::TICK;
         while !self.open.is_empty() {
-            // Targets are also evaluated between changes, because some results depend on time.
-            let pause = self.deadline.saturating_duration_since(Instant::now()).min(Progress::TICK);
-            match tokio::time::timeout(pause, watching.next()).await {
-                Ok(answer) => {
+            tokio::select! {
+                answer = watching.next() => {
                     let answer = answer?;
+                    let jobs = answer.services.iter().filter(|found| found.service.spec.is_job());
+                    self.jobs.extend(jobs.map(|found| found.service.key.to_string()));
+                    self.outputs.update(watching.client(), self.open.values(), &answer);
                     self.exits
                         .report(watching.client(), self.open.values(), &answer, &mut self.progress)
                         .await;
                     self.last = Some(answer);
                     self.evaluate();
                 }
-                Err(_) if Instant::now() >= self.deadline => self.time_out(),
-                Err(_) => {
+                line = self.outputs.next() => match line {
+                    Some(line) => self.progress.note(&line),
+                    None => self.evaluate(),
+                },
+                // Targets are also evaluated between changes, because some results depend on time.
+                () = tokio::time::sleep_until(tick.min(self.deadline).into()) => {
+                    tick = Instant::now() + Progress::TICK;
                     self.progress.tick();
                     self.evaluate();
+                    if Instant::now() >= self.deadline {
+                        self.time_out();
+                    }
                 }
             }
         }
@@ -187,7 +207,11 @@ impl Follower {
                 ended @ Verdict::Ended(..) => ended,
             };
             match verdict {
-                Verdict::Open { step, .. } => self.progress.show(&name, &step),
+                Verdict::Open { step, .. } => self.progress.show(&self.label(&name), &step),
+                Verdict::Ended(..)
+                    if answer
+                        .service(target.service())
+                        .is_some_and(|found| self.outputs.is_behind(found)) => {}
                 Verdict::Ended(code, text) => self.end(&name, code, &text),
             }
         }
@@ -221,8 +245,15 @@ impl Follower {
         }
     }
 
+    fn label(&self, name: &str) -> String {
+        if self.jobs.contains(name) { format!("job {name}") } else { name.to_owned() }
+    }
+
     fn end(&mut self, name: &str, code: Code, text: &str) {
-        self.open.remove(name);
+        if let Some(target) = self.open.remove(name) {
+            self.outputs.stop(target.service());
+        }
+        let name = &self.label(name);
         self.worst = self.worst.max(code);
         // A target that was reached at the first evaluation did not take any time.
         let took = match self.progress.is_open(name) && code == Code::Done {

@@ -6,9 +6,9 @@ use client::{
     status::{NodeView, ServiceView, Waiting},
     text::count,
 };
-use model::{RevisionNumber, RolloutPhase, Service, Unplaceable, WaitingOn};
+use model::{Mode, RevisionNumber, RolloutPhase, RunResult, Unplaceable, WaitingOn};
 
-use super::{WaitTarget, leftovers};
+use super::{WaitTarget, leftovers, runs};
 use crate::{exit::Code, output::progress::Step};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,10 +44,11 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             if rollout.generation < *generation {
                 return open(found);
             }
-            match rollout_result(service) {
+            match rollout_result(found) {
+                Some((code, text)) if service.spec.is_job() => Verdict::Ended(code, text),
                 Some((Code::Done, text)) => evaluate_completed(found, nodes, text),
                 Some((Code::RolledBack, _)) if is_way_back => {
-                    evaluate_completed(found, nodes, runs(service, *revision))
+                    evaluate_completed(found, nodes, runs_revision(found, *revision))
                 }
                 Some((code, text)) => Verdict::Ended(code, text),
                 None => open(found),
@@ -59,7 +60,8 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
 /// After a completed rollout, the wait continues until all replicas are available and the outdated ones have stopped.
 fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> Verdict {
     // Replicas may be restarting, for example after a reboot of their host.
-    if found.available < found.service.spec.replicas {
+    let left_out = found.waiting_on.iter().filter(|waiting| waiting.is_skipped_node()).count() as u32;
+    if found.available + left_out < found.wanted {
         return open(found);
     }
     if !leftovers::outdated(found, nodes).is_empty() {
@@ -67,6 +69,7 @@ fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> 
     }
     match leftovers::surplus(found, nodes).len() {
         0 => Verdict::Ended(Code::Done, text),
+        _ if found.service.spec.mode == Mode::Global => open(found),
         left => Verdict::Open { step: stopping(found, left), unplaceable: None },
     }
 }
@@ -76,7 +79,7 @@ fn evaluate_deletion(found: &ServiceView) -> Verdict {
     if found.service.deleting_since.is_none() {
         return Verdict::Ended(Code::Superseded, "was applied again in the meantime".to_owned());
     }
-    Verdict::Open { step: stopping(found, found.replicas.len()), unplaceable: None }
+    Verdict::Open { step: stopping(found, found.all_replicas().count()), unplaceable: None }
 }
 
 fn stopping(found: &ServiceView, left: usize) -> Step {
@@ -97,17 +100,25 @@ fn open(found: &ServiceView) -> Verdict {
         | WaitingOn::Lease { .. }
         | WaitingOn::Transfer { .. }
         | WaitingOn::Dependency { .. }
+        | WaitingOn::Run { .. }
+        | WaitingOn::SkippedNode { .. }
         | WaitingOn::Decision { .. } => None,
     });
-    Verdict::Open { step: current_step(found), unplaceable }
+    // The slots of a run can wait for the room that its other slots use.
+    let advances =
+        found.service.spec.is_job() && found.attempts.iter().any(|view| view.replica.node.is_some());
+    Verdict::Open { step: current_step(found), unplaceable: unplaceable.filter(|_| !advances) }
 }
 
 /// Returns the exit code and a description of the last rollout; `None` while it is in progress.
-pub fn rollout_result(service: &Service) -> Option<(Code, String)> {
-    let rollout = &service.rollout;
+pub fn rollout_result(found: &ServiceView) -> Option<(Code, String)> {
+    if found.service.spec.is_job() {
+        return job_result(found);
+    }
+    let rollout = &found.service.rollout;
     match &rollout.phase {
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
-        RolloutPhase::Completed { .. } => Some((Code::Done, runs(service, rollout.to))),
+        RolloutPhase::Completed { .. } => Some((Code::Done, runs_revision(found, rollout.to))),
         RolloutPhase::RolledBack { back_to, reason, .. } => {
             let text = format!("revision {} failed: {reason}; rolled back to revision {back_to}", rollout.to);
             Some((Code::RolledBack, text))
@@ -119,19 +130,57 @@ pub fn rollout_result(service: &Service) -> Option<(Code, String)> {
     }
 }
 
-fn runs(service: &Service, revision: RevisionNumber) -> String {
-    format!("runs revision {revision} with {}", count(service.spec.replicas, "replica"))
+/// A job that does not run for each change is done once it is stored.
+fn job_result(found: &ServiceView) -> Option<(Code, String)> {
+    let (job, revision) = (&found.service, found.service.rollout.to);
+    let stored = || (Code::Done, format!("is stored as revision {revision}"));
+    if job.rollout_cause().is_none() {
+        return Some(stored());
+    }
+    match &job.rollout.phase {
+        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
+        RolloutPhase::Completed { .. } => {
+            let mut successes =
+                client::runs::of_job(job).filter(|run| run.result() == Some(RunResult::Succeeded));
+            let run = successes.find(|run| run.revision == revision);
+            Some(run.map_or_else(stored, |run| (Code::Done, format!("succeeded in run {}", run.number))))
+        }
+        RolloutPhase::Paused { reason, .. } | RolloutPhase::RolledBack { reason, .. } => {
+            Some((Code::FailedAndPaused, format!("did not succeed: {reason}; apply it again to retry")))
+        }
+    }
+}
+
+fn runs_revision(found: &ServiceView, revision: RevisionNumber) -> String {
+    match found.service.spec.mode == Mode::Global {
+        true => {
+            format!("runs revision {revision} on {}", count(found.up_to_date.min(found.available), "node"))
+        }
+        false => format!("runs revision {revision} with {}", count(found.wanted, "replica")),
+    }
 }
 
 /// Returns the progress of a service and the first condition that it waits for.
 pub fn current_step(found: &ServiceView) -> Step {
-    let wanted = found.service.spec.replicas;
+    let (wanted, revision) = (found.wanted, found.service.revision);
+    let active =
+        runs::of_rollout(found, revision).filter(|run| run.end.is_none() || found.service.spec.is_job());
+    if active.is_some() || found.service.spec.is_job() {
+        let run = active.map(|run| format!(", {}", run.label())).unwrap_or_default();
+        let done = active
+            .filter(|run| run.slots > 1)
+            .map(|run| format!("{}/{} done", client::runs::succeeded(run), run.slots));
+        return Step {
+            headline: format!("revision {revision}{run}"),
+            detail: first_waiting(&found.waiting_on).or(done),
+        };
+    }
     let action = match &found.service.rollout.phase {
         RolloutPhase::RollingBack { back_to, .. } => format!("rolling back to revision {back_to}"),
         RolloutPhase::Progressing
         | RolloutPhase::Completed { .. }
         | RolloutPhase::RolledBack { .. }
-        | RolloutPhase::Paused { .. } => format!("revision {}", found.service.revision),
+        | RolloutPhase::Paused { .. } => format!("revision {revision}"),
     };
     let headline =
         format!("{action}: {}/{wanted} up to date, {}/{wanted} ready", found.up_to_date, found.ready);
@@ -139,8 +188,9 @@ pub fn current_step(found: &ServiceView) -> Step {
 }
 
 fn first_waiting(waiting_on: &[Waiting]) -> Option<String> {
-    let first = waiting_on.first()?;
-    Some(match waiting_on.len() - 1 {
+    let mut awaited = waiting_on.iter().filter(|waiting| !waiting.is_skipped_node());
+    let first = awaited.next()?;
+    Some(match awaited.count() {
         0 => first.text.clone(),
         more => format!("{} (and {more} more)", first.text),
     })

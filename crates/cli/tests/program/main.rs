@@ -2,6 +2,7 @@
 
 mod errors;
 mod familiar;
+mod jobs;
 mod logs;
 mod manifests;
 mod output;

@@ -52,7 +52,7 @@ fn get_all_combines_the_lists_of_services_and_replicas() {
     let json = |kind| serde_json::from_str::<serde_json::Value>(&list(kind, "json")).expect("JSON");
     assert_eq!(
         json("all"),
-        serde_json::json!({ "services": json("services"), "replicas": json("replicas") })
+        serde_json::json!({ "services": json("services"), "jobs": json("jobs"), "replicas": json("replicas") })
     );
     assert!(list("all", "wide").starts_with(&list("services", "wide")));
     fake.stop();

@@ -25,6 +25,7 @@ pub struct Script {
     /// How many times all watches have been broken.
     pub breaks: usize,
     pub lines: Vec<v1::LogLine>,
+    pub has_sent_logs: bool,
     pub events: Vec<v1::Event>,
     /// The generations that services get before the next applies, each with a new version.
     pub changes: Vec<u64>,
@@ -277,6 +278,21 @@ impl v1::control_server::Control for Control {
         Ok(Response::new(v1::PauseResponse { revision: 2 }))
     }
 
+    async fn start_run(&self, _: Request<v1::StartRunRequest>) -> Answer<v1::StartRunResponse> {
+        self.may_change()?;
+        Ok(Response::new(v1::StartRunResponse { run: 1 }))
+    }
+
+    async fn cancel_run(&self, _: Request<v1::CancelRunRequest>) -> Answer<v1::CancelRunResponse> {
+        self.may_change()?;
+        Ok(Response::new(v1::CancelRunResponse { runs: vec![1] }))
+    }
+
+    async fn rebalance(&self, _: Request<v1::RebalanceRequest>) -> Answer<v1::RebalanceResponse> {
+        self.may_change()?;
+        Ok(Response::new(v1::RebalanceResponse::default()))
+    }
+
     async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Answer<v1::ChangeNodeResponse> {
         self.may_change()?;
         Ok(Response::new(v1::ChangeNodeResponse { node: 1, name: request.into_inner().node }))
@@ -319,7 +335,9 @@ impl v1::control_server::Control for Control {
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Answer<Self::LogsStream> {
         let mut lines: Vec<_> = self.script().lines.into_iter().map(Ok).collect();
         let request = request.into_inner();
-        if request.follow && request.since_unix_ms.is_none() {
+        let is_first = !std::mem::replace(&mut self.script.lock().expect("the script").has_sent_logs, true);
+        let is_resumed = request.since_unix_ms.is_some() || request.run.is_some() && !is_first;
+        if request.follow && !is_resumed {
             lines.truncate(1);
             lines.push(Err(proto::reason::refuse(v1::Reason::NoLeader, "another server is the leader")));
         }
@@ -371,10 +389,12 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
             started_at: Timestamp(90_000),
             progressed_at: Timestamp(90_000),
             available: 0,
+            awaited_run: None,
             phase,
         },
         deleting_since: None,
         virtual_address: None,
+        runs: Default::default(),
     };
     let ready = if is_over { 2 } else { 0 };
     v1::ServiceStatus {

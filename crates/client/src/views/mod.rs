@@ -6,6 +6,7 @@
 mod access;
 mod cluster;
 mod declared;
+mod job;
 mod node;
 mod replica;
 mod service;
@@ -16,7 +17,9 @@ use model::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
-pub use self::{access::*, cluster::*, declared::*, node::*, replica::*, service::*, usage::*, volume::*};
+pub use self::{
+    access::*, cluster::*, declared::*, job::*, node::*, replica::*, service::*, usage::*, volume::*,
+};
 use crate::display::utc;
 pub use crate::metadata::Metadata;
 

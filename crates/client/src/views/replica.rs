@@ -16,6 +16,8 @@ pub struct Replica {
     pub id: String,
     pub service: String,
     pub slot: u32,
+    /// The run of which the replica is an attempt.
+    pub run: Option<u64>,
     pub revision: u64,
     pub node: Option<String>,
     pub desired: &'static str,
@@ -54,6 +56,7 @@ pub fn replica(found: &ReplicaView) -> Replica {
         id: replica.id.to_string(),
         service: replica.service.to_string(),
         slot: replica.slot.get(),
+        run: replica.run.map(|run| run.0),
         revision: replica.revision.0,
         node: node.clone(),
         desired: replica.desired.as_str(),

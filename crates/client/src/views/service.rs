@@ -22,6 +22,7 @@ pub struct ServiceStatus {
     pub revision: u64,
     pub rollout: Rollout,
     pub failed: Option<FailedRevision>,
+    pub wanted: u32,
     #[serde(flatten)]
     pub progress: Progress,
     pub created_at: Time,
@@ -40,6 +41,7 @@ pub fn service(found: &ServiceView) -> WithStatus<ServiceStatus> {
         revision: service.revision.0,
         rollout: rollout(service),
         failed: Failed::of(found).map(failed_revision),
+        wanted: found.wanted,
         progress: progress(found),
         created_at: Time(service.created_at),
         address: service.virtual_address,
@@ -76,7 +78,7 @@ pub struct Rollout {
     pub reason: Option<String>,
 }
 
-fn rollout(service: &Service) -> Rollout {
+pub(super) fn rollout(service: &Service) -> Rollout {
     let model::Rollout { from, to, started_at, phase, .. } = &service.rollout;
     let reason = display::rollout_failure(phase).map(str::to_owned);
     let from = from.map(|revision| revision.0);
@@ -95,8 +97,7 @@ pub struct RolloutStatus {
 
 pub fn rollout_status(found: &ServiceView) -> RolloutStatus {
     let service = &found.service;
-    let (metadata, replicas) =
-        (Metadata::new(&service.key.name, &service.key.namespace), service.spec.replicas);
+    let (metadata, replicas) = (Metadata::new(&service.key.name, &service.key.namespace), found.wanted);
     RolloutStatus { metadata, rollout: rollout(service), replicas, progress: progress(found) }
 }
 

@@ -69,7 +69,7 @@ pub fn replica_usage(of: &ServiceView, found: &ReplicaView, used: Option<&v1::Re
         memory_bytes: used.map(|used| used.memory_bytes),
         memory_limit_bytes: memory_limit.0,
     };
-    let slot_name = display::slot_name(&found.replica);
+    let slot_name = display::replica_label(&found.replica);
     ReplicaUsage { slot_name, usage, id, processes: used.map(|used| used.processes), node }
 }
 

@@ -134,13 +134,14 @@ async fn make_healthy(client: &mut Client, manifests: &Manifests) -> Result<Code
         apply::apply(client, manifests.clone(), None).await?
     };
     let known = query::status(client, StatusQuery::all()).await?.services;
-    for ServiceView { service, .. } in known {
+    for found in known.iter().filter(|found| !found.service.spec.is_job()) {
+        let service = &found.service;
         let is_applied = targets.iter().any(|target| *target.service() == service.key);
         // A rollout that failed in an earlier run does not succeed because of a restart.
-        let may_succeed = matches!(wait::rollout_result(&service), None | Some((Code::Done, _)));
+        let may_succeed = matches!(wait::rollout_result(found), None | Some((Code::Done, _)));
         if !is_applied && may_succeed && service.deleting_since.is_none() {
             let (generation, revision) = (service.rollout.generation, service.rollout.to);
-            targets.push(WaitTarget::Runs { service: service.key, generation, revision });
+            targets.push(WaitTarget::Runs { service: service.key.clone(), generation, revision });
         }
     }
     wait::follow(client, targets, HEALTHY_TIMEOUT).await

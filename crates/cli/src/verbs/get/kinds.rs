@@ -8,7 +8,7 @@ use client::{
     value_sets,
     views::{self, to_json},
 };
-use model::{Revision, ValueSet};
+use model::{Revision, Run, ValueSet};
 use proto::v1;
 use serde::Serialize;
 
@@ -18,6 +18,7 @@ use crate::{
     output::{
         clock::Clock,
         format::List,
+        runs,
         table::Table,
         tables::{self, Width},
     },
@@ -30,6 +31,16 @@ impl Lister<'_> {
     pub(super) fn services(&self, found: Vec<&ServiceView>) -> Result<List, Failure> {
         let name = |found: &&ServiceView| format!("service/{}", found.service.key);
         self.list(found, name, |found| views::service(found), tables::services)
+    }
+
+    pub(super) fn jobs(&self, found: Vec<&ServiceView>) -> Result<List, Failure> {
+        let name = |found: &&ServiceView| format!("job/{}", found.service.key);
+        self.list(found, name, |found| views::job(found, self.1.now), runs::jobs)
+    }
+
+    pub(super) fn runs(&self, found: Vec<(&ServiceView, &Run)>) -> Result<List, Failure> {
+        let name = |(of, run): &(&ServiceView, &Run)| format!("{} --run {}", of.service.key, run.number);
+        self.list(found, name, |(of, run)| views::run(of, run), runs::runs)
     }
 
     pub(super) fn replicas(&self, found: Vec<&ReplicaView>) -> Result<List, Failure> {

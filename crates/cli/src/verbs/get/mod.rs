@@ -1,4 +1,4 @@
-//! `wharf get`: lists the objects of one kind, or the services and replicas of a namespace.
+//! `wharf get`: lists the objects of one kind, or the services, jobs and replicas of a namespace.
 
 mod kinds;
 mod namespaces;
@@ -12,7 +12,7 @@ use client::{
     status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
     watch::StatusWatch,
 };
-use model::{Name, ValueSetKind};
+use model::{JobSpec, Name, Trigger, ValueSetKind};
 
 use super::{events, volume};
 use crate::{
@@ -43,7 +43,13 @@ pub async fn run(
             return volume::run(global, Volume::Ls { all_namespaces, list }).await;
         }
         Kind::Events => return events::run(client, global, Events::of(objects)?).await,
-        Kind::All | Kind::Services | Kind::Replicas | Kind::Nodes | Kind::Revisions => {}
+        Kind::All
+        | Kind::Services
+        | Kind::Jobs
+        | Kind::Runs
+        | Kind::Replicas
+        | Kind::Nodes
+        | Kind::Revisions => {}
     }
     let watches = objects.watch;
     let listing = Listing::new(client, global, kind, objects).await?;
@@ -125,6 +131,13 @@ impl Listing {
         }
         for target in &self.targets {
             let found = query::require_service(client, answer, &target.key(&self.namespace)).await?;
+            let (key, mode) = (&found.service.key, &found.service.spec.mode);
+            let (own, other) =
+                if found.service.spec.is_job() { ("jobs", Kind::Services) } else { ("services", Kind::Jobs) };
+            if self.kind == other {
+                let failure = Failure::new(format!("{key} is a {}", mode.noun()));
+                return Err(failure.help(format!("use `wharf get {own} {key}`")));
+            }
             target.slot.map(|slot| query::require_slot(found, slot)).transpose()?;
         }
         Ok(())
@@ -151,12 +164,13 @@ impl Listing {
         Ok(texts.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(gap))
     }
 
-    /// A single named service or node is an object, which can be applied again. Everything else is a list.
+    /// A single named service, job or node is an object, which can be applied again. Everything else is a list.
     fn names_one_object(&self) -> bool {
         match self.kind {
-            Kind::Services => self.targets.len() == 1,
+            Kind::Services | Kind::Jobs => self.targets.len() == 1,
             Kind::Nodes => self.nodes.len() == 1,
             Kind::All
+            | Kind::Runs
             | Kind::Replicas
             | Kind::Revisions
             | Kind::Configs
@@ -171,7 +185,20 @@ impl Listing {
     fn lists<'a>(&self, answer: &'a ClusterStatus, clock: &Clock) -> Result<Vec<(&str, List)>, Failure> {
         let (lister, mut lists) = (Lister(&self.options, clock), Vec::new());
         if matches!(self.kind, Kind::All | Kind::Services) {
-            lists.push(("services", lister.services(self.services(answer).collect())?));
+            let services = self.services(answer).filter(|found| !found.service.spec.is_job());
+            lists.push(("services", lister.services(services.collect())?));
+        }
+        if matches!(self.kind, Kind::All | Kind::Jobs) {
+            // The data of `get all` can be applied again, which must not make the jobs of `wharf run` permanent.
+            let is_export = self.kind == Kind::All && self.options.output().is_data();
+            let is_listed = |job: &JobSpec| !is_export || job.trigger != Trigger::Attach;
+            let jobs =
+                self.services(answer).filter(|found| found.service.spec.mode.as_job().is_some_and(is_listed));
+            lists.push(("jobs", lister.jobs(jobs.collect())?));
+        }
+        if self.kind == Kind::Runs {
+            let of = |found: &'a ServiceView| found.service.runs.iter().map(move |run| (found, run));
+            lists.push(("runs", lister.runs(self.services(answer).flat_map(of).collect())?));
         }
         if matches!(self.kind, Kind::All | Kind::Replicas) {
             lists.push(("replicas", lister.replicas(self.replicas(answer))?));
@@ -186,6 +213,7 @@ impl Listing {
         Ok(lists)
     }
 
+    /// Iterates over the selected services and jobs.
     fn services<'a>(&self, answer: &'a ClusterStatus) -> impl Iterator<Item = &'a ServiceView> {
         answer.services.iter().filter(|found| self.selector.matches(&found.service.labels))
     }
@@ -199,7 +227,7 @@ impl Listing {
             };
             self.targets.is_empty() || self.targets.iter().any(meant)
         };
-        self.services(answer).flat_map(|found| &found.replicas).filter(is_meant).collect()
+        self.services(answer).flat_map(ServiceView::in_slots).filter(is_meant).collect()
     }
 
     fn nodes<'a>(&self, answer: &'a ClusterStatus) -> Vec<&'a NodeView> {
@@ -215,6 +243,9 @@ impl Listing {
             Kind::All | Kind::Services => {
                 "no services in this namespace; create one with `wharf apply -f FILE`, or list all with -A\n"
             }
+            Kind::Jobs => "no jobs in this namespace; see `wharf explain job`, or list all with -A\n",
+            Kind::Runs if !self.targets.is_empty() => "no runs yet\n",
+            Kind::Runs => "no runs in this namespace; list all with -A\n",
             Kind::Replicas => "no replicas in this namespace; list all with -A\n",
             Kind::Nodes => "no agent has registered yet\n",
             Kind::Revisions => "no revisions in this namespace; list all with -A\n",

@@ -3,38 +3,55 @@
 //! Without `--follow`, lines are sorted by time. With it, they are printed as they arrive, and reading resumes at
 //! another server if the connection breaks.
 
-mod line_assembler;
 mod style;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use client::{
-    Client, query,
-    watch::{RECONNECT_TIMEOUT, is_transient, next_message},
-};
-use model::ServiceKey;
-use proto::{position::LogPosition, v1};
+use client::{Client, query};
+use model::{RunNumber, ServiceKey};
+use proto::v1;
 use tonic::{Status, Streaming};
 
-use self::{line_assembler::LineAssembler, style::Style};
+use self::style::Style;
 use crate::{
     args::{self, Global, Tail},
     exit::{Code, Failure},
+    log_stream::{LineAssembler, LogStream},
     lookup,
-    output::{clock, eprint, print_raw},
+    output::{clock, print_raw},
 };
-
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
     lookup::settle(client, &mut args.targets).await;
     let request = request(global, &args)?;
+    if let Some(number) = args.run {
+        check_run(client, global, &args, RunNumber(number)).await?;
+    }
     let lines = match client.logs(request.clone()).await {
         Ok(lines) => lines.into_inner(),
         Err(status) => return Err(refused(client, global, &args, status).await),
     };
     let style = Style::new(&args, &global.namespace);
     if args.follow { follow(client, request, lines, &style).await } else { read(lines, &style).await }
+}
+
+/// Servers of earlier versions would ignore the run, and return other lines.
+async fn check_run(
+    client: &mut Client,
+    global: &Global,
+    args: &args::Logs,
+    number: RunNumber,
+) -> Result<(), Failure> {
+    let [target] = &args.targets[..] else {
+        let help = format!("for example `wharf logs backup --run {number}`");
+        return Err(Failure::new("--run requires exactly one job or service").help(help));
+    };
+    let key = target.key(&global.namespace);
+    match query::service(client, &key).await?.service.runs.get(number) {
+        Some(_) => Ok(()),
+        None => Err(Failure::new(format!("{key} has no run {number}"))
+            .help(format!("`wharf get runs {key}` lists those that are kept"))),
+    }
 }
 
 fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failure> {
@@ -73,6 +90,7 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
         previous: args.previous,
         revision: args.revision,
         others,
+        run: args.run,
         labels: args.selector.labels.iter().cloned().collect(),
     })
 }
@@ -94,72 +112,23 @@ async fn read(mut lines: Streaming<v1::LogLine>, style: &Style) -> Result<Code, 
     ended
 }
 
-/// Prints lines as they arrive. If the server fails or is no longer the leader, another one continues.
+/// Prints lines as they arrive.
 async fn follow(
-    client: &mut Client,
+    client: &Client,
     request: v1::LogsRequest,
-    mut lines: Streaming<v1::LogLine>,
+    lines: Streaming<v1::LogLine>,
     style: &Style,
 ) -> Result<Code, Failure> {
-    let (mut assembler, mut position) = (LineAssembler::default(), LogPosition::default());
-    let mut again = LogPosition::default();
-    let print = |line: v1::LogLine| print_raw(&style.render(&line));
-    loop {
-        let next = match assembler.due() {
-            // Cancel safe: no part of a message is lost.
-            Some(due) => tokio::time::timeout_at(due.into(), next_message(client, &mut lines)).await,
-            None => Ok(next_message(client, &mut lines).await),
-        };
-        match next {
-            Ok(Ok(Some(line))) => {
-                if !again.skips(&line) {
-                    position.note(&line);
-                    assembler.add(line, Instant::now()).map_or(Ok(()), print)?;
-                }
-            }
-            Ok(Ok(None)) => break,
-            Ok(Err(status)) if is_transient(&status) => {
-                lines = reopen(client, &request, &position, status).await?;
-                again = position.clone();
-            }
-            Ok(Err(status)) => return Err(status.into()),
-            Err(_) => assembler.take_due(Instant::now()).into_iter().try_for_each(print)?,
-        }
+    let mut lines = LogStream::start(client, request, Some(lines));
+    while let Some(line) = lines.next().await? {
+        print_raw(&style.render(&line))?;
     }
-    assembler.rest().into_iter().try_for_each(print)?;
     Ok(Code::Done)
-}
-
-async fn reopen(
-    client: &mut Client,
-    request: &v1::LogsRequest,
-    position: &LogPosition,
-    mut why: Status,
-) -> Result<Streaming<v1::LogLine>, Failure> {
-    let request = match position.resume_unix_ms() {
-        Some(since) => v1::LogsRequest { tail: None, since_unix_ms: Some(since), ..request.clone() },
-        None => request.clone(),
-    };
-    let lost = Instant::now();
-    while lost.elapsed() < RECONNECT_TIMEOUT {
-        match client.logs(request.clone()).await {
-            Ok(lines) => return Ok(lines.into_inner()),
-            Err(status) if is_transient(&status) => {
-                if why.message() != status.message() {
-                    eprint(&format!("waiting for a server: {}\n", status.message()));
-                }
-                why = status;
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
-            Err(status) => return Err(status.into()),
-        }
-    }
-    Err(why.into())
 }
 
 async fn refused(client: &mut Client, global: &Global, args: &args::Logs, status: Status) -> Failure {
     let keys: Vec<ServiceKey> = args.targets.iter().map(|target| target.key(&global.namespace)).collect();
-    let is_past = args.previous || args.revision.is_some() || args.replica.is_some();
+    let is_past = args.previous || args.revision.is_some() || args.replica.is_some() || args.run.is_some();
     for (target, key) in args.targets.iter().zip(&keys) {
         if let (Some(slot), false) = (target.slot, is_past)
             && let Ok(found) = query::service(client, key).await

@@ -1,0 +1,79 @@
+//! The output of `wharf describe` for nodes.
+
+use client::{
+    display,
+    status::{NodeView, ReplicaView},
+};
+use model::{Node, Scheduling};
+
+use super::Page;
+use crate::output::{
+    clock::Clock,
+    tables::{self, Width},
+};
+
+/// The readiness, scheduling state and problems of a node, each with its duration and reason.
+fn node_conditions(page: &mut Page, found: &NodeView, clock: &Clock) {
+    let since = found.since.map(|since| format!(", for {}", clock.age(since))).unwrap_or_default();
+    let because = |reason: Option<&str>| reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+    let reason = because(found.reason.as_deref());
+    page.fact("state", format_args!("{}{since}{reason}", found.readiness.as_str()));
+    if let Some(free) = found.used.as_ref().filter(|used| used.is_disk_low()).and_then(|used| used.free_disk)
+    {
+        page.fact("", display::low_disk(free));
+    }
+    if let Some(reason) = &found.isolated {
+        page.fact("", format_args!("network problem: {reason}"));
+    }
+    if let Some(purpose) = found.labels.get(Node::RESERVED_LABEL) {
+        page.fact("reserved", format_args!("for workloads with `placement.reserved: {purpose}`"));
+    }
+    match &found.node.scheduling {
+        Scheduling::Open => {}
+        Scheduling::Cordoned { since, reason } => {
+            let reason = because(reason.as_deref());
+            page.fact("", format_args!("cordoned, for {}{reason}", clock.age(*since)));
+        }
+        Scheduling::Draining { since, deadline, reason } => {
+            let word = if found.replicas == 0 { "drained" } else { "draining" };
+            let by = deadline.map(|at| format!(", deadline {}", clock.time(at)));
+            let (by, reason) = (by.unwrap_or_default(), because(reason.as_deref()));
+            page.fact("", format_args!("{word}, for {}{by}{reason}", clock.age(*since)));
+        }
+    }
+}
+
+pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> String {
+    let info = &found.node.info;
+    let mut page = Page::default();
+    page.title(&format!("node {}", info.name));
+    node_conditions(&mut page, found, clock);
+    page.fact("id", info.id);
+    page.fact("registered", format_args!("{} ago", clock.age(found.node.registered_at)));
+    page.fact("address", info.address);
+    if let Some(subnet) = found.node.subnet {
+        page.fact("subnet", subnet);
+    }
+    if !info.address.is_loopback() {
+        let encryption = if found.encrypts { "WireGuard" } else { "none" };
+        page.fact("encryption", encryption);
+    }
+    page.fact("agent", format_args!("version {}", info.agent_version));
+    for (name, value) in &found.labels {
+        page.fact("label", format_args!("{name}={value}"));
+    }
+    page.fact("cpu", format_args!("{} of {} reserved", found.allocated_cpu, info.cpu));
+    let (used, all) = (found.allocated_memory.roughly(), info.memory.roughly());
+    page.fact("memory", format_args!("{used} of {all} reserved"));
+    if let Some(used) = &found.used {
+        let memory = used.memory.roughly();
+        page.fact("usage", format_args!("cpu {}, memory {memory} (whole host)", used.cpu));
+    }
+    page.heading("Replicas");
+    if replicas.is_empty() {
+        page.line("  none");
+    } else {
+        page.indented(&tables::replicas(replicas, clock, Width::Normal).to_string());
+    }
+    page.0
+}

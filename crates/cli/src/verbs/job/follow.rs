@@ -1,0 +1,140 @@
+//! `wharf job run --wait`: prints the output of a run, and then its result.
+//!
+//! The server ends the stream of the output with the run, so the result needs no watch. Standard output gets nothing but
+//! the output of the program.
+
+use std::{collections::BTreeSet, future::pending, time::Duration};
+
+use client::{
+    Client,
+    query::StatusQuery,
+    status::ServiceView,
+    text::{lines, one_line},
+    watch::StatusWatch,
+};
+use model::{RunNumber, RunResult, ServiceKey};
+use owo_colors::OwoColorize;
+use proto::v1;
+use tokio::time::sleep;
+
+use crate::{
+    exit::{Code, Failure},
+    log_stream::LogStream,
+    output::{eprint, print_raw, report, runs, write_raw},
+    signals::Signals,
+};
+
+/// The interval at which the reasons for waiting are read. Only those that last for a whole interval are shown.
+const EXPLAIN_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) async fn until_end(
+    client: &Client,
+    job: &ServiceKey,
+    number: RunNumber,
+    timeout: Option<Duration>,
+    mut interrupt: Signals,
+) -> Result<Code, Failure> {
+    let advice = format!(
+        "run {number} of job {job} continues; follow it with `wharf logs -f {job} --run {number}`, or stop it with \
+         `wharf job cancel {job} --run {number}`"
+    );
+    let deadline = async {
+        match timeout {
+            Some(timeout) => sleep(timeout).await,
+            None => pending().await,
+        }
+    };
+    tokio::select! {
+        found = print_output(client, job, number) => {
+            Ok(result(job, number, found.map_err(|failure| failure.help(&advice))?.as_ref()))
+        }
+        failure = explain(client, job) => Err(failure.help(advice)),
+        () = deadline => {
+            Err(Failure::new("the run has not ended within the timeout").help(advice).code(Code::DeadlinePassed))
+        }
+        () = interrupt.next() => {
+            report(&format!("\nstopped waiting; {advice}\n"));
+            Ok(Code::Interrupted)
+        }
+    }
+}
+
+/// Returns the job after the end of the run; `None` if it was deleted.
+async fn print_output(
+    client: &Client,
+    job: &ServiceKey,
+    number: RunNumber,
+) -> Result<Option<ServiceView>, Failure> {
+    let mut output = LogStream::of_run(client, job, number);
+    let Some(found) = current(client, job).await? else { return Ok(None) };
+    let slots = found.service.runs.get(number).map_or(1, |run| run.slots);
+    let ended = loop {
+        match output.next().await {
+            Ok(Some(line)) => print_line(job, slots, &line)?,
+            ended => break ended,
+        }
+    };
+    match current(client, job).await? {
+        Some(found) => ended.map(|_| Some(found)),
+        None => Ok(None),
+    }
+}
+
+/// A closed pipe does not end the command, because its exit code has to be the result of the run.
+fn print_line(job: &ServiceKey, slots: u32, line: &v1::LogLine) -> Result<(), Failure> {
+    let prefix = match slots == 1 && line.container == "main" {
+        true => String::new(),
+        false => format!("{} | ", runs::origin(job, slots, line)),
+    };
+    let bytes = [prefix.as_bytes(), &line.text, b"\n"].concat();
+    let written = match line.stream() == v1::OutputStream::Stderr {
+        true => write_raw(std::io::stderr().lock(), &bytes),
+        false => print_raw(&bytes),
+    };
+    written.or_else(|failure| if failure.exit_code() == Code::Done { Ok(()) } else { Err(failure) })
+}
+
+/// Reads the job. A watch is the query that outlasts the loss of a server.
+async fn current(client: &Client, job: &ServiceKey) -> Result<Option<ServiceView>, Failure> {
+    Ok(StatusWatch::after_change(client, &StatusQuery::named([job])).next().await?.services.pop())
+}
+
+/// Prints each reason for waiting once, regardless of its numbers. Returns only if no server answers.
+async fn explain(client: &Client, job: &ServiceKey) -> Failure {
+    let (mut told, mut before) = (BTreeSet::new(), BTreeSet::new());
+    loop {
+        sleep(EXPLAIN_INTERVAL).await;
+        let waiting_on = match current(client, job).await {
+            Ok(found) => found.map(|found| found.waiting_on).unwrap_or_default(),
+            Err(failure) => return failure,
+        };
+        let now: BTreeSet<String> = waiting_on.into_iter().map(|waiting| waiting.text).collect();
+        let is_new = |text: &&String| told.insert(text.replace(|c: char| c.is_ascii_digit(), ""));
+        let new = now.intersection(&before).filter(is_new);
+        eprint(&lines(new.map(|text| format!("job {job} waits: {text}"))));
+        before = now;
+    }
+}
+
+fn result(job: &ServiceKey, number: RunNumber, found: Option<&ServiceView>) -> Code {
+    let found = found.filter(|found| found.service.deleting_since.is_none());
+    let run = found.and_then(|found| found.service.runs.get(number));
+    let Some((run, end)) = run.and_then(|run| Some((run, run.end.as_ref()?))) else {
+        report(&format!("{} job {job} was deleted during run {number}\n", "✗".red()));
+        return Code::Superseded;
+    };
+    let text = one_line(&format!("job {job}: {}", runs::summary(run, end)));
+    match end.result {
+        RunResult::Succeeded => {
+            eprint(&format!("{} {text}\n", "✓".green()));
+            return Code::Done;
+        }
+        RunResult::Failed | RunResult::Cancelled => report(&format!("{} {text}\n", "✗".red())),
+        RunResult::Unknown => report(&format!(
+            "{} {text}\nits work may be done, partly done, or still in progress; if the node reports the result later, \
+             `wharf get runs {job}` shows it\n",
+            "✗".red()
+        )),
+    }
+    Code::FailedAndPaused
+}
