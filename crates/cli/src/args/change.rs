@@ -4,15 +4,17 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum as _};
 use client::Consistency;
+use model::Name;
 
 use super::{
-    Kind, ListOptions, OneService, OutputFormat, Selector, SeveralServices, Stale, kind::with_kind,
+    Kind, ListOptions, OneService, OutputFormat, Selector, SeveralServices, Stale,
+    kind::{leading_kind, with_kind},
     value::read_duration,
 };
 use crate::{
     args::{
         completion,
-        target::{Target, read_service},
+        target::{Target, read_name, read_service},
     },
     exit::Failure,
 };
@@ -66,6 +68,7 @@ fn read_image(text: &str) -> Result<(Target, String), String> {
 #[command(after_help = "Examples:
   wharf apply -f web.yaml --wait        deploy and wait for the result of the rollout
   wharf apply -f manifests/ --dry-run   show the changes by all manifests in a folder
+  wharf apply -f manifests/ --prune     also delete what was removed from the folder
   wharf apply -f web.yaml --image web=shop/web:$TAG --wait
   generate | wharf apply -f -           read manifests from standard input
 
@@ -96,6 +99,12 @@ pub struct ManifestFiles {
     pub variables: Variables,
     #[command(flatten)]
     pub images: Images,
+    /// Also delete the objects of this application that the manifests no longer contain, but no volumes
+    #[arg(long)]
+    pub prune: bool,
+    /// Application that the objects belong to from now on (default: that of the services that already exist)
+    #[arg(long, value_name = "NAME", value_parser = read_name)]
+    pub application: Option<Name>,
 }
 
 #[derive(Clone, Debug, ClapArgs)]
@@ -112,7 +121,7 @@ pub struct Diff {
 #[derive(Clone, Debug, Default, ClapArgs)]
 #[command(mut_arg("labels", |labels| labels.conflicts_with(clap::builder::Resettable::Reset)))]
 pub struct Delete {
-    /// Services to delete, or config/NAME, secret/NAME and namespace/NAME
+    /// Services and jobs to delete, or config/NAME, secret/NAME and namespace/NAME
     #[arg(value_name = "SERVICE", required_unless_present_any = ["files", "labels"], add = completion::objects())]
     names: Vec<String>,
     #[command(flatten)]
@@ -145,6 +154,14 @@ impl Delete {
         self.wait || !self.no_wait
     }
 
+    /// The kind in front of the names or labels, as in `delete job backup`.
+    pub fn kind(&self) -> Option<Kind> {
+        match self.selector.labels.is_empty() {
+            true => leading_kind(&self.names),
+            false => Kind::from_str(self.names.first()?, false).ok(),
+        }
+    }
+
     /// The names of the objects. With labels there can only be their kind, as in `delete deployments -l app=shop`.
     pub fn names(&self) -> Result<&[String], Failure> {
         if self.selector.labels.is_empty() {
@@ -152,12 +169,13 @@ impl Delete {
         }
         match self.names.as_slice() {
             [] => Ok(&[]),
-            [word] if Kind::from_str(word, false) == Ok(Kind::Services) => Ok(&[]),
+            [word] if matches!(Kind::from_str(word, false), Ok(Kind::Services | Kind::Jobs)) => Ok(&[]),
             [word] if Kind::from_str(word, false).is_ok() => {
                 let failure =
                     Failure::new(format!("{word} cannot be selected by their labels to delete them"));
-                Err(failure
-                    .help("delete services with `wharf delete -l KEY=VALUE`, and other objects by name"))
+                Err(failure.help(
+                    "delete services and jobs with `wharf delete -l KEY=VALUE`, and other objects by name",
+                ))
             }
             _ => Err(Failure::new("names and labels cannot be used together")
                 .help("omit the names, or --selector (-l)")),

@@ -6,8 +6,9 @@ use std::{
 };
 
 use clap::{Args as ClapArgs, Subcommand};
+use model::Name;
 
-use super::value::read_duration;
+use super::{target::read_name, value::read_duration};
 use crate::args::completion;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -20,6 +21,27 @@ pub enum Node {
     Drain(Drain),
     /// Set or remove labels of a node
     Label(Label),
+    /// Reserve a node for the services that ask for it
+    #[command(
+        long_about = "Reserve a node for the services and jobs with `placement: {reserved: PURPOSE}` or \
+                      `reserved: \"*\"`. Other replicas move to other nodes.",
+        after_help = "Example:
+  wharf node reserve host-3 database"
+    )]
+    Reserve {
+        /// Name of the node
+        #[arg(value_name = "NODE", add = completion::nodes())]
+        node: String,
+        /// Name that manifests use to ask for the node, such as database
+        #[arg(value_name = "PURPOSE", value_parser = read_name)]
+        purpose: Name,
+    },
+    /// End the reservation of a node
+    Unreserve {
+        /// Name of the node
+        #[arg(value_name = "NODE", add = completion::nodes())]
+        node: String,
+    },
     /// Remove nodes that are down or drained
     #[command(
         long_about = "Remove nodes that are down or drained. The cluster then assumes that their replicas no \
@@ -62,6 +84,7 @@ pub struct Uncordon {
 
 Replicas are replaced as in a rollout, with the order, maxSurge and maxUnavailable of their service. A \
                   replica that no other node can run stays until the deadline, or indefinitely without one. \
+                  Runs of jobs finish on the node, and replicas of global services stop last. \
                   A drained node gets no replicas until it is uncordoned or removed.",
     after_help = "Examples:
   wharf node drain host-1 --wait                  drain a node and wait until it is empty
@@ -80,7 +103,7 @@ pub struct Drain {
     /// Wait until the nodes are empty
     #[arg(long)]
     pub wait: bool,
-    /// Accepted for users of kubectl: there are no daemon sets
+    /// Accepted for users of kubectl: replicas of global services stop last in any case
     #[arg(long, hide = true)]
     ignore_daemonsets: bool,
     /// Accepted for users of kubectl: a replica never keeps its temporary files when it moves

@@ -1,24 +1,26 @@
 //! The output of `wharf apply` and `wharf diff`: planned and completed changes.
 
-use client::{
-    display, policy,
-    status::decoded,
-    text::{count, printable},
-};
+mod forecast;
+mod value_sets;
+
+use client::{display, policy, status::decoded, text::count};
 use manifest::{Change, DeclaredNamespace, Style};
-use model::{
-    Namespace, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec, ValueSetKey,
-    ValueSetKind,
-};
+use model::{Mode, Namespace, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec};
 use owo_colors::OwoColorize;
 use proto::{
     allow_from_from_wire,
     v1::{self, apply_result::Outcome},
 };
 use serde_json::{Value as Json, json};
-use similar::{ChangeTag, TextDiff};
 
-use super::comparison::{compare, listed};
+pub use self::{
+    forecast::unfit_warnings,
+    value_sets::{value_set, value_set_done, value_set_json},
+};
+use super::{
+    clock,
+    comparison::{compare, listed},
+};
 use crate::exit::Failure;
 
 /// How a new service is shown.
@@ -30,65 +32,70 @@ pub enum Detail {
     Fields,
 }
 
-/// Describes the planned change of one service, with the fields that differ.
+/// Describes the planned change of one service or job, with the fields that differ.
 pub fn plan(
     manifest: &ServiceDeclaration,
     result: &v1::ApplyResult,
     detail: Detail,
 ) -> Result<String, Failure> {
-    let name = &manifest.key;
-    let revision = result.revision;
+    let runs = forecast::runs(&manifest.spec, result, clock::now())?;
+    let name = format!("{} {}", noun(&manifest.spec), manifest.key);
+    let (revision, changed) = (result.revision, "will be changed".yellow());
     let mut text = match result.outcome() {
         Outcome::Created => {
-            let text = format!("service {name} {}", "will be created".green());
+            let text = format!("{name} {}", "will be created".green());
             match detail {
                 Detail::Summary => {
-                    return Ok(format!(
-                        "{text}: {}\n{}",
-                        summary(&manifest.spec),
-                        closed_ports(manifest, result)?
-                    ));
+                    let (summary, closed) = (summary(&manifest.spec), closed_ports(manifest, result)?);
+                    return Ok(format!("{text}: {summary}\n{runs}{closed}"));
                 }
                 Detail::Fields => text + "\n",
             }
         }
         Outcome::Changed if result.rollout => {
-            let all = if manifest.spec.replicas == 1 { "its replica" } else { "its replicas" };
-            format!("service {name} {}: revision {revision} will replace {all}\n", "will be changed".yellow())
+            format!("{name} {changed}: {}\n", new_revision(&manifest.spec, revision))
         }
-        Outcome::Changed if result.paused_revision.is_some() => {
-            format!(
-                "service {name} {}: the paused rollout of revision {revision} continues\n",
-                "will be changed".yellow()
-            )
+        Outcome::Changed if result.paused_revision.is_some() && !manifest.spec.is_job() => {
+            format!("{name} {changed}: the paused rollout of revision {revision} continues\n")
         }
-        Outcome::Changed => {
-            format!("service {name} {}, without a new revision\n", "will be changed".yellow())
-        }
-        Outcome::Unchanged => return Ok(format!("service {name} is unchanged (revision {revision})\n")),
-        Outcome::Unspecified => format!("service {name}\n"),
+        Outcome::Changed => format!("{name} {changed}, without a new revision\n"),
+        Outcome::Unchanged => return Ok(format!("{name} is unchanged (revision {revision})\n{runs}")),
+        Outcome::Unspecified => format!("{name}\n"),
     };
     let comparisons = compare(Some(manifest), result)?;
     if result.outcome() == Outcome::Changed && comparisons.is_empty() {
-        return Ok(without_changed_fields(name, result));
+        return Ok(without_changed_fields(&name, &manifest.spec, result) + &runs);
     }
     text.push_str(&listed(&comparisons, result));
-    Ok(text + &closed_ports(manifest, result)?)
+    Ok(text + &runs + &closed_ports(manifest, result)?)
+}
+
+/// Returns the word in front of the name of a workload.
+pub fn noun(spec: &ServiceSpec) -> &'static str {
+    if spec.is_job() { "job" } else { "service" }
+}
+
+fn new_revision(spec: &ServiceSpec, revision: u64) -> String {
+    match spec.mode {
+        Mode::Replicated if spec.replicas == 1 => format!("revision {revision} will replace its replica"),
+        Mode::Replicated | Mode::Global => format!("revision {revision} will replace its replicas"),
+        Mode::Job(_) => format!("new runs will use revision {revision}"),
+    }
 }
 
 /// Describes an apply that changes the rollout of a service, although the manifest equals what runs.
-fn without_changed_fields(name: &ServiceKey, result: &v1::ApplyResult) -> String {
+fn without_changed_fields(name: &str, spec: &ServiceSpec, result: &v1::ApplyResult) -> String {
     let revision = result.revision;
     if result.running.is_empty() || result.paused_revision == Some(revision) {
-        let retried = "will be retried".yellow();
-        format!("service {name} is unchanged: the failed rollout of revision {revision} {retried}\n")
+        let (failed, retried) = (if spec.is_job() { "run" } else { "rollout" }, "will be retried".yellow());
+        format!("{name} is unchanged: the failed {failed} of revision {revision} {retried}\n")
     } else if result.running.iter().any(|runs| runs.number == revision) {
         format!(
-            "service {name} keeps revision {revision}, which runs; its last change {}\n",
+            "{name} keeps revision {revision}, which runs; its last change {}\n",
             "will be given up".yellow()
         )
     } else {
-        format!("service {name} {}: revision {revision} continues a restart\n", "will be changed".yellow())
+        format!("{name} {}: revision {revision} continues a restart\n", "will be changed".yellow())
     }
 }
 
@@ -164,70 +171,15 @@ pub fn namespace_done(result: &v1::NamespaceResult) -> String {
 /// Describes the planned new revision of a service that uses a changed config or secret.
 pub fn affected(result: &v1::ApplyResult) -> Result<String, Failure> {
     let previous = decoded(Service::try_from(result.previous.clone().unwrap_or_default()))?;
-    let all = if previous.spec.replicas == 1 { "its replica" } else { "its replicas" };
-    let (name, revision) = (&previous.key, result.revision);
-    let text =
-        format!("service {name} {}: revision {revision} will replace {all}\n", "will be changed".yellow());
-    Ok(text + &listed(&compare(None, result)?, result))
+    let spec = resolved(result)?.unwrap_or(previous.spec);
+    let (noun, key, change) = (noun(&spec), &previous.key, new_revision(&spec, result.revision));
+    let text = format!("{noun} {key} {}: {change}\n", "will be changed".yellow());
+    Ok(text + &listed(&compare(None, result)?, result) + &forecast::runs(&spec, result, clock::now())?)
 }
 
-/// Describes the planned change of a config or secret. The values of secrets are not known here.
-pub fn value_set(result: &v1::ValueSetResult) -> Result<String, Failure> {
-    let key = value_set_key(result)?;
-    let mut text = match result.outcome() {
-        Outcome::Created => format!("{key} {}\n", "will be created".green()),
-        Outcome::Unchanged => return Ok(format!("{key} is unchanged\n")),
-        Outcome::Changed | Outcome::Unspecified => format!("{key} {}\n", "will be changed".yellow()),
-    };
-    for change in &result.changes {
-        let name = if change.key.is_empty() { "value" } else { &change.key };
-        let line = match (change.was_present, change.is_present) {
-            (false, _) => format!("+ {name}").green().to_string(),
-            (true, true) => format!("~ {name}").yellow().to_string(),
-            (true, false) => format!("- {name}").red().to_string(),
-        };
-        text.push_str(&format!("  {line}\n"));
-        if let (Some(old), Some(new)) = (&change.old, &change.new) {
-            text.push_str(&text_diff(old, new));
-        }
-    }
-    Ok(text)
-}
-
-/// Returns the lines that differ, with one line around them. Nothing for values that are not text.
-fn text_diff(old: &[u8], new: &[u8]) -> String {
-    let (Ok(old), Ok(new)) = (std::str::from_utf8(old), std::str::from_utf8(new)) else {
-        return String::new();
-    };
-    let mut text = String::new();
-    let diff = TextDiff::from_lines(old, new);
-    for group in diff.grouped_ops(1) {
-        for change in group.iter().flat_map(|operation| diff.iter_changes(operation)) {
-            let line =
-                format!("{}{}", change.tag(), printable(change.value().trim_end_matches(['\r', '\n'])));
-            let line = match change.tag() {
-                ChangeTag::Equal => line,
-                ChangeTag::Delete => line.red().to_string(),
-                ChangeTag::Insert => line.green().to_string(),
-            };
-            text.push_str(&format!("      {line}\n"));
-        }
-    }
-    text
-}
-
-/// Describes the completed change of a config or secret.
-pub fn value_set_done(result: &v1::ValueSetResult) -> Result<String, Failure> {
-    let key = value_set_key(result)?;
-    Ok(match result.outcome() {
-        Outcome::Created => format!("{key} {}", "created".green()),
-        Outcome::Unchanged => format!("{key} unchanged"),
-        Outcome::Changed | Outcome::Unspecified => format!("{key} {}", "changed".yellow()),
-    })
-}
-
-fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
-    Ok(decoded(result.set.clone().unwrap_or_default().try_into())?)
+/// Returns the spec that the service will have. Brief answers lack it.
+fn resolved(result: &v1::ApplyResult) -> Result<Option<ServiceSpec>, Failure> {
+    Ok(decoded(result.resolved.clone().map(ServiceSpec::try_from).transpose())?)
 }
 
 /// The planned change of a service. There is no manifest if only its configs or secrets change.
@@ -242,24 +194,18 @@ pub fn service_json(
             changes.push(change);
         }
     }
+    let resolved = resolved(result)?;
+    let spec = manifest.map(|manifest| &manifest.spec).or(resolved.as_ref());
     Ok(json!({
-        "kind": "Service",
+        "kind": if spec.is_some_and(ServiceSpec::is_job) { "Job" } else { "Service" },
         "metadata": { "name": key.name.to_string(), "namespace": key.namespace.to_string() },
         "outcome": outcome(result.outcome()),
         "revision": result.revision,
         "rollout": result.rollout,
         "changes": changes.into_iter().map(client::views::change).collect::<Vec<_>>(),
-    }))
-}
-
-/// The planned change of a config or secret, without its values.
-pub fn value_set_json(result: &v1::ValueSetResult) -> Result<Json, Failure> {
-    let key = value_set_key(result)?;
-    Ok(json!({
-        "kind": if key.kind == ValueSetKind::Config { "Config" } else { "Secret" },
-        "metadata": { "name": key.name.to_string(), "namespace": key.namespace.to_string() },
-        "outcome": outcome(result.outcome()),
-        "changes": result.changes.iter().map(|change| json!({ "path": format!("data.{}", change.key) })).collect::<Vec<_>>(),
+        "startsRun": spec.map(|spec| forecast::starts_run(spec, result)).transpose()?.unwrap_or_default(),
+        "nextTimes": spec.map(|spec| forecast::next_times(spec, clock::now())).unwrap_or_default(),
+        "unfit": forecast::unfit(result)?,
     }))
 }
 
@@ -271,25 +217,30 @@ fn outcome(outcome: Outcome) -> &'static str {
     }
 }
 
-/// Describes the completed change of one service.
+/// Describes the completed change of one service or job.
 pub fn done(result: &v1::ApplyResult) -> Result<String, Failure> {
     let key = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
-    let revision = result.revision;
+    let (noun, revision) = (resolved(result)?.as_ref().map_or("service", noun), result.revision);
     Ok(match result.outcome() {
-        Outcome::Created => format!("service {key} {} (revision {revision})", "created".green()),
-        Outcome::Changed => format!("service {key} {} (revision {revision})", "changed".yellow()),
-        Outcome::Unchanged => format!("service {key} unchanged (revision {revision})"),
-        Outcome::Unspecified => format!("service {key} applied (revision {revision})"),
+        Outcome::Created => format!("{noun} {key} {} (revision {revision})", "created".green()),
+        Outcome::Changed => format!("{noun} {key} {} (revision {revision})", "changed".yellow()),
+        Outcome::Unchanged => format!("{noun} {key} unchanged (revision {revision})"),
+        Outcome::Unspecified => format!("{noun} {key} applied (revision {revision})"),
     })
 }
 
 fn summary(spec: &ServiceSpec) -> String {
-    let replicas = count(spec.replicas, "replica");
+    let image = &spec.template.main.image.reference;
+    let replicas = match spec.mode {
+        Mode::Replicated => format!("{} of {image}", count(spec.replicas, "replica")),
+        Mode::Global => format!("one replica of {image} on each eligible node"),
+        Mode::Job(_) => format!("image {image}"),
+    };
     let ports = match display::published(spec) {
         ports if ports == display::NOTHING => String::new(),
         ports => format!(", published {ports}"),
     };
-    format!("{replicas} of {}{ports}", spec.template.main.image.reference)
+    replicas + &ports
 }
 
 /// Whether the manifest differs from what runs.

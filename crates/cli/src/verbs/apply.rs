@@ -1,7 +1,13 @@
-//! `wharf apply`: prints the planned changes, and applies the manifests.
+//! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`Deployment`].
 
+mod application;
+mod deployment;
 mod hidden_domains;
+mod inventory;
 mod plan;
+mod prune;
+#[cfg(test)]
+mod prune_tests;
 
 use std::fmt::Display;
 
@@ -23,22 +29,24 @@ use crate::{
     exit::{Code, Failure},
     manifests,
     output::{plan::Detail, report, say},
-    wait::{self, WaitTarget},
+    wait::WaitTarget,
 };
+pub use application::Ownership;
+pub use deployment::Deployment;
 use plan::{Plan, Planned};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
+    let ownership = Ownership::from(&args.manifests);
     let manifests = manifests::read_named(global, args.manifests)?;
     let client = &mut connect(global).await?;
-    if args.dry_run {
-        let plan = plan(client, manifests, &mut None).await?;
-        say(plan.describe(Detail::Fields)?.trim_end());
-        plan.print_warnings()?;
-        say("dry run: nothing was changed".dimmed());
-        return Ok(Code::Done);
+    let deployment = Deployment::plan(client, manifests, &ownership, None).await?;
+    if !args.dry_run {
+        return deployment.execute(client, &args.waiting).await;
     }
-    let targets = apply(client, manifests, None).await?;
-    wait::if_requested(client, targets, &args.waiting).await
+    say(deployment.describe(Detail::Fields)?.trim_end());
+    deployment.print_warnings()?;
+    say("dry run: nothing was changed".dimmed());
+    Ok(Code::Done)
 }
 
 /// A service as it was read for a change of single fields. The change is refused if another user has changed the service
@@ -76,16 +84,9 @@ impl Expected {
 pub async fn apply(
     client: &mut Client,
     manifests: Manifests,
-    mut expected: Option<Expected>,
+    expected: Option<Expected>,
 ) -> Result<Vec<WaitTarget>, Failure> {
-    let expected = &mut expected;
-    let plan = plan(client, manifests, expected).await?;
-    let text = plan.describe(Detail::Summary)?;
-    if !text.is_empty() {
-        say(text.trim_end());
-    }
-    plan.print_warnings()?;
-    declare(client, plan.into_declarations(), Mode::Apply, expected).await?.report_done()
+    Deployment::plan(client, manifests, &Ownership::default(), expected).await?.apply(client).await
 }
 
 pub fn warn_of<T: Display>(obstacles: &[T]) {
@@ -100,12 +101,12 @@ pub fn target(result: v1::ApplyResult) -> Result<WaitTarget, Failure> {
 }
 
 /// Requests the planned changes. Services without a number of replicas get their current number.
-pub async fn plan(
+async fn plan(
     client: &mut Client,
-    manifests: Manifests,
+    declarations: Vec<Declaration>,
     expected: &mut Option<Expected>,
 ) -> Result<Plan, Failure> {
-    let mut plan = declare(client, manifests.objects, Mode::DryRun, expected).await?;
+    let mut plan = declare(client, declarations, Mode::DryRun, expected).await?;
     let mut has_other_replicas = false;
     for planned in &mut plan.0 {
         if let Planned::Service(declared, result) = planned {
@@ -117,7 +118,7 @@ pub async fn plan(
         return Ok(plan);
     }
     // A server of an earlier version planned with the default number. Plan again with the current one.
-    declare(client, plan.into_declarations(), Mode::DryRun, expected).await
+    declare(client, plan.declarations(), Mode::DryRun, expected).await
 }
 
 /// Returns an error if the spec that the server would store differs from the declared one. Servers of earlier versions
@@ -125,6 +126,9 @@ pub async fn plan(
 fn check_fields(declared: &ServiceSpec, result: &v1::ApplyResult) -> Result<(), Failure> {
     let Some(resolved) = result.resolved.clone() else { return Ok(()) };
     let resolved = ServiceSpec { replicas: declared.replicas, ..decoded(resolved.try_into())? };
+    if declared.mode.noun() != resolved.mode.noun() {
+        return Err(unsupported(&format!("{}s", declared.mode.noun())));
+    }
     if declared.template.value_refs().count() != resolved.template.value_refs().count() {
         return Err(unsupported(VALUE_SETS));
     }
@@ -224,6 +228,7 @@ mod tests {
             (", dualStack: true", "without `dualStack`"),
             (", dnsSearch: [example.com]", "without `dnsSearch`"),
             (", allowFrom: []", "without network policies"),
+            (", mode: global", "without global services"),
         ] {
             assert!(check(field, "").contains(named), "{field}");
         }

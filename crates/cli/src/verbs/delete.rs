@@ -1,8 +1,8 @@
-//! `wharf delete`: deletes services, configs, secrets and namespaces, and by default waits until the services are gone.
+//! `wharf delete`: deletes services, jobs, configs, secrets and namespaces, and by default waits until the services are gone.
 
 mod only_copies;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::{
     Client, namespaces,
@@ -23,7 +23,7 @@ use crate::{
     exit::{Code, Failure},
     lookup::{self, Named},
     manifests::{self, subfolders},
-    output::say,
+    output::{plan::noun, say},
     wait::{self, WaitTarget},
 };
 
@@ -44,15 +44,12 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     for name in names {
         objects.push(named_object(client, global, name).await?);
     }
+    let mut expected = named_as_jobs(&args, words, &objects);
+    expected.extend(manifests.services().map(|declared| (declared.key.clone(), noun(&declared.spec))));
     let kept = add_declared(client, manifests, &mut objects).await?;
+    objects.extend(labelled(client, global, &args).await?);
     let mut seen = BTreeSet::new();
     objects.retain(|key| seen.insert(key.clone()));
-    if !args.selector.labels.is_empty() {
-        let answer = query::status(client, StatusQuery::namespace(&global.namespace)).await?;
-        let labelled = answer.services.into_iter().map(|found| found.service);
-        let labelled = labelled.filter(|service| args.selector.matches(&service.labels));
-        objects.extend(labelled.map(|service| ObjectKey::Service(service.key)));
-    }
     if args.ignore_not_found {
         objects = existing(client, objects).await?;
     }
@@ -62,6 +59,7 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
         return Ok(Code::Done);
     }
     let services = services_among(&objects);
+    let nouns = nouns(client, &services, &expected).await?;
     if let Err(status) = client.delete(v1::DeleteRequest::from_iter(&objects)).await {
         return Err(query::explain_refusal(client, &services, status).await.into());
     }
@@ -73,12 +71,67 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     namespaces.iter().for_each(|key| say(format_args!("{key} deleted")));
     if !args.waits() {
         for key in &services {
-            say(format_args!("service {key} is being deleted"));
+            say(format_args!("{} {key} is being deleted", nouns.get(key).unwrap_or(&"service")));
         }
         return Ok(Code::Done);
     }
     let targets = services.into_iter().map(|service| WaitTarget::Gone { service }).collect();
     wait::interruptible(client, targets, args.timeout).await
+}
+
+/// Returns the objects that the command line calls jobs. `objects` are those that `words` name.
+fn named_as_jobs(
+    args: &args::Delete,
+    words: &[String],
+    objects: &[ObjectKey],
+) -> BTreeMap<ServiceKey, &'static str> {
+    let job = |(word, key): (&String, &ObjectKey)| {
+        // `job/NAME` can also be a service in the namespace `job`.
+        let has_prefix = word.starts_with("job/") && key.qualified_name() != *word;
+        let is_job = has_prefix || args.kind() == Some(args::Kind::Jobs);
+        key.as_service().filter(|_| is_job).map(|key| (key.clone(), "job"))
+    };
+    // The first word can be a kind.
+    words.iter().rev().zip(objects.iter().rev()).filter_map(job).collect()
+}
+
+/// Returns the services and jobs that `--selector` selects, or only those of the kind in front of it.
+async fn labelled(
+    client: &mut Client,
+    global: &Global,
+    args: &args::Delete,
+) -> Result<Vec<ObjectKey>, Failure> {
+    if args.selector.labels.is_empty() {
+        return Ok(Vec::new());
+    }
+    let answer = query::status(client, StatusQuery::namespace(&global.namespace)).await?;
+    let services = answer.services.into_iter().map(|found| found.service).filter(|service| {
+        let is_of_kind = args.kind().is_none_or(|kind| (kind == args::Kind::Jobs) == service.spec.is_job());
+        is_of_kind && args.selector.matches(&service.labels)
+    });
+    Ok(services.map(|service| ObjectKey::Service(service.key)).collect())
+}
+
+/// Returns "service" or "job" for the names that exist. They share their names, so it is an error if the user expects one
+/// and the cluster has the other.
+async fn nouns(
+    client: &mut Client,
+    keys: &[ServiceKey],
+    expected: &BTreeMap<ServiceKey, &str>,
+) -> Result<BTreeMap<ServiceKey, &'static str>, Failure> {
+    let mut nouns = BTreeMap::new();
+    if keys.is_empty() {
+        return Ok(nouns);
+    }
+    for found in query::status(client, StatusQuery::named(keys)).await?.services {
+        let (key, is) = (found.service.key, noun(&found.service.spec));
+        if let Some(expected) = expected.get(&key).filter(|expected| **expected != is) {
+            let failure = Failure::new(format!("{key} is a {is}, and not a {expected}; nothing was deleted"));
+            return Err(failure.help(format!("to delete the {is}, use `wharf delete {key}`")));
+        }
+        nouns.insert(key, is);
+    }
+    Ok(nouns)
 }
 
 fn services_among(objects: &[ObjectKey]) -> Vec<ServiceKey> {

@@ -7,15 +7,17 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests,
-    output::{plan::Detail, print},
-    verbs::apply,
+    output::{eprint, plan::Detail, print},
+    verbs::apply::{Deployment, Ownership},
 };
 
 pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
+    let ownership = Ownership::from(&args.manifests);
     let manifests = manifests::read_named(global, args.manifests)?;
-    let plan = apply::plan(&mut connect(global).await?, manifests, &mut None).await?;
+    let plan = Deployment::plan(&mut connect(global).await?, manifests, &ownership, None).await?;
     let output = &args.format.output;
     let text = if output.is_data() {
+        eprint(&plan.notes());
         output.render(&plan.json()?, String::new)?
     } else {
         plan.describe(Detail::Fields)?

@@ -8,12 +8,12 @@ use std::{
 use client::{
     Client,
     query::StatusQuery,
-    status::{ClusterStatus, NodeView, ServiceView},
+    status::{ClusterStatus, NodeView, ReplicaView, ServiceView, Waiting},
     text::count,
     volumes::{self, Listing, VolumeView},
     watch::StatusWatch,
 };
-use model::Scheduling;
+use model::{Attempt, Mode, Scheduling, WaitingOn};
 
 use crate::{
     exit::{Code, Failure},
@@ -95,10 +95,7 @@ async fn node_progress(
         Scheduling::Draining { .. } if node.replicas == 0 => {
             volumes_left(&volumes::list_again(client, None).await?, node)
         }
-        Scheduling::Draining { .. } => {
-            let headline = format!("{} left", count(node.replicas, "replica"));
-            NodeProgress::Open(Step { headline, detail: waiting_on(answer, node) })
-        }
+        Scheduling::Draining { .. } => NodeProgress::Open(replicas_left(answer, node)),
         Scheduling::Open | Scheduling::Cordoned { .. } => {
             NodeProgress::Ended(Code::Superseded, "was uncordoned, which cancelled the drain".to_owned())
         }
@@ -131,14 +128,39 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
     NodeProgress::Ended(Code::Done, text)
 }
 
-/// Returns the first condition that a service with a replica on the node waits for.
-fn waiting_on(answer: &ClusterStatus, node: &NodeView) -> Option<String> {
-    let id = node.node.info.id;
-    let is_there =
-        |found: &&ServiceView| found.replicas.iter().any(|replica| replica.replica.node == Some(id));
-    let mut waits = answer.services.iter().filter(is_there).filter_map(|found| {
-        let first = found.waiting_on.first()?;
-        Some(format!("{}: {}", found.service.key, first.text))
+/// Describes the replicas on a node, and the obstacle that most likely needs a decision of the user.
+fn replicas_left(answer: &ClusterStatus, node: &NodeView) -> Step {
+    let is_there = |view: &&ReplicaView| view.replica.node == Some(node.node.info.id);
+    let there = answer.services.iter().filter(|found| found.replicas.iter().any(|view| is_there(&view)));
+    let (global, others): (Vec<_>, Vec<_>) = there.partition(|found| found.service.spec.mode == Mode::Global);
+    let mut headline = format!("{} left", count(node.replicas, "replica"));
+    let last = global.iter().flat_map(|found| &found.replicas).filter(is_there).count();
+    if last > 0 {
+        headline += &format!(" ({last} of global services, which stop last)");
+    }
+    let mut runs = answer.services.iter().filter_map(|found| {
+        let is_open = |attempt: &Attempt| attempt.node == Some(node.node.info.id) && attempt.end.is_none();
+        let run = found.service.runs.active().find(|run| run.attempts.iter().any(is_open))?;
+        let (key, label, number) = (&found.service.key, run.label(), run.number);
+        Some(format!(
+            "{key}: waiting for the end of {label}; `wharf job cancel {key} --run {number}` stops it"
+        ))
     });
-    waits.next()
+    let first =
+        |found: &&ServiceView| Some(format!("{}: {}", found.service.key, found.waiting_on.first()?.text));
+    let stuck = others.iter().find_map(|found| without_a_node(found));
+    Step { headline, detail: stuck.or_else(|| runs.next()).or_else(|| others.iter().find_map(first)) }
+}
+
+/// Explains why no other node takes a replica of the service, if that is so.
+fn without_a_node(found: &ServiceView) -> Option<String> {
+    let key = &found.service.key;
+    found.waiting_on.iter().find_map(|Waiting { on, text }| {
+        // If the volumes of the replica cannot move, the server sends the reason only as text.
+        if text.contains("excluded by onePer") {
+            let advice = "it stays until you add a node; `wharf node drain --deadline` stops it instead";
+            return Some(format!("{key}: {text}; {advice}"));
+        }
+        matches!(on, WaitingOn::Placement { .. }).then(|| format!("{key}: {text}"))
+    })
 }

@@ -1,22 +1,23 @@
-//! `wharf node`: cordons, drains, labels and removes nodes.
+//! `wharf node`: cordons, drains, labels, reserves and removes nodes.
 
 use client::{
     Client, nodes,
     query::{self, StatusQuery},
     status::NodeView,
+    text::count,
 };
 use proto::{
     reason::reason,
     v1::{
         self, Reason,
-        change_node_request::{Change, Cordon, Drain, Label, Remove, Uncordon},
+        change_node_request::{Change, Cordon, Drain, Label, Remove, Reserve, Uncordon},
     },
 };
 
 use crate::{
     args,
     exit::{Code, Failure},
-    output::say,
+    output::{eprint, say},
 };
 
 pub async fn run(client: &mut Client, verb: args::Node) -> Result<Code, Failure> {
@@ -26,6 +27,16 @@ pub async fn run(client: &mut Client, verb: args::Node) -> Result<Code, Failure>
         }
         args::Node::Uncordon(args::Uncordon { nodes }) => {
             (nodes, Change::Uncordon(Uncordon {}), "uncordoned")
+        }
+        args::Node::Reserve { node, purpose } => {
+            let change = Change::Reserve(Reserve { purpose: Some(purpose.to_string()) });
+            let name = change_node(client, &node, change).await?;
+            say(format_args!("node {name} reserved for {purpose}"));
+            eprint(&format!("replicas without `placement: {{reserved: {purpose}}}` move to other nodes\n"));
+            return Ok(Code::Done);
+        }
+        args::Node::Unreserve { node } => {
+            (vec![node], Change::Reserve(Reserve { purpose: None }), "is no longer reserved")
         }
         args::Node::Drain(drain) => return self::drain(client, drain).await,
         args::Node::Rm { nodes, force, ignore_not_found } => {
@@ -42,7 +53,25 @@ pub async fn run(client: &mut Client, verb: args::Node) -> Result<Code, Failure>
         let name = change_node(client, &node, change.clone()).await?;
         say(format_args!("node {name} {done}"));
     }
+    if matches!(change, Change::Uncordon(_) | Change::Reserve(_)) {
+        suggest_rebalancing(client).await;
+    }
     Ok(Code::Done)
+}
+
+/// Mentions `wharf rebalance` if it would move replicas. Errors are ignored, because the node has been changed, and servers
+/// of earlier versions cannot rebalance.
+async fn suggest_rebalancing(client: &mut Client) {
+    let Ok(moves) = super::rebalance::possible_moves(client).await else { return };
+    let free = moves.iter().filter(|planned| planned.obstacle.is_none()).count();
+    if free > 0 {
+        let replicas = count(free as u64, "replica");
+        eprint(&format!("`wharf rebalance -A` would move {replicas} to spread the services evenly\n"));
+    } else if !moves.is_empty() {
+        eprint(
+            "services are spread unevenly; `wharf rebalance -A --dry-run` shows how to move their replicas\n",
+        );
+    }
 }
 
 /// Removes nodes by their IDs, so that the server recognises a request that is retried because its answer was lost.

@@ -1,6 +1,6 @@
 //! The answer to an apply or its dry run: each declared object with its result.
 
-use model::{Declaration, NamespaceDeclaration, ServiceDeclaration, ValueSetDeclaration};
+use model::{Declaration, NamespaceDeclaration, ObjectKey, ServiceDeclaration, ValueSetDeclaration};
 use proto::{
     ObjectResult,
     v1::{self, apply_result::Outcome},
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The objects in the order in which they are applied.
-pub struct Plan(pub(super) Vec<Planned>);
+pub(super) struct Plan(pub(super) Vec<Planned>);
 
 pub(super) enum Planned {
     Namespace(NamespaceDeclaration, v1::NamespaceResult),
@@ -62,14 +62,14 @@ impl Plan {
         Ok(Plan(planned))
     }
 
-    pub(super) fn into_declarations(self) -> Vec<Declaration> {
-        let declaration = |planned| match planned {
-            Planned::Namespace(declared, _) => Some(Declaration::Namespace(declared)),
-            Planned::ValueSet(declared, _) => Some(Declaration::ValueSet(declared)),
-            Planned::Service(declared, _) => Some(Declaration::Service(declared)),
+    pub(super) fn declarations(&self) -> Vec<Declaration> {
+        let declaration = |planned: &Planned| match planned {
+            Planned::Namespace(declared, _) => Some(Declaration::Namespace(declared.clone())),
+            Planned::ValueSet(declared, _) => Some(Declaration::ValueSet(declared.clone())),
+            Planned::Service(declared, _) => Some(Declaration::Service(declared.clone())),
             Planned::Affected(_) => None,
         };
-        self.0.into_iter().filter_map(declaration).collect()
+        self.0.iter().filter_map(declaration).collect()
     }
 
     /// Describes all changes. A summary leaves out unchanged objects.
@@ -83,8 +83,8 @@ impl Plan {
         self.0.iter().filter(|planned| detail == Detail::Fields || planned.differs()).map(describe).collect()
     }
 
-    /// The changes as a list with an item for each object.
-    pub fn json(&self) -> Result<Json, Failure> {
+    /// The changes, with an item for each object.
+    pub fn json(&self) -> Result<Vec<Json>, Failure> {
         let json = |planned: &Planned| match planned {
             Planned::Namespace(declared, result) => show::namespace_json(declared, result),
             Planned::ValueSet(_, result) => show::value_set_json(result),
@@ -111,10 +111,14 @@ impl Plan {
         for planned in &self.0 {
             if let Planned::Service(_, result) | Planned::Affected(result) = planned {
                 warn_of(&result.value_warnings);
+                warn_of(&show::unfit_warnings(result)?);
             }
         }
         let created = self.0.iter().filter_map(|planned| match planned {
-            Planned::Service(declared, result) if result.outcome() == Outcome::Created => Some(&declared.key),
+            // Jobs have no names in the DNS.
+            Planned::Service(declared, result) if result.outcome() == Outcome::Created => {
+                (!declared.spec.is_job()).then_some(&declared.key)
+            }
             Planned::Service(..) | Planned::Namespace(..) | Planned::ValueSet(..) | Planned::Affected(_) => {
                 None
             }
@@ -123,18 +127,50 @@ impl Plan {
         Ok(())
     }
 
-    /// Prints the completed changes. Returns the targets to wait for.
-    pub(super) fn report_done(self) -> Result<Vec<WaitTarget>, Failure> {
+    /// Prints the completed changes, given their dry run. Returns the targets to wait for. An object of which only the
+    /// owner has changed is reported as unchanged.
+    pub(super) fn report_done(
+        self,
+        dry_run: &Plan,
+        has_new_owner: impl Fn(&ObjectKey) -> bool,
+    ) -> Result<Vec<WaitTarget>, Failure> {
         let mut targets = Vec::new();
-        for planned in self.0 {
-            match planned {
-                Planned::Namespace(_, result) => say(show::namespace_done(&result)),
-                Planned::ValueSet(_, result) => say(show::value_set_done(&result)?),
-                Planned::Service(_, result) | Planned::Affected(result) => {
-                    say(show::done(&result)?);
-                    targets.push(target(result)?);
+        // Declared objects have the same positions in both plans.
+        for (position, done) in self.0.into_iter().enumerate() {
+            let is_same =
+                |key| has_new_owner(&key) && dry_run.0.get(position).is_some_and(|it| !it.differs());
+            let mut result = match done {
+                Planned::Namespace(_, result) => {
+                    say(show::namespace_done(&result));
+                    continue;
                 }
-            }
+                Planned::ValueSet(declared, mut result) => {
+                    if result.changes.is_empty() && is_same(ObjectKey::ValueSet(declared.key)) {
+                        result.set_outcome(Outcome::Unchanged);
+                    }
+                    say(show::value_set_done(&result)?);
+                    continue;
+                }
+                Planned::Service(declared, mut result) => {
+                    if !result.rollout && is_same(ObjectKey::Service(declared.key)) {
+                        result.set_outcome(Outcome::Unchanged);
+                    }
+                    result
+                }
+                Planned::Affected(result) => result,
+            };
+            // The brief answer does not tell jobs from services.
+            result.resolved = dry_run.0.iter().find_map(|planned| match planned {
+                Planned::Service(_, it) | Planned::Affected(it) if it.service == result.service => {
+                    it.resolved.clone()
+                }
+                Planned::Service(..)
+                | Planned::Affected(_)
+                | Planned::Namespace(..)
+                | Planned::ValueSet(..) => None,
+            });
+            say(show::done(&result)?);
+            targets.push(target(result)?);
         }
         Ok(targets)
     }

@@ -1,0 +1,128 @@
+//! The consequences of an apply beyond its changed fields: runs that will start, and replicas that will not fit.
+
+use client::{status::decoded, text::count};
+use model::{AwaitedRun, Mode, Service, ServiceKey, ServiceSpec, Timestamp, Trigger, Unplaceable};
+use proto::v1::{self, apply_result::Outcome};
+use serde::Serialize;
+
+use super::{noun, resolved};
+use crate::exit::Failure;
+
+/// The number of scheduled times that a plan shows.
+const SHOWN_TIMES: usize = 3;
+
+/// Returns an indented line that says when the job or the `preDeploy` commands will run, or nothing.
+pub(super) fn runs(spec: &ServiceSpec, result: &v1::ApplyResult, now: Timestamp) -> Result<String, Failure> {
+    let (starts, is_changed) = (starts_run(spec, result)?, result.outcome() != Outcome::Unchanged);
+    let line = match spec.mode.as_job().map(|job| &job.trigger) {
+        None if starts => "preDeploy will run before the new replicas start".to_owned(),
+        Some(Trigger::Change) if starts => "a run will start".to_owned(),
+        Some(Trigger::Change) if is_changed => "no run will start".to_owned(),
+        Some(Trigger::Request) if is_changed => {
+            format!("no run will start; `wharf job run {}` starts one", key(result)?)
+        }
+        Some(Trigger::Schedule(schedule)) if schedule.is_suspended => {
+            "no run will start, because the schedule is suspended".to_owned()
+        }
+        Some(Trigger::Schedule(_)) => format!("next runs: {}", next_times(spec, now).join(", ")),
+        None | Some(Trigger::Change | Trigger::Request | Trigger::Attach) => return Ok(String::new()),
+    };
+    Ok(format!("  {line}\n"))
+}
+
+/// Whether the apply itself starts a run. This follows the decision of the store, `State::awaited_run`.
+pub(super) fn starts_run(spec: &ServiceSpec, result: &v1::ApplyResult) -> Result<bool, Failure> {
+    let has_runs = match &spec.mode {
+        Mode::Job(job) => job.trigger == Trigger::Change,
+        Mode::Replicated | Mode::Global => !spec.template.pre_deploy.is_empty(),
+    };
+    if !has_runs || result.outcome() == Outcome::Unchanged {
+        return Ok(false);
+    }
+    let previous = decoded(result.previous.clone().map(Service::try_from).transpose())?;
+    let Some(Service { rollout, runs, .. }) = previous.filter(|_| !result.rollout) else { return Ok(true) };
+    Ok(match rollout.awaited_run {
+        Some(AwaitedRun::Created(number)) => !runs.active().any(|run| run.number == number),
+        Some(AwaitedRun::Due) => true,
+        None => spec.is_job() && runs.last_success().is_none_or(|run| run.revision.0 != result.revision),
+    })
+}
+
+/// Returns the next times of a schedule in its time zone (RFC 3339). A suspended schedule has none.
+pub(super) fn next_times(spec: &ServiceSpec, now: Timestamp) -> Vec<String> {
+    let schedule = spec.schedule().filter(|schedule| !schedule.is_suspended);
+    let Some(timetable) = schedule.and_then(|schedule| schedule.timetable().ok()) else { return Vec::new() };
+    timetable.after(now).take(SHOWN_TIMES).map(|at| timetable.format(at)).collect()
+}
+
+/// Replicas for which the scheduler would find no node.
+#[derive(Serialize)]
+pub(super) struct Unfit {
+    count: u32,
+    reason: String,
+}
+
+pub(super) fn unfit(result: &v1::ApplyResult) -> Result<Vec<Unfit>, Failure> {
+    let read = |unfit: &v1::UnfitReplicas| {
+        let reason = decoded(Unplaceable::try_from(unfit.reason.clone().unwrap_or_default()))?;
+        Ok(Unfit { count: unfit.count, reason: reason.to_string() })
+    };
+    result.unfit.iter().map(read).collect()
+}
+
+/// Returns a warning for each reason why replicas will not fit.
+pub fn unfit_warnings(result: &v1::ApplyResult) -> Result<Vec<String>, Failure> {
+    let warning = |unfit: Unfit| {
+        let spec = resolved(result)?;
+        let what = if spec.as_ref().is_some_and(ServiceSpec::is_job) { "attempt" } else { "replica" };
+        let (noun, key) = (spec.as_ref().map_or("service", noun), key(result)?);
+        Ok(format!("{} of {noun} {key} will not fit: {}", count(unfit.count, what), unfit.reason))
+    };
+    unfit(result)?.into_iter().map(warning).collect()
+}
+
+fn key(result: &v1::ApplyResult) -> Result<ServiceKey, Failure> {
+    Ok(decoded(result.service.clone().unwrap_or_default().try_into())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2026-03-28T12:00:00Z, the day before summer time starts in Europe.
+    const NOW: Timestamp = Timestamp(1_774_699_200_000);
+
+    fn check(kind: &str, fields: &str, outcome: Outcome, expected: &str) {
+        let text = format!(
+            "{{apiVersion: wharf/v1, kind: {kind}, metadata: {{name: a}}, spec: {{image: a:1, {fields}}}}}"
+        );
+        let declared = manifest::parse("a.yaml", &text).expect("a manifest").into_services().remove(0);
+        let service = Some((&declared.key).into());
+        let result = v1::ApplyResult { service, outcome: outcome.into(), ..Default::default() };
+        assert_eq!(runs(&declared.spec, &result, NOW).expect("a text").trim(), expected, "{fields}");
+    }
+
+    #[test]
+    fn says_when_jobs_and_migrations_will_run() {
+        let (new, same) = (Outcome::Created, Outcome::Unchanged);
+        check("Job", "retries: 1", new, "a run will start");
+        check("Job", "retries: 1", same, "");
+        check("Job", "trigger: request", new, "no run will start; `wharf job run a` starts one");
+        check(
+            "Job",
+            "schedule: '0 5 * * *', timeZone: Europe/Berlin",
+            same,
+            "next runs: 2026-03-29T05:00:00+02:00, 2026-03-30T05:00:00+02:00, 2026-03-31T05:00:00+02:00",
+        );
+        check(
+            "Job",
+            "schedule: '@daily', suspend: true",
+            new,
+            "no run will start, because the schedule is suspended",
+        );
+        let migration = "preDeploy: [{command: [migrate]}]";
+        check("Service", migration, new, "preDeploy will run before the new replicas start");
+        check("Service", migration, same, "");
+        check("Service", "replicas: 2", new, "");
+    }
+}

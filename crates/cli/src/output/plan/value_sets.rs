@@ -1,0 +1,81 @@
+//! The planned and completed changes of configs and secrets.
+
+use client::{status::decoded, text::printable};
+use model::{ValueSetKey, ValueSetKind};
+use owo_colors::OwoColorize;
+use proto::v1::{self, apply_result::Outcome};
+use serde_json::{Value as Json, json};
+use similar::{ChangeTag, TextDiff};
+
+use super::outcome;
+use crate::exit::Failure;
+
+/// Describes the planned change of a config or secret. The values of secrets are not known here.
+pub fn value_set(result: &v1::ValueSetResult) -> Result<String, Failure> {
+    let key = value_set_key(result)?;
+    let mut text = match result.outcome() {
+        Outcome::Created => format!("{key} {}\n", "will be created".green()),
+        Outcome::Unchanged => return Ok(format!("{key} is unchanged\n")),
+        Outcome::Changed | Outcome::Unspecified => format!("{key} {}\n", "will be changed".yellow()),
+    };
+    for change in &result.changes {
+        let name = if change.key.is_empty() { "value" } else { &change.key };
+        let line = match (change.was_present, change.is_present) {
+            (false, _) => format!("+ {name}").green().to_string(),
+            (true, true) => format!("~ {name}").yellow().to_string(),
+            (true, false) => format!("- {name}").red().to_string(),
+        };
+        text.push_str(&format!("  {line}\n"));
+        if let (Some(old), Some(new)) = (&change.old, &change.new) {
+            text.push_str(&text_diff(old, new));
+        }
+    }
+    Ok(text)
+}
+
+/// Returns the lines that differ, with one line around them. Nothing for values that are not text.
+fn text_diff(old: &[u8], new: &[u8]) -> String {
+    let (Ok(old), Ok(new)) = (std::str::from_utf8(old), std::str::from_utf8(new)) else {
+        return String::new();
+    };
+    let mut text = String::new();
+    let diff = TextDiff::from_lines(old, new);
+    for group in diff.grouped_ops(1) {
+        for change in group.iter().flat_map(|operation| diff.iter_changes(operation)) {
+            let line =
+                format!("{}{}", change.tag(), printable(change.value().trim_end_matches(['\r', '\n'])));
+            let line = match change.tag() {
+                ChangeTag::Equal => line,
+                ChangeTag::Delete => line.red().to_string(),
+                ChangeTag::Insert => line.green().to_string(),
+            };
+            text.push_str(&format!("      {line}\n"));
+        }
+    }
+    text
+}
+
+/// Describes the completed change of a config or secret.
+pub fn value_set_done(result: &v1::ValueSetResult) -> Result<String, Failure> {
+    let key = value_set_key(result)?;
+    Ok(match result.outcome() {
+        Outcome::Created => format!("{key} {}", "created".green()),
+        Outcome::Unchanged => format!("{key} unchanged"),
+        Outcome::Changed | Outcome::Unspecified => format!("{key} {}", "changed".yellow()),
+    })
+}
+
+fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
+    Ok(decoded(result.set.clone().unwrap_or_default().try_into())?)
+}
+
+/// The planned change of a config or secret, without its values.
+pub fn value_set_json(result: &v1::ValueSetResult) -> Result<Json, Failure> {
+    let key = value_set_key(result)?;
+    Ok(json!({
+        "kind": if key.kind == ValueSetKind::Config { "Config" } else { "Secret" },
+        "metadata": { "name": key.name.to_string(), "namespace": key.namespace.to_string() },
+        "outcome": outcome(result.outcome()),
+        "changes": result.changes.iter().map(|change| json!({ "path": format!("data.{}", change.key) })).collect::<Vec<_>>(),
+    }))
+}

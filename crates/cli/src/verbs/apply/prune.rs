@@ -1,0 +1,166 @@
+//! `--prune`: deletes the objects of an application that its manifests no longer contain.
+//!
+//! [`Pruning::of`] is pure, and runs twice: before the apply to list the objects, and after it with the new state. Only
+//! objects that both runs select are deleted, in one request. Objects that a remaining one needs are kept, so the server
+//! has no reason to refuse that request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::{
+    Client,
+    text::{lines, one_line},
+    volumes::{self, VolumeView},
+};
+use model::{Declaration, Name, ObjectKey, ServiceKey, ServiceSpec};
+use owo_colors::OwoColorize;
+use proto::v1;
+use serde_json::{Value as Json, json};
+
+use super::{application::Application, inventory::Inventory};
+use crate::{exit::Failure, output::say, wait::WaitTarget};
+
+#[derive(Debug, Default)]
+pub(super) struct Pruning {
+    pub deleted: BTreeSet<ObjectKey>,
+    /// The objects that stay although the manifests do not contain them, each with the reason.
+    kept: BTreeMap<ObjectKey, String>,
+    /// The volumes of the deleted services.
+    volumes: Vec<String>,
+}
+
+impl Pruning {
+    pub fn of(application: &Application, declared: &[Declaration], known: &Inventory) -> Pruning {
+        let keys: BTreeSet<ObjectKey> = declared.iter().map(Declaration::key).collect();
+        let namespaces: BTreeSet<&Name> = keys.iter().map(namespace).collect();
+        let mut pruning = Pruning::default();
+        for key in known.keys().filter(|key| !keys.contains(key)) {
+            let Some(owner) = known.owner(&key) else { continue };
+            // The same manifests can be applied to several namespaces, such as staging and production.
+            let is_in_scope = namespaces.contains(namespace(&key));
+            if owner == application.name && is_in_scope {
+                pruning.deleted.insert(key);
+            } else if owner == application.name && application.is_unique() {
+                pruning.kept.insert(key, "the manifests contain nothing of its namespace".to_owned());
+            } else if application.former.contains(owner) && is_in_scope {
+                pruning.kept.insert(key, format!("it belongs to application {owner}"));
+            }
+        }
+        let mut specs: BTreeMap<_, _> =
+            known.services.iter().map(|(key, found)| (key, &found.spec)).collect();
+        specs.extend(declared.iter().filter_map(Declaration::as_service).map(|new| (&new.key, &new.spec)));
+        let needs =
+            specs.into_iter().flat_map(|(key, spec)| needs(key, spec).map(move |needed| (key, needed)));
+        let mut needs: Vec<(&ServiceKey, ObjectKey)> = needs.collect();
+        // The server also counts the spec of a revision that was rolled back, until the service is applied again.
+        for (set, found) in &known.sets {
+            let others =
+                found.users.iter().filter(|user| !keys.contains(&ObjectKey::Service((*user).clone())));
+            needs.extend(others.map(|user| (user, ObjectKey::ValueSet(set.clone()))));
+        }
+        pruning.keep_needed(&needs, known);
+        pruning
+    }
+
+    /// Keeps the objects that remaining services need, directly or indirectly.
+    fn keep_needed(&mut self, needs: &[(&ServiceKey, ObjectKey)], known: &Inventory) {
+        while let Some((user, needed)) = needs.iter().find(|(user, needed)| {
+            self.deleted.contains(needed) && !self.deleted.contains(&ObjectKey::Service((*user).clone()))
+        }) {
+            self.deleted.remove(needed);
+            let user = known.name(&ObjectKey::Service((*user).clone()));
+            self.kept.insert(needed.clone(), format!("{user} needs it"));
+        }
+    }
+
+    pub async fn find_volumes(&mut self, client: &mut Client) -> Result<(), Failure> {
+        let services = || self.deleted.iter().filter_map(ObjectKey::as_service);
+        let is_left = |shown: &&VolumeView| {
+            let user = shown.service.as_deref().or(shown.scaled_down.as_deref());
+            services()
+                .any(|key| key.namespace == shown.volume.key.namespace && Some(key.name.as_str()) == user)
+        };
+        for namespace in services().map(|key| &key.namespace).collect::<BTreeSet<_>>() {
+            let listing = volumes::list_again(client, Some(namespace)).await?;
+            self.volumes
+                .extend(listing.volumes.iter().filter(is_left).map(|shown| shown.volume.key.to_string()));
+        }
+        Ok(())
+    }
+
+    /// Describes the planned deletions.
+    pub fn describe(&self, known: &Inventory) -> String {
+        let line = |key: &ObjectKey| {
+            let service = key.as_service().and_then(|key| known.services.get(key));
+            let active = service.and_then(|service| service.runs.active().next());
+            let stopped = active.map(|run| format!(", which stops {}", run.label())).unwrap_or_default();
+            format!("{} {}{stopped}\n", known.name(key), "will be deleted".red())
+        };
+        self.deleted.iter().map(line).collect()
+    }
+
+    /// Describes the objects and volumes that stay.
+    pub fn describe_remains(&self, known: &Inventory) -> String {
+        let kept = self.kept.iter().map(|(key, why)| format!("{} is kept, because {why}", known.name(key)));
+        let volume = |name| format!("volume {name} is kept; delete it with `wharf volume rm {name}`");
+        lines(kept.chain(self.volumes.iter().map(volume)))
+    }
+
+    /// The planned deletions, as items like those of other changes.
+    pub fn json(&self, known: &Inventory) -> impl Iterator<Item = Json> {
+        self.deleted.iter().map(|key| {
+            let name = match key {
+                ObjectKey::Service(key) => &key.name,
+                ObjectKey::ValueSet(key) => &key.name,
+                ObjectKey::Namespace(name) => name,
+            };
+            json!({
+                "kind": if known.is_job(key) { "Job" } else { key.kind().as_str() },
+                "metadata": { "name": name.as_str(), "namespace": namespace(key).as_str() },
+                "outcome": "deleted",
+                "changes": [],
+            })
+        })
+    }
+
+    /// Deletes the listed objects that are still obsolete. Returns the targets to wait for.
+    pub async fn execute(
+        &self,
+        client: &mut Client,
+        application: &Application,
+        declared: &[Declaration],
+    ) -> Result<Vec<WaitTarget>, Failure> {
+        let known = Inventory::all(client).await?;
+        let mut now = Pruning::of(application, declared, &known);
+        now.deleted.retain(|key| self.deleted.contains(key));
+        for key in self.deleted.difference(&now.deleted).filter(|key| known.contains(key)) {
+            let why = now.kept.get(key).map_or("its application has changed", String::as_str);
+            say(one_line(&format!("{} is kept, because {why}", known.name(key))));
+        }
+        if !now.deleted.is_empty() {
+            client.delete(v1::DeleteRequest::from_iter(&now.deleted)).await?;
+        }
+        let mut targets = Vec::new();
+        for key in &now.deleted {
+            let state = if key.as_service().is_some() { "is being deleted" } else { "deleted" };
+            say(format_args!("{} {state}", known.name(key)));
+            targets.extend(key.as_service().map(|service| WaitTarget::Gone { service: service.clone() }));
+        }
+        Ok(targets)
+    }
+}
+
+fn namespace(key: &ObjectKey) -> &Name {
+    match key {
+        ObjectKey::Service(key) => &key.namespace,
+        ObjectKey::ValueSet(key) => &key.namespace,
+        ObjectKey::Namespace(name) => name,
+    }
+}
+
+/// Iterates over the objects without which new replicas of a service cannot start.
+fn needs(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ObjectKey> {
+    let service =
+        |name: &Name| ObjectKey::Service(ServiceKey { namespace: key.namespace.clone(), name: name.clone() });
+    let sets = spec.template.value_refs().map(|used| ObjectKey::ValueSet(used.set(&key.namespace)));
+    spec.depends_on.iter().chain(&spec.placement.with).map(service).chain(sets)
+}

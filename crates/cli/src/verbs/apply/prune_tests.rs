@@ -1,0 +1,150 @@
+//! Sequences of applies against a cluster in memory: which objects get which owner, and which are pruned.
+
+use model::{Declaration, Name, ObjectKey, Rollout, RolloutPhase, Service, ServiceDeclaration};
+
+use super::{
+    application::{ANNOTATION, Application, Ownership, keep_owners},
+    inventory::{Inventory, KnownSet},
+    prune::Pruning,
+};
+
+/// Reads words such as `web`, `web>db` (dependsOn), `web+c` (uses a config), `prod/web`, `config:c` and `secret:s`.
+/// `exported:web` has the annotation, and `empty:s` is a secret without values.
+fn manifests(words: &str) -> Vec<Declaration> {
+    let document = |word: &str| {
+        let (kind, word) = word.split_once(':').unwrap_or(("", word));
+        let (namespace, word) = word.split_once('/').unwrap_or(("default", word));
+        let (name, field) = match (word.split_once('>'), word.split_once('+')) {
+            (Some((name, other)), _) => (name, format!(", dependsOn: [{other}]")),
+            (_, Some((name, set))) => (name, format!(", env: {{A: {{config: {set}, key: a}}}}")),
+            _ => (word, String::new()),
+        };
+        let rest = match kind {
+            "config" => "kind: Config, data: {a: b}".to_owned(),
+            "secret" => "kind: Secret, data: {a: b}".to_owned(),
+            "empty" => "kind: Secret".to_owned(),
+            _ => format!("kind: Service, spec: {{image: a:1{field}}}"),
+        };
+        let more =
+            if kind == "exported" { format!(", annotations: {{{ANNOTATION}: a}}") } else { String::new() };
+        format!(
+            "{{apiVersion: wharf/v1, metadata: {{name: {name}, namespace: {namespace}{more}}}, {rest}}}\n"
+        )
+    };
+    let text = words.split_whitespace().map(document).collect::<Vec<_>>().join("---\n");
+    manifest::parse("a.yaml", &text).expect("manifests").objects
+}
+
+fn store(known: &mut Inventory, declaration: Declaration) {
+    match declaration {
+        Declaration::Service(ServiceDeclaration { key, labels, annotations, spec, .. }) => {
+            let (generation, version, at, revision) =
+                (Default::default(), Default::default(), Default::default(), model::RevisionNumber(1));
+            let rollout = Rollout {
+                generation,
+                from: None,
+                to: revision,
+                started_at: at,
+                progressed_at: at,
+                available: 0,
+                phase: RolloutPhase::Progressing,
+                awaited_run: None,
+            };
+            let service = Service {
+                key: key.clone(),
+                labels,
+                annotations,
+                spec,
+                generation,
+                version,
+                created_at: at,
+                revision,
+                rollout,
+                deleting_since: None,
+                virtual_address: None,
+                runs: Default::default(),
+            };
+            known.services.insert(key, service);
+        }
+        Declaration::ValueSet(mut set) => {
+            known
+                .sets
+                .insert(set.key, KnownSet { owner: set.annotations.remove(ANNOTATION), users: Vec::new() });
+        }
+        Declaration::Namespace(_) => {}
+    }
+}
+
+/// Runs commands such as `--prune @name web db`, and compares the names that the last one deletes. `--old` creates
+/// objects without an owner.
+#[track_caller]
+fn check(commands: &[&str], expected: &str) {
+    let (mut known, mut result) = (Inventory::default(), String::new());
+    for command in commands {
+        let (flags, words): (Vec<&str>, Vec<&str>) =
+            command.split(' ').partition(|word| word.starts_with(['-', '@']));
+        let named = flags.iter().find_map(|flag| Name::new(flag.strip_prefix('@')?).ok());
+        let options = Ownership { prune: flags.contains(&"--prune"), application: named };
+        let mut declared = manifests(&words.join(" "));
+        let Ok(application) = Application::of(&declared, &known, &options) else {
+            result = "refused".to_owned();
+            continue;
+        };
+        let mut deleted = Pruning::of(&application, &declared, &known).deleted;
+        deleted.retain(|_| options.prune);
+        keep_owners(&mut declared, &known);
+        if !flags.contains(&"--old") {
+            application.record(&mut declared);
+        }
+        declared.into_iter().for_each(|declaration| store(&mut known, declaration));
+        known.services.retain(|key, _| !deleted.contains(&ObjectKey::Service(key.clone())));
+        known.sets.retain(|key, _| !deleted.contains(&ObjectKey::ValueSet(key.clone())));
+        result = deleted.iter().map(ObjectKey::qualified_name).collect::<Vec<_>>().join(" ");
+    }
+    assert_eq!(result, expected, "{commands:?}");
+}
+
+#[test]
+fn prunes_the_objects_that_earlier_applies_of_the_application_created() {
+    check(&["web db config:c secret:s", "--prune web"], "db c s");
+    check(&["web", "web db", "db", "--prune web"], "db");
+    check(&["config:c config:d", "--prune config:c"], "d");
+    check(&["@shop web", "--prune @shop api"], "web");
+    check(&["web db", "exported:web exported:db", "--prune web"], "db");
+}
+
+#[test]
+fn never_prunes_other_applications_or_namespaces() {
+    check(&["web", "api", "--prune web"], "");
+    check(&["web", "api", "web api", "--prune web"], "");
+    check(&["web config:c", "api config:c config:d", "--prune api config:c"], "d");
+    check(&["web config:c", "api config:c", "--prune api"], "");
+    check(&["web config:c", "config:c config:d", "--prune web config:c"], "");
+    check(&["@a web config:c", "@b api config:c", "--prune @b api"], "");
+    check(&["@shop web db", "--prune @shop prod/web"], "");
+    check(&["@a web", "exported:api", "--prune exported:api"], "");
+    check(&["exported:web exported:api", "--prune web"], "");
+}
+
+#[test]
+fn refuses_ambiguous_ownership_until_the_application_is_named() {
+    check(&["web db", "api", "--prune web api"], "refused");
+    check(&["web config:c", "--prune api config:c"], "refused");
+    check(&["web config:c", "--prune config:c"], "refused");
+    check(&["@a web db", "api config:c", "--prune @a web api config:c"], "db");
+    check(&["web", "api config:c", "@a web api config:c", "--prune web"], "api c");
+}
+
+#[test]
+fn adopts_existing_objects_only_with_an_option() {
+    check(&["--old web db", "web db", "--prune web"], "");
+    check(&["--old web db secret:s", "--prune web db secret:s", "--prune web"], "db");
+    check(&["--old web secret:s empty:e", "@a web secret:s empty:e", "--prune web"], "s");
+}
+
+#[test]
+fn keeps_objects_that_remaining_services_need() {
+    check(&["web>db db+c config:c config:d", "--prune web>db"], "d");
+    check(&["web>db db+c config:c", "--prune web"], "db c");
+    check(&["web db config:c", "other+c", "--prune web"], "db");
+}
