@@ -19,7 +19,7 @@ use store::{Changes, Command, Observations, Step};
 
 use crate::{
     Codec, Effect, Event, Manager, MemberError, RequestError, Versioned, nodes::Nodes, placement::Placement,
-    proposals::Origin, sessions::NOT_LEADER, timers::Timers,
+    proposals::Origin, rebalance::Rebalancing, sessions::NOT_LEADER, timers::Timers,
 };
 
 /// The pause before a refused proposal is repeated. Proposals are refused while too much is uncommitted and during a
@@ -35,12 +35,13 @@ pub(crate) struct Leader {
     /// Services with a proposed plan that is not applied yet.
     in_flight: BTreeSet<ServiceKey>,
     pub(crate) placement: Placement,
+    pub(crate) rebalancing: Rebalancing,
     /// When delayed progress records of a service must be written.
     progress_due: BTreeMap<ServiceKey, Timestamp>,
     pub(crate) waiting_on: Versioned<OrdMap<ServiceKey, Arc<[WaitingOn]>>>,
     /// Names whose digests may differ between the replicated state and the reports of the nodes.
     pub(crate) image_names: BTreeSet<String>,
-    /// Services whose rollouts wait for another service, by that service.
+    /// Services whose rollouts wait for another service or whose placement rules name it, by that service.
     dependents: BTreeMap<ServiceKey, BTreeSet<ServiceKey>>,
     timers: Timers<ServiceKey>,
     /// Whether a transfer of volumes may have reached its next phase.
@@ -57,11 +58,12 @@ impl Leader {
     pub(crate) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
         self.timers.translate(&to);
         self.progress_due.values_mut().for_each(|due| *due = to(*due));
+        self.rebalancing.due = self.rebalancing.due.map(&to);
         self.nodes.translate(to);
     }
 
     pub(crate) fn next_wake(&self) -> Option<Timestamp> {
-        self.timers.next().into_iter().chain(self.nodes.next_wake()).min()
+        self.timers.next().into_iter().chain(self.nodes.next_wake()).chain(self.rebalancing.due).min()
     }
 }
 
@@ -153,7 +155,7 @@ impl<C: Codec> Manager<C> {
             self.leader.dirty.remove(&service);
             self.reconcile(now, service);
         }
-        anything |= self.advance_volumes(now);
+        anything |= self.advance_volumes(now) | self.rebalance_if_due(now);
         if self.leader.placement.take_due() {
             anything = true;
             self.place(now);
@@ -162,6 +164,7 @@ impl<C: Codec> Manager<C> {
     }
 
     fn reconcile(&mut self, now: Timestamp, key: ServiceKey) {
+        self.watch_surroundings(now, &key);
         let Some(based_on) = self.state.service(&key).map(|service| service.version) else {
             self.leader.timers.set(&key, None);
             self.leader.progress_due.remove(&key);
@@ -190,6 +193,18 @@ impl<C: Codec> Manager<C> {
                 tracing::debug!(%error, service = %key, "a plan could not be proposed");
                 self.leader.timers.set(&key, Some(now + RETRY_DELAY));
             }
+        }
+    }
+
+    /// Registers a service for the changes of nodes and other services that its placement depends on.
+    fn watch_surroundings(&mut self, now: Timestamp, key: &ServiceKey) {
+        self.watch_nodes_for(key);
+        let service = self.state.service(key).map(|service| &**service);
+        self.leader.rebalancing.note(now, key, service);
+        let rules = service.map(|service| &service.spec.placement);
+        for name in rules.into_iter().flat_map(|rules| rules.with.iter().chain(&rules.apart_from)) {
+            let other = ServiceKey { namespace: key.namespace.clone(), name: name.clone() };
+            self.leader.dependents.entry(other).or_default().insert(key.clone());
         }
     }
 
@@ -241,6 +256,7 @@ impl<C: Codec> Manager<C> {
             return;
         }
         self.leader.placement.handle_changes(&self.state, &changes);
+        self.note_node_versions(&changes.nodes);
         self.leader.are_volumes_dirty = self.state.volumes().transfers().next().is_some();
         for id in &changes.forgotten {
             self.observed.change().forget(*id);

@@ -20,6 +20,7 @@ pub mod event;
 mod view;
 
 mod dependencies;
+mod forecast;
 mod images;
 mod namespaces;
 mod own_ports;
@@ -39,6 +40,7 @@ mod leader;
 mod lost_data;
 mod nodes;
 mod placement;
+mod rebalance;
 mod refusals;
 mod timers;
 mod versioned;
@@ -71,7 +73,9 @@ pub use event::{
 use versioned::Versioned;
 
 pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
+pub use rebalance::{RebalanceRequest, ReplicaMove};
 pub use runs::{RunError, RunRequest};
+pub use scheduler::{Unfit, Volumes};
 pub use sessions::admission::{AdmissionError, check_name_is_free};
 pub use value_warnings::ValueWarning;
 pub use view::View;

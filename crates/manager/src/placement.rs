@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Desired, EventKind, Replica, ReplicaId, ServiceKey, Timestamp, TransferPurpose, Unplaceable, WaitingOn,
+    Desired, EventKind, Mode, NodeId, Replica, ReplicaId, Scheduling, ServiceKey, Timestamp, TransferPurpose,
+    Unplaceable, Version, WaitingOn,
 };
 use scheduler::{Decision, Pending};
 use store::{Changes, Command, State};
@@ -27,13 +28,18 @@ pub(crate) struct Placement {
     pub(crate) unplaceable: BTreeMap<ServiceKey, Vec<WaitingOn>>,
     /// The unplaceable services for which an event is recorded.
     recorded: BTreeSet<ServiceKey>,
+    /// The services whose plans depend on nodes on which they have no replica: global ones, and those with moves.
+    node_watchers: BTreeSet<ServiceKey>,
+    /// The version of each node that the watchers have seen.
+    node_versions: BTreeMap<NodeId, Version>,
 }
 
 impl Placement {
     /// Collects the replicas without a node for a new leader.
     pub(crate) fn start(state: &State) -> Placement {
         let unplaced = state.replicas().filter(|replica| is_unplaced(replica)).map(|replica| replica.id);
-        Placement { is_dirty: true, unplaced: unplaced.collect(), ..Placement::default() }
+        let node_versions = state.nodes().map(|node| (node.info.id, node.version)).collect();
+        Placement { is_dirty: true, unplaced: unplaced.collect(), node_versions, ..Placement::default() }
     }
 
     /// Returns whether the scheduler has to run now. It does not run while earlier placements are in the log.
@@ -64,6 +70,43 @@ impl Placement {
 }
 
 impl<C: Codec> Manager<C> {
+    /// Notes whether a service has to be reconciled when any node changes.
+    pub(crate) fn watch_nodes_for(&mut self, key: &ServiceKey) {
+        let is_global = self.state.service(key).is_some_and(|service| service.spec.mode == Mode::Global);
+        let watchers = &mut self.leader.placement.node_watchers;
+        if is_global || self.state.replicas_of(key).any(|one| one.target.is_some() && one.target != one.node)
+        {
+            watchers.insert(key.clone());
+        } else {
+            watchers.remove(key);
+        }
+    }
+
+    /// Handles the nodes that a committed command has touched. Most commands only change their replicas, which matters
+    /// to global services only during a drain.
+    pub(crate) fn note_node_versions(&mut self, nodes: &BTreeSet<NodeId>) {
+        let (mut is_changed, mut is_draining) = (false, false);
+        let versions = &mut self.leader.placement.node_versions;
+        for id in nodes {
+            let node = self.state.node(*id);
+            is_draining |= node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }));
+            is_changed |= match node {
+                Some(node) => versions.insert(*id, node.version) != Some(node.version),
+                None => versions.remove(id).is_some(),
+            };
+        }
+        if is_changed {
+            self.leader.rebalancing.node_changed(self.clock.now());
+        }
+        if is_changed || is_draining {
+            self.mark_node_watchers_dirty();
+        }
+    }
+
+    pub(crate) fn mark_node_watchers_dirty(&mut self) {
+        self.mark_dirty(self.leader.placement.node_watchers.clone());
+    }
+
     pub(crate) fn place(&mut self, now: Timestamp) {
         if self.leader.placement.unplaced.is_empty() {
             self.set_exhausted(BTreeMap::new());
@@ -78,9 +121,7 @@ impl<C: Codec> Manager<C> {
                 }
                 Decision::Unplaceable { replica, reason } => {
                     let Some(replica) = self.state.replica(replica) else { continue };
-                    if reason.volume_conflict.is_none() {
-                        exhausted.insert(replica.id, reason.clone());
-                    }
+                    exhausted.insert(replica.id, reason.clone());
                     if let Some(waiting) = self.explain_unplaceable(replica, reason) {
                         unplaceable.entry(replica.service.clone()).or_default().push(waiting);
                     }
@@ -110,6 +151,7 @@ impl<C: Codec> Manager<C> {
             let Some(replica) = self.state.replica(pending.replica) else { continue };
             // It would start with an incomplete copy. The planner replaces it by a prepared one.
             if replica.desired == Desired::Running
+                && (replica.run.is_none() || !pending.volumes.is_empty())
                 && self.state.volumes().is_switching(&replica.service, replica.slot)
             {
                 continue;
@@ -129,9 +171,11 @@ impl<C: Codec> Manager<C> {
     /// Returns what a replica without a node waits for. `None` if the planner names that already.
     fn explain_unplaceable(&self, replica: &Replica, reason: Unplaceable) -> Option<WaitingOn> {
         let slot = replica.slot;
-        let transfer = self.state.volumes().transfer(&replica.service, slot);
-        if transfer
-            .is_some_and(|transfer| transfer.purpose == TransferPurpose::Move && !transfer.has_failed())
+        let has_slot = replica.run.is_none() || !reason.volumes.is_empty();
+        let transfer = self.state.volumes().transfer(&replica.service, slot).filter(|_| has_slot);
+        if replica.target.is_some()
+            || transfer
+                .is_some_and(|transfer| transfer.purpose == TransferPurpose::Move && !transfer.has_failed())
         {
             return None;
         }

@@ -37,12 +37,14 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Tells the reconcile loop which replicas no node can take after at least one node refused. None are reported
-    /// while a node may still return.
+    /// while a node may still return. A replica with a target is reported whenever that node is ready and cannot take
+    /// it.
     pub(crate) fn set_exhausted(&mut self, mut exhausted: BTreeMap<ReplicaId, Unplaceable>) {
-        exhausted.retain(|_, reason| !reason.refused.is_empty());
-        if self.may_node_return() {
-            exhausted.clear();
-        }
+        let may_node_return = self.may_node_return();
+        exhausted.retain(|id, reason| match self.state.replica(*id).and_then(|replica| replica.target) {
+            Some(target) => self.observed.is_ready(target) && reason.not_ready == 0,
+            None => !reason.refused.is_empty() && !may_node_return,
+        });
         let mut changed = Vec::new();
         self.observed.change_if(|observed| {
             changed = observed.refusals_mut().set_exhausted(exhausted);

@@ -68,6 +68,7 @@ impl<C: Codec> Manager<C> {
                 self.propose_for_user(id, Command::PushImage(change)).map(|()| None)
             }
             Request::Volume(request) => self.volume_request(now, id, request).map(|()| None),
+            Request::Rebalance(request) => self.rebalance_request(now, id, request),
             request => self.service_request(now, id, request),
         }
     }
@@ -105,8 +106,11 @@ impl<C: Codec> Manager<C> {
             ObjectKey::ValueSet(key) => Some(applied_value_set(key, &before, after)),
             ObjectKey::Namespace(name) => Some(applied_namespace(name, &before, after)),
         });
-        let reply = Reply { applied: applied.collect() };
+        let mut reply = Reply { applied: applied.collect(), moves: Vec::new() };
         self.check_size(&prepared)?;
+        if is_dry_run {
+            self.add_forecast(after, &mut reply);
+        }
         if is_dry_run || prepared.is_empty() {
             return Ok(Some(reply));
         }
@@ -143,6 +147,7 @@ impl<C: Codec> Manager<C> {
             Request::Node { .. }
             | Request::Configure { .. }
             | Request::SetReplicaRange { .. }
+            | Request::Rebalance(_)
             | Request::Trust(_)
             | Request::Volume(_)
             | Request::PushImage(_) => {
@@ -337,5 +342,6 @@ fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
         current,
         namespace_rules,
         value_warnings,
+        unfit: Vec::new(),
     })
 }

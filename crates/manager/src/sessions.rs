@@ -212,6 +212,8 @@ impl<C: Codec> Manager<C> {
         let services: Vec<ServiceKey> =
             self.state.replicas_on(node).map(|replica| replica.service.clone()).collect();
         self.mark_dirty(services);
+        self.mark_node_watchers_dirty();
+        self.leader.rebalancing.node_changed(self.clock.now());
         self.request_placement();
         self.directory.mark_dirty([node]);
     }

@@ -3,11 +3,14 @@
 use model::{ServiceKey, Timestamp};
 use store::{Observations, State};
 
-use crate::draft::Draft;
+use crate::{draft::Draft, wanted::LeftOut};
 
 /// Counts of wanted slots; each is at most `wanted`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
+    /// The slots that the service is to fill. A global service has one for each eligible node, except nodes that are
+    /// down, drained, or cordoned without a replica.
+    pub wanted: u32,
     /// Slots with a ready replica of any revision.
     pub ready: u32,
     /// Slots with a replica that has been ready for the service's `min_ready`.
@@ -19,12 +22,19 @@ pub struct Counts {
 pub fn counts(state: &State, observed: &Observations, service: &ServiceKey, now: Timestamp) -> Counts {
     let Some(service) = state.service(service) else { return Counts::default() };
     let draft = Draft::new(state, observed, service, now);
+    let lagging = draft.wanted.left_out.iter().filter(|(slot, (_, reason))| match reason {
+        LeftOut::Unfit(_) => true,
+        LeftOut::Cordoned => draft.slot(**slot).iter().any(|replica| replica.is_kept()),
+        LeftOut::Down | LeftOut::Draining => false,
+    });
     let mut counts = Counts::default();
-    for slot in draft.wanted_slots() {
+    for slot in draft.wanted_slots().chain(lagging.map(|(slot, _)| *slot)) {
         let replicas = draft.slot(slot);
+        counts.wanted += 1;
         counts.ready += u32::from(replicas.iter().any(|replica| replica.is_ready()));
         counts.available += u32::from(replicas.iter().any(|replica| draft.is_available(replica)));
-        counts.up_to_date += u32::from(replicas.iter().any(|replica| draft.is_kept_at_target(replica)));
+        let is_current = replicas.iter().any(|replica| draft.is_kept_at_target(replica));
+        counts.up_to_date += u32::from(is_current && draft.wanted.contains(slot));
     }
     counts
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service, Slot,
+    Desired, IdSource, Mode, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service, Slot,
     StopReason, Timestamp, UpdateOrder, VolumeCopy,
 };
 use store::{Observations, State, Step};
@@ -15,8 +15,10 @@ use crate::{
     eviction::Eviction,
     holding,
     limits::RolloutLimits,
+    moves,
     slot_replica::SlotReplica,
     startup::{self, Dependencies},
+    wanted::{Wanted, wanted},
 };
 
 pub(crate) struct Draft<'a> {
@@ -25,6 +27,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) service: &'a Service,
     pub(crate) now: Timestamp,
     pub(crate) limits: RolloutLimits,
+    pub(crate) wanted: Wanted<'a>,
     /// The revision that every slot is to run.
     pub(crate) target: RevisionNumber,
     /// The rollout after the steps so far.
@@ -48,8 +51,11 @@ impl<'a> Draft<'a> {
         now: Timestamp,
     ) -> Draft<'a> {
         let mut slots: BTreeMap<Slot, Vec<SlotReplica<'a>>> = BTreeMap::new();
+        let is_replicated = service.spec.mode == Mode::Replicated;
+        let misplaced = if is_replicated { scheduler::misplaced(state, service) } else { Default::default() };
         for replica in state.replicas_of(&service.key).filter(|replica| replica.run.is_none()) {
-            let eviction = Eviction::of(state, observations, service, replica, now);
+            let eviction =
+                Eviction::of(state, observations, service, replica, now).or_by_rules(replica, &misplaced);
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
             slot_replica.ended_early = ended_early(state, service, &slot_replica, now);
             slot_replica.has_discarded_copy = replica.node.is_some_and(|node| {
@@ -61,12 +67,15 @@ impl<'a> Draft<'a> {
             // Oldest first. Ids are random, and only break ties.
             replicas.sort_by_key(|replica| (replica.revision, replica.created_at, replica.id));
         }
+        let wanted = wanted(state, observations, service, service.revision);
+        let limits = limits(state, service, &wanted, &slots, service.revision);
         let mut draft = Draft {
             state,
             observations,
             service,
             now,
-            limits: RolloutLimits::of(state, service),
+            limits,
+            wanted,
             target: service.revision,
             rollout: service.rollout.clone(),
             is_blocked_by_availability: false,
@@ -86,7 +95,7 @@ impl<'a> Draft<'a> {
     // Queries.
 
     pub(crate) fn wanted_slots(&self) -> impl Iterator<Item = Slot> + use<> {
-        (1..=self.limits.wanted).filter_map(Slot::new)
+        self.wanted.slots.iter().map(|(slot, _)| *slot).collect::<Vec<_>>().into_iter()
     }
 
     /// Returns all replicas in the order of their slots.
@@ -130,8 +139,7 @@ impl<'a> Draft<'a> {
 
     /// Counts the available replicas in wanted slots that are not told to stop.
     pub(crate) fn available(&self) -> u32 {
-        let wanted = self.limits.wanted;
-        self.replicas().filter(|one| one.slot.get() <= wanted && self.is_available(one)).count() as u32
+        self.replicas().filter(|one| self.wanted.contains(one.slot) && self.is_available(one)).count() as u32
     }
 
     /// Counts the slots with an available replica of the target revision. Evicted replicas count, because an eviction
@@ -142,8 +150,10 @@ impl<'a> Draft<'a> {
         self.wanted_slots().filter(|&slot| self.slot(slot).iter().any(serves)).count() as u32
     }
 
+    /// Whether every wanted slot is available at the target. `false` if a global service leaves out all its nodes.
     pub(crate) fn is_all_available_at_target(&self) -> bool {
         self.available_at_target() == self.limits.wanted
+            && (self.limits.wanted > 0 || self.wanted.left_out.is_empty())
     }
 
     /// Whether the services that this one depends on, and its `preDeploy` commands, allow new replicas to run.
@@ -213,9 +223,7 @@ impl<'a> Draft<'a> {
     }
 
     fn update_limits(&mut self) {
-        let placed = self.slots.values().flatten().filter(|replica| replica.node.is_some());
-        let running = placed.map(|replica| replica.revision);
-        self.limits = RolloutLimits::with_revisions(self.state, self.service, running.chain([self.target]));
+        self.limits = limits(self.state, self.service, &self.wanted, &self.slots, self.target);
     }
 
     pub(crate) fn create(
@@ -227,8 +235,22 @@ impl<'a> Draft<'a> {
     ) {
         let id = ids.replica();
         self.steps.push(Step::Create { id, slot, revision, desired });
-        let replica = SlotReplica::created(id, slot, revision, desired, self.now);
+        let target = self.wanted.node_of(slot).or_else(|| moves::destination(self, slot));
+        self.steps.extend(target.map(|node| Step::Target { id, node: Some(node) }));
+        let replica = SlotReplica { target, ..SlotReplica::created(id, slot, revision, desired, self.now) };
         self.slots.entry(slot).or_default().push(replica);
+    }
+
+    /// Ends the move of a replica, or lets the scheduler choose any node for it.
+    pub(crate) fn clear_target(&mut self, replica: &SlotReplica<'_>) {
+        self.steps.push(Step::Target { id: replica.id, node: None });
+        let replicas = self.slots.get_mut(&replica.slot).into_iter().flatten();
+        for other in replicas.filter(|other| other.id == replica.id) {
+            other.target = None;
+            if other.eviction == Eviction::Moved {
+                other.eviction = Eviction::NotNeeded;
+            }
+        }
     }
 
     pub(crate) fn start(&mut self, replica: &SlotReplica<'_>) {
@@ -275,6 +297,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn roll_back(&mut self, back_to: RevisionNumber, reason: String) {
         self.steps.push(Step::RollBack { back_to, reason: reason.clone() });
         self.target = back_to;
+        self.wanted = wanted(self.state, self.observations, self.service, back_to);
         self.rollout.awaited_run = None;
         self.update_limits();
         self.rollout.available = 0;
@@ -302,6 +325,22 @@ impl<'a> Draft<'a> {
         assert!(self.slots.is_empty(), "a service is removed after its last replica");
         self.steps.push(Step::Remove);
     }
+}
+
+fn limits(
+    state: &State,
+    service: &Service,
+    wanted: &Wanted<'_>,
+    slots: &BTreeMap<Slot, Vec<SlotReplica<'_>>>,
+    target: RevisionNumber,
+) -> RolloutLimits {
+    let placed = slots.values().flatten().filter(|replica| replica.node.is_some());
+    RolloutLimits::with_revisions(
+        state,
+        service,
+        wanted,
+        placed.map(|replica| replica.revision).chain([target]),
+    )
 }
 
 /// See [`SlotReplica::ended_early`]. Programs with ports or a readiness probe are meant to answer requests. Others,

@@ -1,5 +1,5 @@
-//! Eviction: replicas that must leave their node because of a drain, a missing label or the loss of the node, or stop
-//! because their volumes are copied.
+//! Eviction: replicas that must leave their node because of a drain, a placement rule, a move or the loss of the
+//! node, or stop because their volumes are copied.
 //!
 //! An evicted replica is treated like one of an outdated revision: it is replaced first, with the same surge, order
 //! and availability as in a rollout. While a rollout is paused, replicas are moved only when they have to stop,
@@ -15,9 +15,11 @@
 //! calculated from the last message that *this* leader received from the node, or from the start of its term: clocks of
 //! two machines are never compared. The node has stopped the replica by then, so it is given up for good.
 
+use std::collections::BTreeSet;
+
 use model::{
-    Desired, Millis, Name, NodeId, OnPartition, Replica, RolloutPhase, Scheduling, Service, Settings,
-    StopReason, Timestamp,
+    Desired, Millis, Name, NodeId, OnPartition, Replica, ReplicaId, RolloutPhase, Scheduling, Service,
+    Settings, StopReason, Timestamp,
 };
 use store::{Observations, ReportedCopies, State};
 
@@ -30,8 +32,10 @@ pub(crate) enum Eviction {
     NotNeeded,
     /// The node is drained. The replica stops once it is replaced, and at the deadline in any case.
     Drained { node: NodeId, deadline: Option<Timestamp> },
-    /// The node lacks a label that the service requires. The replica stops once it is replaced.
+    /// The node violates a placement rule of the service. The replica stops once it is replaced.
     Misplaced { node: NodeId },
+    /// The target of the replica is another node. The replica stops once it is replaced there.
+    Moved,
     /// The node is down, and the replica is not replaced before `until`.
     Pending { until: Timestamp, awaited: Awaited },
     /// The node is lost, and the replica may still run there.
@@ -90,12 +94,16 @@ impl Eviction {
         }
         match node.scheduling {
             Scheduling::Draining { deadline, .. } => Eviction::Drained { node: id, deadline },
-            Scheduling::Open | Scheduling::Cordoned { .. } => {
-                match service.spec.placement.lacking(&node.effective_labels()) {
-                    Some(_) => Eviction::Misplaced { node: id },
-                    None => Eviction::NotNeeded,
-                }
-            }
+            Scheduling::Open | Scheduling::Cordoned { .. } => Eviction::NotNeeded,
+        }
+    }
+
+    /// Adds the reasons that only replicas in slots of a service have. An attempt ends where it has started.
+    pub(crate) fn or_by_rules(self, replica: &Replica, misplaced: &BTreeSet<ReplicaId>) -> Eviction {
+        match replica.node.filter(|_| self == Eviction::NotNeeded) {
+            Some(node) if misplaced.contains(&replica.id) => Eviction::Misplaced { node },
+            Some(node) if replica.target.is_some_and(|target| target != node) => Eviction::Moved,
+            Some(_) | None => self,
         }
     }
 
@@ -104,6 +112,7 @@ impl Eviction {
         match self {
             Eviction::Drained { .. }
             | Eviction::Misplaced { .. }
+            | Eviction::Moved
             | Eviction::NodeLost { .. }
             | Eviction::LeaseExpired { .. }
             | Eviction::VolumesCopied
@@ -120,6 +129,7 @@ impl Eviction {
             | Eviction::Pending { .. }
             | Eviction::Drained { .. }
             | Eviction::Misplaced { .. }
+            | Eviction::Moved
             | Eviction::VolumesCopied
             | Eviction::WrongCopy => false,
         }
@@ -132,6 +142,7 @@ impl Eviction {
             Eviction::Pending { until, .. } => Some(until),
             Eviction::NotNeeded
             | Eviction::Misplaced { .. }
+            | Eviction::Moved
             | Eviction::NodeLost { .. }
             | Eviction::LeaseExpired { .. }
             | Eviction::VolumesCopied
@@ -147,6 +158,7 @@ impl Eviction {
             Eviction::NodeLost { node } | Eviction::LeaseExpired { node } => {
                 Some(StopReason::NodeDown { node })
             }
+            Eviction::Moved => Some(StopReason::Surplus),
             Eviction::VolumesCopied | Eviction::WrongCopy => Some(StopReason::VolumesCopied),
             Eviction::NotNeeded | Eviction::Pending { .. } => None,
         }
@@ -164,7 +176,8 @@ fn has_wrong_copy(state: &State, observed: &Observations, replica: &Replica) -> 
 /// copies than the next replica of its slot.
 fn must_release_volumes(state: &State, service: &Service, replica: &Replica) -> bool {
     let volumes = state.volumes();
-    replica.desired == Desired::Running && volumes.is_switching(&service.key, replica.slot)
+    let has_slot = replica.run.is_none() || !replica.volumes.is_empty();
+    has_slot && replica.desired == Desired::Running && volumes.is_switching(&service.key, replica.slot)
         || replica
             .has_other_copy(|name| volumes.next_copy(&service.key, replica.slot, name).map(|copy| copy.id))
 }
@@ -210,6 +223,7 @@ fn is_overdue(replica: &SlotReplica<'_>, now: Timestamp) -> bool {
         Eviction::Drained { deadline, .. } => deadline.is_some_and(|deadline| deadline <= now),
         Eviction::NodeLost { .. }
         | Eviction::Misplaced { .. }
+        | Eviction::Moved
         | Eviction::Pending { .. }
         | Eviction::VolumesCopied
         | Eviction::NotNeeded => false,

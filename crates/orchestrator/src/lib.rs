@@ -19,15 +19,18 @@
 //! progress), `rollout` (which outdated replica may stop, which new one may start), `eviction` (replicas that must
 //! leave their node), `refusals` (replicas that their node could not prepare), `startup` (services that the rollout
 //! waits for), `holding` (what runs meanwhile) and `failure` (when a revision has failed). `runs` plans jobs, `preDeploy`
-//! and `wharf run`; their replicas are in no slot of the service.
+//! and `wharf run`; their replicas are in no slot of the service. `wanted` lists the slots to fill, `global` handles
+//! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
 
 mod counts;
 mod delete;
 mod draft;
 mod eviction;
 mod failure;
+mod global;
 mod holding;
 mod limits;
+mod moves;
 mod refusals;
 mod rollout;
 mod runs;
@@ -35,6 +38,7 @@ mod scale;
 mod slot_replica;
 mod startup;
 mod waiting;
+mod wanted;
 
 use model::{IdSource, RolloutPhase, ServiceKey, Timestamp, WaitingOn};
 use store::{Observations, State, Step};
@@ -45,12 +49,13 @@ use failure::Verdict;
 pub use limits::RolloutLimits;
 pub use runs::schedule::{SchedulePlan, plan_schedule};
 pub use scale::REPLACE_FAILED_AFTER;
+pub use wanted::{Wanted, wanted};
 
 /// The steps to commit now, and the reasons why the service has not converged after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     pub steps: Vec<Step>,
-    /// Does not contain [`WaitingOn::Placement`], which the caller adds from the scheduler's decisions.
+    /// The caller adds [`WaitingOn::Placement`] from the scheduler's decisions, for replicas without a target.
     pub waiting_on: Vec<WaitingOn>,
     /// The earliest time at which the plan may change without an event; always later than now.
     pub wake_at: Option<Timestamp>,
@@ -72,6 +77,8 @@ pub fn reconcile(
         delete::delete(&mut draft);
     } else {
         scale::stop_surplus(&mut draft);
+        global::stop_unplaced(&mut draft);
+        moves::abandon_hopeless(&mut draft);
         eviction::stop_overdue(&mut draft);
         rollout::record_progress(&mut draft);
         end_failed_rollout(&mut draft, state);
@@ -88,6 +95,7 @@ pub fn reconcile(
                 rollout::stop_outdated(&mut draft);
                 scale::stop_failed(&mut draft);
                 scale::fill_vacant(&mut draft, ids);
+                global::prepare_in_place(&mut draft, ids);
                 rollout::create_successors(&mut draft, ids);
                 rollout::finish(&mut draft);
             }

@@ -1,7 +1,9 @@
 //! The limits of a rollout: the update policy with percentages converted to numbers and contradictions resolved.
 
 use model::{RevisionNumber, Service, UpdateOrder};
-use store::State;
+use store::{Observations, State};
+
+use crate::wanted::{Wanted, wanted};
 
 /// The limits that a rollout of a service observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,32 +25,37 @@ impl RolloutLimits {
     /// - If the running or the target revision has `onPartition: stop` or writes to a volume, the order is stop-first
     ///   whatever the policy says, so that a slot never has two running replicas. The policy may be older or newer than
     ///   that revision.
+    ///
+    /// For a global service, `wanted` includes the nodes that turn out to be unable to take their replica.
     pub fn of(state: &State, service: &Service) -> RolloutLimits {
         let placed =
             state.replicas_of(&service.key).filter(|replica| replica.node.is_some() && replica.run.is_none());
         let running = placed.map(|replica| replica.revision);
-        RolloutLimits::with_revisions(state, service, running.chain([service.revision]))
+        let unobserved = Observations::default();
+        let wanted = wanted(state, &unobserved, service, service.revision);
+        RolloutLimits::with_revisions(state, service, &wanted, running.chain([service.revision]))
     }
 
     /// Converts the policy for a service of which these revisions run or are to run.
     pub(crate) fn with_revisions(
         state: &State,
         service: &Service,
+        wanted: &Wanted<'_>,
         mut revisions: impl Iterator<Item = RevisionNumber>,
     ) -> RolloutLimits {
         let runs_once = revisions.any(|revision| {
             let revision = state.revision(&service.key, revision);
             revision.is_some_and(|known| known.template.runs_once())
         });
-        let limits = RolloutLimits::of_policy(service);
+        let limits = RolloutLimits::of_policy(service, wanted);
         if runs_once { limits.stop_first() } else { limits }
     }
 
-    fn of_policy(service: &Service) -> RolloutLimits {
-        let wanted = service.wanted();
+    fn of_policy(service: &Service, wanted: &Wanted<'_>) -> RolloutLimits {
+        let (size, wanted) = (wanted.size, wanted.slots.len() as u32);
         let policy = &service.spec.update;
-        let max_surge = policy.max_surge.of_rounded_up(wanted);
-        let max_unavailable = policy.max_unavailable.of_rounded_down(wanted).min(wanted);
+        let max_surge = policy.max_surge.of_rounded_up(size);
+        let max_unavailable = policy.max_unavailable.of_rounded_down(size).min(wanted);
         match policy.order {
             UpdateOrder::StartFirst if max_surge == 0 && max_unavailable > 0 => {
                 RolloutLimits { wanted, max_surge, max_unavailable, order: UpdateOrder::StopFirst }

@@ -11,7 +11,7 @@
 
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
-use crate::{draft::Draft, eviction::Eviction, failure, holding, slot_replica::SlotReplica};
+use crate::{draft::Draft, eviction::Eviction, failure, global, holding, slot_replica::SlotReplica};
 
 /// Restarts the progress deadline when another replica becomes available at the target. An available replica that was
 /// evicted restarts it as well: its replacement takes time, and the rollout is not at fault.
@@ -89,7 +89,7 @@ fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop
         return MayStop::Now;
     }
     let is_covered = draft.slot(old.slot).iter().any(|other| other.id != old.id && draft.is_available(other));
-    let is_replaceable = match draft.limits.order {
+    let is_replaceable = match global::order_of(draft, old.slot) {
         UpdateOrder::StartFirst => is_covered,
         UpdateOrder::StopFirst => {
             let may_leave = draft.may_start() || old.eviction.is_lost();
@@ -147,6 +147,7 @@ fn surge(draft: &mut Draft<'_>, ids: &mut IdSource) {
     let room = (draft.limits.max_surge as usize).saturating_sub(surged);
     let next: Vec<Slot> = outdated_slots(draft)
         .filter(|&slot| draft.successor(slot).is_none_or(|new| new.desired == Desired::Prepared))
+        .filter(|&slot| global::order_of(draft, slot) == UpdateOrder::StartFirst)
         .take(room)
         .collect();
     for slot in next {
@@ -189,7 +190,8 @@ fn outdated_slots(draft: &Draft<'_>) -> impl Iterator<Item = Slot> + use<> {
 /// Ends the rollout once every slot is available at the target and no other replica is kept.
 pub(crate) fn finish(draft: &mut Draft<'_>) {
     let target = draft.target;
-    let keeps_outdated = draft.replicas().any(|replica| replica.is_kept() && replica.revision != target);
+    let is_outdated = |replica: &SlotReplica<'_>| replica.is_kept() && replica.revision != target;
+    let keeps_outdated = draft.replicas().any(|one| is_outdated(one) && draft.wanted.contains(one.slot));
     if keeps_outdated
         || draft.rollout.awaited_run.is_some()
         || !(draft.is_all_available_at_target() || is_back_where_it_began(draft))

@@ -10,13 +10,14 @@ use crate::{draft::Draft, failure, holding, slot_replica::SlotReplica, startup};
 /// never longer.
 pub const REPLACE_FAILED_AFTER: Millis = Millis::from_secs(30);
 
-/// Stops all replicas in slots beyond the wanted number.
+/// Stops all replicas in slots that are neither wanted nor left out.
 pub(crate) fn stop_surplus(draft: &mut Draft<'_>) {
-    let wanted = draft.limits.wanted;
-    let is_surplus = |replica: &&SlotReplica<'_>| replica.slot.get() > wanted && replica.is_kept();
+    let is_known = |slot| draft.wanted.contains(slot) || draft.wanted.left_out.contains_key(&slot);
+    let is_surplus = |replica: &&SlotReplica<'_>| replica.is_kept() && !is_known(replica.slot);
     let surplus: Vec<SlotReplica<'_>> = draft.replicas().filter(is_surplus).copied().collect();
     for replica in surplus.iter().rev() {
-        draft.stop(replica, StopReason::ScaledDown);
+        let reason = draft.wanted.leaving.get(&replica.slot).cloned();
+        draft.stop(replica, reason.unwrap_or(StopReason::ScaledDown));
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) revision: RevisionNumber,
     pub(crate) desired: Desired,
     pub(crate) node: Option<NodeId>,
+    pub(crate) target: Option<NodeId>,
     pub(crate) created_at: Timestamp,
     pub(crate) eviction: Eviction,
     /// The node has no session, so its last report may be outdated.
@@ -31,7 +32,7 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) has_discarded_copy: bool,
     /// The node could not prepare the replica, and another node should try.
     pub(crate) needs_other_node: bool,
-    /// The reason why no node can take the replica, after nodes have refused its revision.
+    /// The reason why no node can take the replica, after nodes have refused its revision or if it has a target.
     pub(crate) exhausted: Option<&'a Unplaceable>,
 }
 
@@ -49,6 +50,7 @@ impl<'a> SlotReplica<'a> {
             revision: replica.revision,
             desired: replica.desired,
             node: replica.node,
+            target: replica.target,
             created_at: replica.created_at,
             eviction,
             is_node_silent,
@@ -75,6 +77,7 @@ impl<'a> SlotReplica<'a> {
             revision,
             desired,
             node: None,
+            target: None,
             created_at: now,
             eviction: Eviction::NotNeeded,
             is_node_silent: false,

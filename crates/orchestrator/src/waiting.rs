@@ -5,7 +5,7 @@ use model::{Desired, Millis, OnFailure, RolloutPhase, Slot, Timestamp, WaitingOn
 use crate::{
     draft::Draft,
     eviction::{Awaited, Eviction},
-    failure, holding,
+    failure, global, holding, moves,
     rollout::{all_outdated, silent_too_long_from},
     scale::{REPLACE_FAILED_AFTER, replaced_from},
     slot_replica::SlotReplica,
@@ -45,7 +45,9 @@ pub(crate) fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
         waiting.extend(on_transfer(draft, slot));
         waiting.extend(draft.successor(slot).and_then(|new| on_successor(draft, slot, &new)));
     }
-    waiting.extend(draft.replicas().filter(|replica| !replica.is_kept()).map(on_stopping));
+    let stopping = draft.replicas().filter(|replica| !replica.is_kept());
+    waiting.extend(stopping.filter(|one| !draft.wanted.left_out.contains_key(&one.slot)).map(on_stopping));
+    waiting.extend(global::waiting_on(draft));
     waiting
 }
 
@@ -57,7 +59,10 @@ fn on_transfer(draft: &Draft<'_>, slot: Slot) -> Option<WaitingOn> {
 }
 
 fn on_successor(draft: &Draft<'_>, slot: Slot, new: &SlotReplica<'_>) -> Option<WaitingOn> {
-    let node = new.node?;
+    let Some(node) = new.node else {
+        let silent = new.target.filter(|node| !draft.observations.is_ready(*node));
+        return silent.map(|node| WaitingOn::Node { slot, node });
+    };
     if draft.is_available(new) {
         return None;
     }
@@ -117,6 +122,7 @@ pub(crate) fn wake_at(draft: &Draft<'_>) -> Option<Timestamp> {
         .chain(silent)
         .chain(evicted)
         .chain(deadlines(draft))
+        .chain(moves::deadlines(draft))
         .filter(|&at| at > draft.now)
         .min()
 }

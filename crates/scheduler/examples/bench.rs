@@ -2,10 +2,10 @@
 //!
 //! `cargo run --profile packaged -p scheduler --example bench`
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{collections::BTreeMap, num::NonZeroU32, time::Instant};
 
 use model::{
-    Bytes, FeatureLevel, MilliCpu, Name, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey,
+    Bytes, FeatureLevel, MilliCpu, Name, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey, Slot,
 };
 use scheduler::{Amount, Decision, NodeView, Pending, place};
 
@@ -37,6 +37,7 @@ fn nodes(count: u64, capacity: Amount) -> Vec<NodeView> {
         allocated: Amount::NOTHING,
         replicas_of: BTreeMap::new(),
         replicas: 0,
+        claims: BTreeMap::new(),
         addresses: 509,
     };
     (0..count).map(node).collect()
@@ -56,6 +57,10 @@ fn pending(count: u64, services: u64) -> Result<Vec<Pending>, model::id::NameErr
             needs: FeatureLevel::FIRST,
             wants,
             frees,
+            slot: Slot(NonZeroU32::MIN),
+            target: None,
+            is_counted: true,
+            related: Default::default(),
             may_return: false,
             ineligible: Default::default(),
             volumes: Vec::new(),

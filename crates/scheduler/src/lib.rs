@@ -1,36 +1,53 @@
 //! The scheduler: assigns replicas to nodes by filters and scores, and explains why a replica cannot be placed.
 //!
 //! [`place`] is pure and deterministic. The order of the nodes does not matter. Pending replicas are placed in their
-//! order, and each placement counts for the following ones.
+//! order unless rules relate their services, and each placement counts for the following ones.
 //!
 //! Invariants (checked by `tests/placing.rs`):
 //! - The requested resources of the replicas placed on a node never exceed its free resources.
 //! - A node takes no replicas if it is not ready, is cordoned or drained, lacks a label that the service requires, has
 //!   an agent that does not support everything in the replica's template, or is [`Ineligible`] for its revision.
+//! - No placement violates `reserved`, `one_per`, `with`, or the `apart_from` of either service.
+//! - A replica with a target is placed only there.
 //! - A replica with a volume is placed on the node that has its data. After a failed move, that node may be drained.
 //! - If all nodes have enough resources, the replicas of a service differ by at most one between the values of the
 //!   label that the service is spread over, and then between nodes.
 //! - A replica that fits a ready node is placed. One that does not is explained, and does not delay those after it.
 //!
 //! Start reading at [`place`]; [`filter`] excludes nodes, [`score`] ranks the others, and [`views`] builds both inputs
-//! from the store.
+//! from the store. `rules` relates services to each other. [`forecast()`] and [`rebalance()`] use the same filters and
+//! scores, through `board`.
 
+mod board;
+mod demand;
+mod elsewhere;
 pub mod filter;
+mod forecast;
 mod ineligible;
+mod rebalance;
+mod rules;
 pub mod score;
 pub mod views;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
     BoundVolume, Bytes, FeatureLevel, MilliCpu, NodeId, PlacementRules, ReplicaId, RevisionNumber,
-    ServiceKey, Unplaceable,
+    ServiceKey, Slot, Unplaceable,
 };
 
-use filter::Filtered;
+use board::Board;
+pub use demand::demand;
+pub use elsewhere::{place_elsewhere, unfit};
+pub use filter::merge;
+pub use forecast::{Unfit, Wish, forecast};
 pub use ineligible::Ineligible;
-use score::{Score, SpreadCounter};
-pub use views::{demand, place_elsewhere, unfit, views};
+pub use rebalance::{Move, MoveStatus, Obstacle, Volumes, rebalance};
+pub use rules::{Eligibility, Related, misplaced};
+pub use views::views;
 
 /// An amount of cpu and memory: requested by a replica, or free on a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,7 +62,15 @@ pub struct Pending {
     pub replica: ReplicaId,
     pub service: ServiceKey,
     pub revision: RevisionNumber,
+    pub slot: Slot,
+    /// The only node that may take the replica.
+    pub target: Option<NodeId>,
+    /// Whether the replica counts for `spread` and `one_per`, and obeys them. A command that runs beside a service,
+    /// such as `preDeploy`, does not.
+    pub is_counted: bool,
     pub rules: PlacementRules,
+    /// Replaces `with` and `apart_from` of the rules.
+    pub related: Arc<Related>,
     /// The feature level that an agent needs to support everything in the template, and to enforce the network policy.
     pub needs: FeatureLevel,
     pub wants: Amount,
@@ -74,6 +99,8 @@ pub struct NodeView {
     pub allocated: Amount,
     /// The number of replicas on the node, by service and revision.
     pub replicas_of: BTreeMap<ServiceKey, BTreeMap<RevisionNumber, u32>>,
+    /// The slots that run on the node or have their volumes there. Only for services whose slots exclude others.
+    pub claims: BTreeMap<ServiceKey, BTreeSet<Slot>>,
     /// The number of replicas on the node.
     pub replicas: u32,
     /// The number of free addresses in the node's subnet.
@@ -88,38 +115,7 @@ pub enum Decision {
 
 /// Returns a node for each replica that fits one, and the reason for each other replica, in the order of `pending`.
 pub fn place(pending: &[Pending], nodes: &[NodeView]) -> Vec<Decision> {
-    let mut nodes: Vec<NodeView> = nodes.to_vec();
-    nodes.sort_by_key(|node| node.id);
-    let mut counter = SpreadCounter::default();
-    let mut decisions = Vec::with_capacity(pending.len());
-    for replica in pending {
-        counter.count_for(replica, &nodes);
-        decisions.push(place_one(replica, &mut nodes, &mut counter));
-    }
-    decisions
-}
-
-fn place_one(pending: &Pending, nodes: &mut [NodeView], counter: &mut SpreadCounter) -> Decision {
-    let replica = pending.replica;
-    let has_data = |node: &&NodeView| pending.volumes.iter().all(|(place, _)| *place == node.id);
-    let mut filtered = Filtered::new(pending, nodes.iter().filter(has_data).count());
-    let mut best: Option<(Score, usize)> = None;
-    for (index, node) in nodes.iter().enumerate().filter(|(_, node)| has_data(node)) {
-        if !filtered.admits(pending, node) {
-            continue;
-        }
-        let score = Score::of(pending, node, counter.of_node(index));
-        if best.is_none_or(|(least, _)| score < least) {
-            best = Some((score, index));
-        }
-    }
-    let Some((_, index)) = best else {
-        return Decision::Unplaceable { replica, reason: filtered.explain() };
-    };
-    let node = &mut nodes[index];
-    node.take(pending);
-    counter.add(index);
-    Decision::Placed { replica, node: node.id }
+    Board::new(nodes.to_vec()).place_all(pending)
 }
 
 impl NodeView {
@@ -127,20 +123,49 @@ impl NodeView {
         self.capacity.less(self.allocated)
     }
 
-    fn take(&mut self, pending: &Pending) {
-        self.allocated = self.allocated.plus(pending.wants_on(self.id));
+    fn has_replica_of(&self, service: &ServiceKey) -> bool {
+        self.replicas_of.get(service).is_some_and(|revisions| revisions.values().any(|count| *count > 0))
+    }
+
+    /// Whether the node has a replica that needs the service of a pending replica beside it.
+    fn has_follower(&self, pending: &Pending) -> bool {
+        pending.related.followers.iter().any(|follower| self.has_replica_of(follower))
+    }
+
+    fn count(&mut self, service: &ServiceKey, revision: RevisionNumber) {
         self.replicas += 1;
-        self.addresses = self.addresses.saturating_sub(1);
-        let revisions = self.replicas_of.entry(pending.service.clone()).or_default();
-        *revisions.entry(pending.revision).or_default() += 1;
+        *self.replicas_of.entry(service.clone()).or_default().entry(revision).or_default() += 1;
+    }
+
+    fn claim(&mut self, service: &ServiceKey, slot: Slot) {
+        self.claims.entry(service.clone()).or_default().insert(slot);
     }
 }
 
 impl Pending {
+    /// Returns a replica without any requirements.
+    pub fn new(replica: ReplicaId, service: ServiceKey, revision: RevisionNumber, slot: Slot) -> Pending {
+        Pending {
+            replica,
+            service,
+            revision,
+            slot,
+            target: None,
+            is_counted: true,
+            rules: PlacementRules::default(),
+            related: Arc::default(),
+            needs: FeatureLevel::FIRST,
+            wants: Amount::NOTHING,
+            frees: Vec::new(),
+            volumes: Vec::new(),
+            may_return: false,
+            ineligible: Arc::default(),
+        }
+    }
+
     /// Returns the resources that the replica needs on a node beyond those that its predecessor frees there.
     pub fn wants_on(&self, node: NodeId) -> Amount {
-        let freed = self.frees.iter().filter(|(on, _)| *on == node);
-        freed.fold(self.wants, |wants, (_, amount)| wants.less(*amount))
+        self.wants.beyond(&self.frees, node)
     }
 }
 
@@ -160,6 +185,11 @@ impl Amount {
             cpu: MilliCpu(self.cpu.0.saturating_sub(other.cpu.0)),
             memory: Bytes(self.memory.0.saturating_sub(other.memory.0)),
         }
+    }
+
+    /// Subtracts the amounts that become free on a node.
+    fn beyond(self, frees: &[(NodeId, Amount)], node: NodeId) -> Amount {
+        frees.iter().filter(|(on, _)| *on == node).fold(self, |wants, (_, amount)| wants.less(*amount))
     }
 
     pub fn at_least(self, other: Amount) -> Amount {

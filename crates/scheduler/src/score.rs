@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{NodeId, RevisionNumber, ServiceKey};
 
-use crate::{NodeView, Pending};
+use crate::{Amount, NodeView, Pending};
 
 /// The cost of placing a replica on a node. The lowest score wins; fields are compared in the order of their
 /// declaration.
@@ -13,6 +13,8 @@ use crate::{NodeView, Pending};
 /// still run, ends as evenly spread as it began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
+    /// `false` if replicas on the node follow the service (`with`), and would have to move without this replica.
+    pub is_dispensable: bool,
     /// Similar replicas on all nodes with the same value of the label that the service is spread over.
     pub in_domain: SimilarReplicas,
     pub on_node: SimilarReplicas,
@@ -25,16 +27,20 @@ pub struct Score {
 impl Score {
     pub fn of(pending: &Pending, node: &NodeView, similar: SpreadCounts) -> Score {
         let then = node.allocated.plus(pending.wants_on(node.id));
-        let cpu = permille(then.cpu.0, node.capacity.cpu.0);
-        let memory = permille(then.memory.0, node.capacity.memory.0);
         Score {
+            is_dispensable: similar.on_node.revision > 0 || !node.has_follower(pending),
             in_domain: similar.in_domain,
             on_node: similar.on_node,
-            fullness_permille: cpu.max(memory),
+            fullness_permille: fullness_permille(then, node.capacity),
             replicas: node.replicas,
             node: node.id,
         }
     }
+}
+
+/// Returns the higher of cpu and memory usage, in thousandths of the capacity.
+pub(crate) fn fullness_permille(used: Amount, capacity: Amount) -> u64 {
+    permille(used.cpu.0, capacity.cpu.0).max(permille(used.memory.0, capacity.memory.0))
 }
 
 /// Without any capacity, a node counts as full if anything is used, and as empty otherwise.

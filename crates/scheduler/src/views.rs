@@ -4,145 +4,123 @@
 //! is: a replica that is stopping still needs its memory. Only the prepared successor in its slot may count on them,
 //! because it starts afterwards.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    BoundVolume, Desired, FeatureLevel, MilliCpu, Name, Node, NodeId, PlacementRules, Replica, ReplicaId,
-    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, Unplaceable, VolumeCopy, VolumeKey,
+    BoundVolume, Desired, FeatureLevel, Mode, Name, Node, NodeId, PlacementRules, Replica, ReplicaId,
+    ReplicaTemplate, RevisionNumber, RunCause, Service, ServiceKey, Slot, Subnet, VolumeCopy, VolumeKey,
 };
 use store::{Observations, State};
 
-use crate::{Amount, Decision, NodeView, Pending, ineligible};
+use crate::{
+    Amount, Ineligible, NodeView, Pending, Related, demand::Demand, ineligible::ineligible, rules::relations,
+};
+
+const FIRST_SLOT: Slot = Slot(std::num::NonZeroU32::MIN);
 
 /// Returns the replicas without a node, the oldest first, and all nodes with their resources.
 pub fn views(state: &State, observed: &Observations) -> (Vec<Pending>, Vec<NodeView>) {
-    let nodes = state.nodes().map(|node| (node.info.id, empty(node, observed))).collect();
-    let mut views = Views { observed, nodes, waiting: Vec::new() };
-    for service in state.services() {
-        let policy = policy(state, service);
-        let demands: BTreeMap<RevisionNumber, Demand> = state
-            .revisions(&service.key)
-            .map(|revision| (revision.number, Demand::of(&revision.template, policy)))
-            .collect();
-        let of = |replica: &Replica| demands.get(&replica.revision).copied().unwrap_or_default();
-        let replicas: Vec<(&Replica, Demand)> =
-            state.replicas_of(&service.key).map(|replica| (&**replica, of(replica))).collect();
-        for slot in replicas.chunk_by(|(a, _), (b, _)| a.slot == b.slot) {
-            views.add_slot(&service.spec.placement, slot);
-        }
-    }
-    let mut waiting = views.waiting;
-    waiting
-        .sort_by_key(|(replica, _)| (replica.created_at, replica.service.clone(), replica.slot, replica.id));
-    let mut ineligible = BTreeMap::new();
+    let Inputs { nodes, mut waiting, .. } = Inputs::new(state, observed, Occupants::All);
+    waiting.sort_by_key(|(replica, _)| (replica.created_at, &replica.service, replica.slot, replica.id));
+    let mut known: BTreeMap<_, Arc<BTreeMap<NodeId, Ineligible>>> = BTreeMap::new();
     let pending = waiting.into_iter().map(|(replica, pending)| {
-        let of_revision = ineligible.entry((&replica.service, replica.revision));
-        let of_revision = of_revision.or_insert_with(|| {
-            Arc::new(ineligible::ineligible(state, observed, &replica.service, replica.revision))
-        });
-        Pending { ineligible: Arc::clone(of_revision), volumes: volumes(state, replica), ..pending }
+        let of_revision = known.entry((&replica.service, replica.revision));
+        let of_revision = of_revision
+            .or_insert_with(|| Arc::new(ineligible(state, observed, &replica.service, replica.revision)));
+        Pending { ineligible: Arc::clone(of_revision), ..pending }
     });
-    (pending.collect(), views.nodes.into_values().collect())
+    (pending.collect(), nodes.into_values().collect())
 }
 
-/// Chooses a node for the replica of a slot, as if its volumes had no data, but none of `except`. `None` if the service
-/// does not exist.
-pub fn place_elsewhere(
-    state: &State,
-    observed: &Observations,
-    key: &ServiceKey,
-    slot: Slot,
-    except: &BTreeSet<NodeId>,
-) -> Option<Decision> {
-    let service = state.service(key)?;
-    let revision = state.revision(key, service.revision)?;
-    let demand = Demand::of(&revision.template, policy(state, service));
-    let present = state.replicas_of(key).find(|replica| replica.slot == slot);
-    let pending = Pending {
-        // Only identifies the decision.
-        replica: present.map_or(ReplicaId(0), |replica| replica.id),
-        service: key.clone(),
-        revision: revision.number,
-        rules: service.spec.placement.clone(),
-        needs: demand.needs,
-        wants: demand.wants,
-        frees: Vec::new(),
-        volumes: Vec::new(),
-        may_return: false,
-        ineligible: Arc::new(ineligible::ineligible(state, observed, key, revision.number)),
-    };
-    let (_, mut nodes) = views(state, observed);
-    nodes.retain(|node| !except.contains(&node.id));
-    crate::place(&[pending], &nodes).pop()
+/// The replicas that count on their nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occupants {
+    All,
+    /// Neither attempts nor replicas that are told to stop.
+    Lasting,
 }
 
-/// Returns the reason why a node could not take the replica of a slot if the node had its data. `None` if it could, or
-/// has a replica of the slot already.
-pub fn unfit(
-    state: &State,
-    observed: &Observations,
-    key: &ServiceKey,
-    slot: Slot,
-    node: NodeId,
-) -> Option<Unplaceable> {
-    let mut kept = state.replicas_of(key).filter(|replica| replica.desired != Desired::Stopped);
-    if kept.any(|replica| replica.slot == slot && replica.node == Some(node)) {
-        return None;
-    }
-    let others = state.nodes().map(|other| other.info.id).filter(|other| *other != node).collect();
-    match place_elsewhere(state, observed, key, slot, &others)? {
-        Decision::Placed { .. } => None,
-        Decision::Unplaceable { reason, .. } => Some(reason),
-    }
+/// A replica with the template that it shares with the others of its revision or run.
+struct Entry<'a> {
+    replica: &'a Replica,
+    template: Option<Arc<ReplicaTemplate>>,
+    demand: Demand,
 }
 
-/// Returns the volumes of a replica that have data, with their nodes.
-fn volumes(state: &State, replica: &Replica) -> Vec<(NodeId, BoundVolume)> {
-    let Some(revision) = state.revision(&replica.service, replica.revision) else { return Vec::new() };
-    let copies = state.volumes().next_copies(&replica.service, replica.slot, &revision.template);
-    let place = |(name, copy): (Name, VolumeCopy)| {
-        let node = state.node_name(copy.node);
-        (
-            copy.node,
-            BoundVolume {
-                volume: VolumeKey::of_slot(&replica.service, replica.slot, &name).to_string(),
-                node,
-            },
-        )
-    };
-    copies.into_iter().map(place).collect()
-}
-
-/// Returns the level that a node needs to enforce the rules about callers of a service.
-fn policy(state: &State, service: &Service) -> FeatureLevel {
-    state.allow_from(service).map_or(FeatureLevel::FIRST, |_| FeatureLevel::NETWORK_POLICY)
-}
-
-/// The requirements of the replicas of one revision.
-#[derive(Clone, Copy, Default)]
-struct Demand {
-    needs: FeatureLevel,
-    wants: Amount,
-}
-
-impl Demand {
-    /// `policy` is the level that a node needs to enforce the rules about callers of the service.
-    fn of(template: &ReplicaTemplate, policy: FeatureLevel) -> Demand {
-        Demand { needs: template.needs().max(policy), wants: demand(template) }
-    }
-}
-
-struct Views<'a> {
+pub(crate) struct Inputs<'a> {
+    state: &'a State,
     observed: &'a Observations,
-    nodes: BTreeMap<NodeId, NodeView>,
+    relations: BTreeMap<ServiceKey, Arc<Related>>,
+    pub(crate) nodes: BTreeMap<NodeId, NodeView>,
     waiting: Vec<(&'a Replica, Pending)>,
 }
 
-impl<'a> Views<'a> {
-    /// Adds the replicas of one slot, each with its requirements.
+impl<'a> Inputs<'a> {
+    pub(crate) fn new(state: &'a State, observed: &'a Observations, occupants: Occupants) -> Inputs<'a> {
+        let nodes = state.nodes().map(|node| (node.info.id, empty(node, observed))).collect();
+        let mut inputs = Inputs { state, observed, relations: relations(state), nodes, waiting: Vec::new() };
+        for service in state.services() {
+            let entries = entries(state, service, occupants);
+            for slot in entries.chunk_by(|a, b| a.replica.slot == b.replica.slot) {
+                inputs.add_slot(service, slot);
+            }
+            if inputs.has_claims(service) {
+                inputs.claim_nodes_with_data(service);
+            }
+        }
+        inputs
+    }
+
+    pub(crate) fn node_views(&self) -> Vec<NodeView> {
+        self.nodes.values().cloned().collect()
+    }
+
+    /// Returns a new replica of the target revision for the first slot of a service. Its id means nothing.
+    pub(crate) fn next_replica(&self, service: &Service) -> Option<Pending> {
+        let template = &self.state.revision(&service.key, service.revision)?.template;
+        let demand = Demand::of(self.state, service, template);
+        Some(Pending {
+            volumes: bound_volumes(self.state, &service.key, FIRST_SLOT, Some(template)),
+            ineligible: Arc::new(ineligible(self.state, self.observed, &service.key, service.revision)),
+            ..self.pending(service, service.revision, demand)
+        })
+    }
+
+    fn pending(&self, service: &Service, revision: RevisionNumber, demand: Demand) -> Pending {
+        let rules = service.spec.placement.clone();
+        Pending {
+            // A global service has one slot per node in any case.
+            rules: PlacementRules {
+                one_per: rules.one_per.filter(|_| service.spec.mode != Mode::Global),
+                ..rules
+            },
+            related: self.relations.get(&service.key).cloned().unwrap_or_default(),
+            needs: demand.needs,
+            wants: demand.wants,
+            ..Pending::new(ReplicaId(0), service.key.clone(), revision, FIRST_SLOT)
+        }
+    }
+
+    /// Whether a rule needs [`NodeView::claims`] of a service.
+    fn has_claims(&self, service: &Service) -> bool {
+        service.spec.placement.one_per.is_some()
+            || self.relations.get(&service.key).is_some_and(|related| !related.apart.is_empty())
+    }
+
+    /// Claims the nodes that have the volumes of a slot or receive them, because the slot can run nowhere else.
+    fn claim_nodes_with_data(&mut self, service: &Service) {
+        let Some(revision) = self.state.revision(&service.key, service.revision) else { return };
+        let volumes = self.state.volumes();
+        for slot in (1..=service.wanted()).filter_map(Slot::new) {
+            let copies = volumes.next_copies(&service.key, slot, &revision.template);
+            let transfer = volumes.transfer(&service.key, slot).filter(|transfer| !transfer.has_failed());
+            for node in copies.values().map(|copy| copy.node).chain(transfer.map(|transfer| transfer.to)) {
+                self.nodes.get_mut(&node).into_iter().for_each(|view| view.claim(&service.key, slot));
+            }
+        }
+    }
+
+    /// Adds the replicas and attempts with one slot number.
     ///
     /// A prepared replica starts after the running replicas of its slot have ended, and takes over their resources on
     /// its node. So a stop-first rollout needs no resources for both on a full node.
@@ -152,65 +130,108 @@ impl<'a> Views<'a> {
     ///   itself. Its successor waits until it is gone.
     /// - A replica without a report: it may have ended long ago, and its resources may belong to another one. They
     ///   stay reserved for it nevertheless.
-    fn add_slot(&mut self, rules: &PlacementRules, slot: &[(&'a Replica, Demand)]) {
-        let frees_resources = |replica: &Replica| match replica.desired {
-            Desired::Prepared => false,
-            Desired::Running => is_reported(replica, self.observed) && !has_ended(replica, self.observed),
-            Desired::Stopped => has_started(replica, self.observed) && !has_ended(replica, self.observed),
+    /// - An attempt: its slot is one of its run.
+    fn add_slot(&mut self, service: &Service, slot: &[Entry<'a>]) {
+        let frees_resources = |replica: &Replica| {
+            let seen =
+                self.observed.replica(replica.id).filter(|seen| !seen.has_ended() && replica.run.is_none());
+            match replica.desired {
+                Desired::Prepared => false,
+                Desired::Running => seen.is_some(),
+                Desired::Stopped => seen.is_some_and(|seen| seen.timeline.started.is_some()),
+            }
         };
         let freed: Vec<(NodeId, Amount)> = slot
             .iter()
-            .filter(|(replica, _)| frees_resources(replica))
-            .filter_map(|(replica, demand)| Some((replica.node?, demand.wants)))
+            .filter(|entry| frees_resources(entry.replica))
+            .filter_map(|entry| Some((entry.replica.node?, entry.demand.wants)))
             .collect();
-        for (replica, Demand { needs, wants }) in slot {
-            let pending = Pending {
-                replica: replica.id,
-                service: replica.service.clone(),
-                revision: replica.revision,
-                rules: rules.clone(),
-                needs: *needs,
-                wants: *wants,
-                volumes: Vec::new(),
-                may_return: false,
-                ineligible: Arc::default(),
-                frees: match replica.desired {
-                    Desired::Prepared => freed.clone(),
-                    Desired::Running | Desired::Stopped => Vec::new(),
-                },
-            };
+        for &Entry { replica, ref template, demand } in slot {
+            let frees = if replica.desired == Desired::Prepared { freed.as_slice() } else { &[] };
             match replica.node {
-                Some(node) => self.charge(node, replica, pending.wants_on(node)),
-                None if replica.desired != Desired::Stopped => self.waiting.push((replica, pending)),
+                Some(node) => self.charge(service, replica, node, demand.wants.beyond(frees, node)),
+                None if replica.desired != Desired::Stopped => {
+                    let pending = Pending {
+                        replica: replica.id,
+                        slot: replica.slot,
+                        target: replica.target,
+                        is_counted: is_counted(self.state, service, replica),
+                        frees: frees.to_vec(),
+                        volumes: bound_volumes(self.state, &service.key, replica.slot, template.as_deref()),
+                        ..self.pending(service, replica.revision, demand)
+                    };
+                    self.waiting.push((replica, pending));
+                }
                 None => {}
             }
         }
     }
 
-    fn charge(&mut self, node: NodeId, replica: &Replica, share: Amount) {
+    fn charge(&mut self, service: &Service, replica: &Replica, node: NodeId, share: Amount) {
+        let has_ended = self.observed.replica(replica.id).is_some_and(|seen| seen.has_ended());
+        let (is_kept, has_claims) = (replica.desired != Desired::Stopped, self.has_claims(service));
         let Some(view) = self.nodes.get_mut(&node) else { return };
         // A replica keeps its address until nothing of it is left.
         view.addresses = view.addresses.saturating_sub(1);
-        if !has_ended(replica, self.observed) {
+        if !has_ended {
             view.allocated = view.allocated.plus(share);
         }
-        if replica.desired != Desired::Stopped {
-            view.replicas += 1;
-            let revisions = view.replicas_of.entry(replica.service.clone()).or_default();
-            *revisions.entry(replica.revision).or_default() += 1;
+        if !is_counted(self.state, service, replica) {
+            view.replicas += u32::from(is_kept);
+            return;
+        }
+        if is_kept {
+            view.count(&service.key, replica.revision);
+        }
+        // A node that is down may never report the end of a replica.
+        let is_stopping =
+            || !has_ended && self.state.node(node).is_some_and(|node| node.down_since.is_none());
+        if has_claims && (is_kept || is_stopping()) {
+            view.claim(&service.key, replica.slot);
         }
     }
 }
 
-/// Returns the resources that are reserved for one replica. Init containers run one at a time, before the others.
-pub fn demand(template: &ReplicaTemplate) -> Amount {
-    let of = |container: &model::ContainerSpec| Amount {
-        cpu: container.resources.cpu.unwrap_or(MilliCpu(0)),
-        memory: container.resources.memory,
+fn entries<'a>(state: &'a State, service: &'a Service, occupants: Occupants) -> Vec<Entry<'a>> {
+    let mut known = BTreeMap::new();
+    let is_lasting = |replica: &Replica| replica.run.is_none() && replica.desired != Desired::Stopped;
+    let replicas =
+        state.replicas_of(&service.key).filter(|one| occupants == Occupants::All || is_lasting(one));
+    let entry = |replica: &'a Arc<Replica>| {
+        let (template, demand) = known.entry((replica.revision, replica.run)).or_insert_with(|| {
+            let template = state.template_of(replica);
+            let mut demand = template.as_ref().map(|one| Demand::of(state, service, one)).unwrap_or_default();
+            if replica.run.is_some() {
+                demand.needs = demand.needs.max(FeatureLevel::RUNS);
+            }
+            (template, demand)
+        });
+        Entry { replica, template: template.clone(), demand: *demand }
     };
-    let together =
-        template.sidecars.iter().chain([&template.main]).map(of).fold(Amount::NOTHING, Amount::plus);
-    template.init.iter().map(of).fold(together, Amount::at_least)
+    replicas.map(entry).collect()
+}
+
+/// See [`Pending::is_counted`].
+fn is_counted(state: &State, service: &Service, replica: &Replica) -> bool {
+    let is_attached =
+        || state.run_of(replica).is_some_and(|run| matches!(run.cause, RunCause::Attached { .. }));
+    replica.run.is_none() || service.spec.is_job() && !is_attached()
+}
+
+/// Returns the volumes of a slot that have data, with their nodes.
+pub(crate) fn bound_volumes(
+    state: &State,
+    service: &ServiceKey,
+    slot: Slot,
+    template: Option<&ReplicaTemplate>,
+) -> Vec<(NodeId, BoundVolume)> {
+    let copies =
+        template.into_iter().flat_map(|template| state.volumes().next_copies(service, slot, template));
+    let place = |(name, copy): (Name, VolumeCopy)| {
+        let volume = VolumeKey::of_slot(service, slot, &name).to_string();
+        (copy.node, BoundVolume { volume, node: state.node_name(copy.node) })
+    };
+    copies.map(place).collect()
 }
 
 fn empty(node: &Node, observed: &Observations) -> NodeView {
@@ -223,21 +244,9 @@ fn empty(node: &Node, observed: &Observations) -> NodeView {
         capacity: Amount { cpu: node.info.cpu, memory: node.info.memory },
         allocated: Amount::NOTHING,
         replicas_of: BTreeMap::new(),
+        claims: BTreeMap::new(),
         replicas: 0,
         // A node without a subnet starts replicas once it has one.
         addresses: node.subnet.map_or(u32::MAX, Subnet::usable),
     }
-}
-
-fn is_reported(replica: &Replica, observed: &Observations) -> bool {
-    observed.replica(replica.id).is_some()
-}
-
-/// Whether the replica is known to have started. A replica without a report may not have started.
-fn has_started(replica: &Replica, observed: &Observations) -> bool {
-    observed.replica(replica.id).is_some_and(|seen| seen.timeline.started.is_some())
-}
-
-fn has_ended(replica: &Replica, observed: &Observations) -> bool {
-    observed.replica(replica.id).is_some_and(|seen| seen.has_ended())
 }

@@ -1,10 +1,10 @@
 //! Checks the scheduler's invariants in random clusters.
 #![expect(clippy::unwrap_used, reason = "a test fails where it goes wrong")]
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU32};
 
 use model::{
-    Bytes, FeatureLevel, MilliCpu, Name, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey,
+    Bytes, FeatureLevel, MilliCpu, Name, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey, Slot,
 };
 use proptest::prelude::*;
 use scheduler::{Amount, Decision, NodeView, Pending, place};
@@ -33,6 +33,7 @@ fn any_node(id: u64) -> impl Strategy<Value = NodeView> {
             allocated: if flags[1] { amount(used.0, used.1) } else { Amount::NOTHING },
             replicas_of: BTreeMap::from([(key("a"), BTreeMap::from([(RevisionNumber(1), has)]))]),
             replicas: has,
+            claims: BTreeMap::new(),
             addresses: 509,
         },
     )
@@ -44,7 +45,7 @@ fn any_labels() -> impl Strategy<Value = BTreeMap<String, String>> {
 
 fn any_rules() -> impl Strategy<Value = PlacementRules> {
     (prop::collection::btree_map("zone|disk", "[xy]", 0..2), prop::option::of("zone"))
-        .prop_map(|(nodes, spread)| PlacementRules { nodes, spread })
+        .prop_map(|(nodes, spread)| PlacementRules { nodes, spread, ..PlacementRules::default() })
 }
 
 fn any_nodes() -> impl Strategy<Value = Vec<NodeView>> {
@@ -63,6 +64,10 @@ fn any_pending() -> impl Strategy<Value = Vec<Pending>> {
             needs: FeatureLevel::FIRST,
             wants: amount(cpu, memory),
             frees: Vec::new(),
+            slot: Slot(NonZeroU32::MIN),
+            target: None,
+            is_counted: true,
+            related: Default::default(),
             may_return: false,
             ineligible: Default::default(),
             volumes: Vec::new(),
@@ -133,6 +138,7 @@ proptest! {
                 allocated: Amount::NOTHING,
                 replicas_of: BTreeMap::new(),
                 replicas: 0,
+                claims: BTreeMap::new(),
                 addresses: 509,
             })
             .collect();
@@ -146,6 +152,10 @@ proptest! {
                 needs: FeatureLevel::FIRST,
                 wants: amount(*cpu, 10),
                 frees: Vec::new(),
+                slot: Slot(NonZeroU32::MIN),
+                target: None,
+                is_counted: true,
+                related: Default::default(),
                 may_return: false,
                 ineligible: Default::default(),
                 volumes: Vec::new(),
@@ -179,6 +189,7 @@ proptest! {
             allocated: Amount::NOTHING,
             replicas_of: BTreeMap::new(),
             replicas: 0,
+            claims: BTreeMap::new(),
             addresses: 509,
         };
         let nodes: Vec<NodeView> = zones.iter().enumerate().map(node).collect();
@@ -191,6 +202,10 @@ proptest! {
             wants: amount(10, 10),
             frees: Vec::new(),
             volumes: Vec::new(),
+            slot: Slot(NonZeroU32::MIN),
+            target: None,
+            is_counted: true,
+            related: Default::default(),
             may_return: false,
             ineligible: Default::default(),
         }).collect();

@@ -12,10 +12,10 @@
 //! ```
 #![expect(clippy::unwrap_used, reason = "a test fails where it goes wrong")]
 
-use std::{collections::BTreeMap, fmt::Write, fs, path::Path};
+use std::{collections::BTreeMap, fmt::Write, fs, num::NonZeroU32, path::Path};
 
 use model::{
-    Bytes, FeatureLevel, MilliCpu, Name, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey,
+    Bytes, FeatureLevel, MilliCpu, Name, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey, Slot,
 };
 use scheduler::{Amount, Decision, NodeView, Pending, place};
 
@@ -76,6 +76,7 @@ fn node(words: &[&str]) -> NodeView {
         allocated: Amount::NOTHING,
         replicas_of: BTreeMap::new(),
         replicas: 0,
+        claims: BTreeMap::new(),
         addresses: 509,
     };
     for word in &words[1..] {
@@ -134,6 +135,10 @@ fn want(words: &[&str], pending: &mut Vec<Pending>) {
             needs,
             wants,
             frees,
+            slot: Slot(NonZeroU32::MIN),
+            target: None,
+            is_counted: true,
+            related: Default::default(),
             may_return: false,
             ineligible: Default::default(),
             volumes: Vec::new(),

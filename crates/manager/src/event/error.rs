@@ -138,6 +138,11 @@ impl RequestError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
     #[error(
+        "service {0} is global, so each of its volumes belongs to one node; `wharf volume backup` saves the \
+         data, and `wharf volume rm` deletes it once the node is drained"
+    )]
+    Global(ServiceKey),
+    #[error(
         "service {service} is about to stop using volume {volume}, or may use it again; try again when its rollout or \
          deletion has ended, or delete it or scale it to 0"
     )]

@@ -12,7 +12,7 @@ use model::{
 };
 use store::{Outcome, PushChange, TrustChange};
 
-use crate::{RunRequest, ValueWarning};
+use crate::{RebalanceRequest, ReplicaMove, RunRequest, Unfit, ValueWarning};
 
 /// A request of a user or a CI job.
 #[derive(Clone, Debug)]
@@ -48,6 +48,7 @@ pub enum Request {
         service: ServiceKey,
         request: RunRequest,
     },
+    Rebalance(RebalanceRequest),
     Node {
         node: NodeId,
         request: NodeRequest,
@@ -114,6 +115,8 @@ pub struct Reply {
     /// One result per object, in the order of their changes: see [`model::Kind::stage`]. Services that use a changed
     /// config or secret without being in the request are last.
     pub applied: Vec<Applied>,
+    /// The answer to [`Request::Rebalance`].
+    pub moves: Vec<ReplicaMove>,
 }
 
 impl Reply {
@@ -168,4 +171,6 @@ pub struct AppliedService {
     /// The rules of the namespace after the request, if they apply to the service.
     pub namespace_rules: Option<Vec<AllowRule>>,
     pub value_warnings: Vec<ValueWarning>,
+    /// The replicas that will find no node. Only dry runs compute them.
+    pub unfit: Vec<Unfit>,
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    CopyId, Desired, FeatureLevel, Name, NodeId, RolloutPhase, Timestamp, Transfer, TransferKey,
+    CopyId, Desired, FeatureLevel, Mode, Name, NodeId, RolloutPhase, Timestamp, Transfer, TransferKey,
     TransferPhase, TransferPurpose, VolumeCopy, VolumeKey,
 };
 use scheduler::Decision;
@@ -54,7 +54,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Creates a transfer of a volume. A move includes all other volumes of its slot.
-    pub(super) fn new_transfer(
+    pub(crate) fn new_transfer(
         &mut self,
         now: Timestamp,
         volume: &VolumeKey,
@@ -79,6 +79,11 @@ impl<C: Codec> Manager<C> {
         let (copies, state) = (self.proposed_copies(), self.proposed_state());
         let (key, mut sources) = self.volumes_with(volume)?;
         let service = key.service().and_then(|service| state.service(service));
+        if let Some(global) =
+            service.filter(|one| one.spec.mode == Mode::Global && purpose == TransferPurpose::Move)
+        {
+            return Err(VolumeError::Global(global.key.clone()));
+        }
         let paused = service.filter(|service| matches!(service.rollout.phase, RolloutPhase::Paused { .. }));
         if let Some(paused) = paused.filter(|_| !is_released(copies, &key, purpose)) {
             return Err(VolumeError::Paused(paused.key.clone()));

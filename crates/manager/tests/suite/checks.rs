@@ -120,6 +120,8 @@ impl Checks {
             | Request::Undo { .. }
             | Request::Restart { .. }
             | Request::Pause { .. }
+            | Request::Run { .. }
+            | Request::Rebalance(_)
             | Request::Node { .. }
             | Request::Configure { .. }
             | Request::SetReplicaRange { .. }

@@ -12,6 +12,7 @@ mod crashes;
 mod forged;
 mod member;
 mod node_volumes;
+mod placement;
 mod print;
 mod script;
 mod scripts;

@@ -7,15 +7,15 @@ use std::{
 
 use consensus::{Payload, Persist};
 use manager::{
-    Applied, AppliedNamespace, AppliedService, AppliedValueSet, Codec, Effect, Reply, RequestError,
-    SessionId, View,
+    Applied, AppliedNamespace, AppliedService, AppliedValueSet, Codec, Effect, ReplicaMove, Reply,
+    RequestError, SessionId, View,
 };
 use model::{
     Assignment, Desired, Digest, DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, HeartbeatReply, Kind,
     ListedRule, ListedService, ListedSource, NodeEncryption, NodeId, ReplicaId, ServiceKey, SessionAffinity,
     ValueSet,
 };
-use store::{Command, NodeChange, Outcome, Step};
+use store::{Command, NodeChange, Outcome, RunStep, Step};
 
 use crate::{agent::Agent, codec::Table};
 
@@ -183,12 +183,7 @@ impl Printer {
     fn step(&mut self, service: &ServiceKey, step: &Step) -> String {
         match step {
             Step::Create { id, slot, revision, desired } => {
-                if !self.labels.contains_key(id) {
-                    let label = format!("{service}.{slot}@{revision}");
-                    let nth = self.created.entry(label.clone()).or_default();
-                    *nth += 1;
-                    self.labels.insert(*id, if *nth == 1 { label } else { format!("{label}#{nth}") });
-                }
+                self.name(*id, format!("{service}.{slot}@{revision}"));
                 match desired {
                     Desired::Running => format!("create {}", self.label(*id)),
                     Desired::Prepared | Desired::Stopped => {
@@ -206,6 +201,38 @@ impl Printer {
             Step::Pause { reason } => format!("pause ({reason})"),
             Step::PauseByUser => "pause by a user".to_owned(),
             Step::Remove => "remove".to_owned(),
+            Step::Target { id, node: Some(node) } => format!("target {} at n{}", self.label(*id), node.0),
+            Step::Target { id, node: None } => format!("clear the target of {}", self.label(*id)),
+            Step::Run(step) => self.run_step(service, step),
+        }
+    }
+
+    /// The label of an attempt is `backup/2.1` for slot 1 of run 2.
+    fn run_step(&mut self, service: &ServiceKey, step: &RunStep) -> String {
+        match step {
+            RunStep::Create { cause, revision } => {
+                format!("create a run of revision {revision} for {cause:?}")
+            }
+            RunStep::Halt { run, halt } => format!("halt run {run} ({halt:?})"),
+            RunStep::Attempt { run, id, slot } => {
+                self.name(*id, format!("{service}/{run}.{slot}"));
+                format!("attempt {}", self.label(*id))
+            }
+            RunStep::Started { id, .. } => format!("{} has started", self.label(*id)),
+            RunStep::Stop { id } => format!("stop {}", self.label(*id)),
+            RunStep::EndAttempt { id, end: Some(end), .. } => format!("{} {end}", self.label(*id)),
+            RunStep::EndAttempt { id, end: None, .. } => format!("withdraw {}", self.label(*id)),
+            RunStep::End { run, end } => format!("run {run} {end}"),
+            RunStep::Schedule { skipped: Some(skipped), .. } => format!("advance the schedule ({skipped})"),
+            RunStep::Schedule { skipped: None, .. } => "advance the schedule".to_owned(),
+        }
+    }
+
+    fn name(&mut self, id: ReplicaId, label: String) {
+        if !self.labels.contains_key(&id) {
+            let nth = self.created.entry(label.clone()).or_default();
+            *nth += 1;
+            self.labels.insert(id, if *nth == 1 { label } else { format!("{label}#{nth}") });
         }
     }
 
@@ -262,6 +289,7 @@ fn join(words: impl IntoIterator<Item = String>) -> String {
 
 fn answer(result: &Result<Reply, RequestError>) -> String {
     match result {
+        Ok(reply) if !reply.moves.is_empty() => join(reply.moves.iter().map(moved)),
         Ok(reply) if reply.applied.is_empty() => "nothing to do".to_owned(),
         Ok(reply) => {
             let line = |object: &Applied| match object {
@@ -275,6 +303,12 @@ fn answer(result: &Result<Reply, RequestError>) -> String {
         }
         Err(error) => format!("refused: {}", error.to_string().replace('\n', "; ")),
     }
+}
+
+fn moved(one: &ReplicaMove) -> String {
+    let ReplicaMove { service, slot, from_node_name, to_node_name, obstacle } = one;
+    let obstacle = obstacle.as_ref().map(|text| format!(" ({text})")).unwrap_or_default();
+    format!("{service}.{slot} from {from_node_name} to {to_node_name}{obstacle}")
 }
 
 fn applied_namespace(applied: &AppliedNamespace) -> String {
@@ -309,7 +343,9 @@ fn applied(applied: &AppliedService) -> String {
         Outcome::Done => "done".to_owned(),
     };
     let before = applied.previous.as_ref().map_or(0, |before| before.generation.0);
-    format!("{} {outcome} (generation {before} to {})", applied.service, applied.generation)
+    let unfit = applied.unfit.iter().map(|unfit| format!(", {} unfit: {}", unfit.count, unfit.reason));
+    let unfit: String = unfit.collect();
+    format!("{} {outcome} (generation {before} to {}){unfit}", applied.service, applied.generation)
 }
 
 /// Returns a view as one line: its version, and each service with the reasons for its waiting.

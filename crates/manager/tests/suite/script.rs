@@ -25,6 +25,10 @@
 //! apply #1 config:app mode=fast + secret:db pass=1    sets the values of configs and secrets, also beside services;
 //!                           `merge` keeps the others, `keep` keeps all
 //! apply #1 web from=db,api | apply #1 namespace:default from=nobody    sets who may connect
+//! apply #1 web mode=global one-per=node with=db apart=cache reserved=db spread=zone rebalance=true unavailable=1
+//! apply #1 backup job=change | job=request | job=minutely | apply #1 web pre-deploy=migrate
+//! run #1 backup | rebalance #1 [dry] [volumes]
+//! quiet                     discards the output so far
 //! dry-run #1 web ... | delete #1 web config:app | scale #1 web 3 | undo #1 web [1] | restart #1 web | read #1
 //! forge vote 1000 9 1 | forge heartbeat 1000 9 1      forged messages of term 1000 from server 9 to server 1
 //! join 4                    starts server 4 with an empty disk
@@ -47,10 +51,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::{Event, MemberRequest, NodeRequest, ReadId, Report, Request, RequestId, SessionId};
+use manager::{
+    Event, MemberRequest, NodeRequest, ReadId, RebalanceRequest, Report, Request, RequestId, RunRequest,
+    SessionId, Volumes,
+};
 use model::{
     Bytes, Declaration, FeatureLevel, MemberId, MemberPart, Millis, Name, NamespaceDeclaration, NodeId,
-    NodeImage, RevisionNumber, ServiceDeclaration, ValueSetDeclaration,
+    NodeImage, RevisionNumber, RunCause, ServiceDeclaration, ValueSetDeclaration,
 };
 
 use crate::{
@@ -220,6 +227,7 @@ impl Script {
                 cluster.install(id.parse().ok()?, FeatureLevel(level.parse().ok()?));
             }
             ["members"] => cluster.show_members(),
+            ["quiet"] => drop(cluster.printer.take()),
             ["obey"] => cluster.obey(),
             ["disk", id, speed] => cluster.members.get_mut(&id.parse().ok()?)?.is_slow = *speed == "slow",
             [node, "hangs"] => cluster.agents.get_mut(&node_id(node))?.hangs = true,
@@ -307,6 +315,16 @@ fn request(verb: &str, words: &[&str]) -> Option<Request> {
         }
         ("restart", [service]) => Request::Restart { service: key(service) },
         ("pause", [service]) => Request::Pause { service: key(service) },
+        ("run", [job]) => Request::Run {
+            service: key(job),
+            request: RunRequest::Start { cause: RunCause::Request { key: 1 } },
+        },
+        ("rebalance", options) => Request::Rebalance(RebalanceRequest {
+            namespace: key("x").namespace,
+            services: Vec::new(),
+            dry_run: options.contains(&"dry"),
+            volumes: if options.contains(&"volumes") { Volumes::Move } else { Volumes::Stay },
+        }),
         (_, [node, rest @ ..]) => Request::Node { node: node_id(node), request: node_request(verb, rest)? },
         _ => return None,
     })

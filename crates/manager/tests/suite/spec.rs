@@ -1,9 +1,10 @@
 //! Minimal services for tests.
 
 use model::{
-    AllowRule, Amendment, Bytes, ContainerSpec, EnvValue, ImageRef, Millis, Mount, Name, OnDrain, OnFailure,
-    OnPartition, Port, Protocol, ReplicaTemplate, ServiceDeclaration, ServiceKey, ServiceSpec,
-    SessionAffinity, Source, TextPart, TextTemplate, UpdatePolicy, ValueRef, ValueSetKind, Version,
+    AllowRule, Amendment, Bytes, ContainerSpec, CountOrPercent, EnvValue, ImageRef, JobSpec, Millis, Mode,
+    Mount, Name, Node, OnDrain, OnFailure, OnPartition, Port, PreDeploy, Protocol, ReplicaTemplate, Schedule,
+    ServiceDeclaration, ServiceKey, ServiceSpec, SessionAffinity, Source, TextPart, TextTemplate, Trigger,
+    UpdatePolicy, ValueRef, ValueSetKind, Version,
 };
 
 use crate::codec::{BYTES, LEVEL};
@@ -100,6 +101,40 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
         "expects" => declaration.expects = Some(Version(value.parse().ok()?)),
         "level" => drop(declaration.annotations.insert(LEVEL.to_owned(), value.to_owned())),
         "bytes" => drop(declaration.annotations.insert(BYTES.to_owned(), value.to_owned())),
+        _ => return set_scheduling(&mut declaration.spec, name, value),
+    }
+    Some(())
+}
+
+/// Sets a field that says where and when the template runs.
+fn set_scheduling(spec: &mut ServiceSpec, name: &str, value: &str) -> Option<()> {
+    match (name, value) {
+        ("mode", "global") => (spec.mode, spec.replicas) = (Mode::Global, 0),
+        ("job", _) => {
+            let trigger = match value {
+                "change" => Trigger::Change,
+                "request" => Trigger::Request,
+                "minutely" => Trigger::Schedule(Schedule {
+                    cron: "* * * * *".to_owned(),
+                    time_zone: Schedule::DEFAULT_TIME_ZONE.to_owned(),
+                    deadline: Millis::from_secs(3_600),
+                    is_suspended: false,
+                }),
+                _ => return None,
+            };
+            (spec.mode, spec.replicas) = (Mode::Job(JobSpec { trigger, ..JobSpec::default() }), 0);
+        }
+        ("pre-deploy", _) => {
+            spec.template.pre_deploy.push(PreDeploy { command: vec![value.to_owned()], timeout: None });
+        }
+        ("unavailable", _) => spec.update.max_unavailable = CountOrPercent::Count(value.parse().ok()?),
+        ("one-per", "node") => spec.placement.one_per = Some(Node::NAME_LABEL.to_owned()),
+        ("one-per", _) => spec.placement.one_per = Some(value.to_owned()),
+        ("spread", _) => spec.placement.spread = Some(value.to_owned()),
+        ("with", _) => spec.placement.with.push(value.parse().ok()?),
+        ("apart", _) => spec.placement.apart_from.push(value.parse().ok()?),
+        ("reserved", _) => spec.placement.reserved = Some(value.to_owned()),
+        ("rebalance", _) => spec.placement.rebalance = value.parse().ok()?,
         _ => return None,
     }
     Some(())

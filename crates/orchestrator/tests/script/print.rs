@@ -40,6 +40,8 @@ impl Script {
             Step::RolledBack => "rolled back".to_owned(),
             Step::Pause { reason } => format!("pause ({reason})"),
             Step::PauseByUser => "pause by a user".to_owned(),
+            Step::Target { id, node } => format!("target {} {node:?}", label(id)),
+            Step::Run(step) => format!("{step:?}"),
             Step::Remove => "remove the service".to_owned(),
         };
         writeln!(self.out, "{line}").unwrap();

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use manager::{NodeRequest, Request, View};
 use model::{
-    Millis, Node, NodeId,
+    Millis, Name, Node, NodeId,
     node::{check_label_name, check_label_value},
 };
 use proto::v1::{self, Reason, change_node_request::Change};
@@ -94,6 +94,18 @@ fn read(change: Change) -> Result<NodeRequest, Status> {
             NodeRequest::Drain { within: drain.within_ms.map(Millis), reason: check_reason(drain.reason)? }
         }
         Change::Remove(remove) => NodeRequest::Remove { force: remove.force },
+        Change::Reserve(reserve) => {
+            let label = Node::RESERVED_LABEL.to_owned();
+            match reserve.purpose {
+                Some(purpose) => {
+                    // Manifests have to be able to name the purpose.
+                    Name::new(&purpose)
+                        .map_err(|error| invalid(format!("the purpose is invalid: {error}")))?;
+                    NodeRequest::Label { set: [(label, purpose)].into(), unset: [].into() }
+                }
+                None => NodeRequest::Label { set: [].into(), unset: [label].into() },
+            }
+        }
         Change::Label(label) => {
             let set: BTreeMap<String, String> = label.set.into_iter().collect();
             for (name, value) in &set {

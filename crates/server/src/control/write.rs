@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use manager::{Applied, AppliedService, Reply, Request, RequestError, ValueWarning};
+use manager::{Applied, AppliedService, Reply, Request, RequestError, Unfit, ValueWarning};
 use model::{
     Declaration, Grant, Name, ObjectKey, Revision, RevisionNumber, RolloutPhase, Service, ServiceKey,
     ValueSetKind,
@@ -213,10 +213,15 @@ fn apply_result(applied: &AppliedService, answer: Answer, grant: &Grant) -> v1::
         rollout,
         previous: full(&applied.previous).as_deref().map(v1::Service::from),
         resolved: full(&applied.current).map(|service| v1::ServiceSpec::from(&service.spec)),
+        unfit: applied.unfit.iter().map(unfit).collect(),
         port_conflicts: Vec::new(),
         blocking_firewalls: Vec::new(),
         namespace_allow_from: allow_from_to_wire(applied.namespace_rules.as_deref()),
     }
+}
+
+fn unfit(unfit: &Unfit) -> v1::UnfitReplicas {
+    v1::UnfitReplicas { count: unfit.count, reason: Some(v1::Unplaceable::from(&unfit.reason)) }
 }
 
 fn revision(applied: &AppliedService) -> u64 {

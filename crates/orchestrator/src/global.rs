@@ -1,0 +1,95 @@
+//! Global services: the steps and explanations for nodes that cannot take a replica now. `wanted` selects these nodes.
+//!
+//! A node without room for two replicas is updated with stop-first if `max_unavailable` allows that. Otherwise it
+//! keeps its outdated replica, because the policy promises availability.
+
+use model::{Desired, IdSource, Mode, Slot, StopReason, Unplaceable, UpdateOrder, WaitingOn};
+
+use crate::{
+    draft::Draft,
+    slot_replica::SlotReplica,
+    wanted::{LeftOut, lacks_room},
+};
+
+/// Stops the replicas that wait in vain for a node that is left out.
+pub(crate) fn stop_unplaced(draft: &mut Draft<'_>) {
+    let waits_in_vain = |replica: &&SlotReplica<'_>| match draft.wanted.left_out.get(&replica.slot) {
+        Some((_, LeftOut::Down | LeftOut::Cordoned | LeftOut::Draining)) => true,
+        Some((_, LeftOut::Unfit(_))) => replica.revision != draft.target,
+        None => false,
+    };
+    let unplaced = draft.replicas().filter(|replica| replica.is_kept() && replica.node.is_none());
+    let unplaced: Vec<SlotReplica<'_>> = unplaced.filter(waits_in_vain).copied().collect();
+    for replica in unplaced {
+        draft.stop(&replica, StopReason::Surplus);
+    }
+}
+
+/// Replaces successors that do not fit beside their predecessors by prepared ones, which take over their resources.
+pub(crate) fn prepare_in_place(draft: &mut Draft<'_>, ids: &mut IdSource) {
+    if !may_update_in_place(draft) {
+        return;
+    }
+    for slot in draft.wanted_slots() {
+        let is_blocked = |new: &SlotReplica<'_>| {
+            new.node.is_none() && new.desired == Desired::Running && new.exhausted.is_some_and(lacks_room)
+        };
+        if let Some(new) = draft.successor(slot).filter(|new| is_blocked(new) && has_predecessor(draft, slot))
+        {
+            draft.stop(&new, StopReason::Surplus);
+            draft.create(slot, draft.target, Desired::Prepared, ids);
+        }
+    }
+}
+
+/// Returns the order in which the replicas of a slot are replaced.
+pub(crate) fn order_of(draft: &Draft<'_>, slot: Slot) -> UpdateOrder {
+    let is_prepared = || draft.successor(slot).is_some_and(|new| new.desired == Desired::Prepared);
+    if may_update_in_place(draft) && is_prepared() { UpdateOrder::StopFirst } else { draft.limits.order }
+}
+
+fn may_update_in_place(draft: &Draft<'_>) -> bool {
+    draft.service.spec.mode == Mode::Global && draft.limits.max_unavailable > 0
+}
+
+fn has_predecessor(draft: &Draft<'_>, slot: Slot) -> bool {
+    draft.slot(slot).iter().any(|old| old.node.is_some() && old.desired == Desired::Running)
+}
+
+/// Names the nodes that are left out, and explains why no node can take a replica if that is so.
+pub(crate) fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
+    if draft.service.spec.mode != Mode::Global {
+        return Vec::new();
+    }
+    let successors = draft.wanted_slots().filter_map(|slot| draft.successor(slot));
+    let unfit =
+        successors.filter(|new| new.node.is_none()).filter_map(|new| Some((new.slot, new.exhausted?)));
+    let unfit: Vec<(Slot, &Unplaceable)> = unfit.collect();
+    let placement = unfit.first().map(|(slot, _)| WaitingOn::Placement {
+        slot: *slot,
+        reason: scheduler::merge(unfit.iter().map(|(_, reason)| *reason)),
+    });
+    let skipped = draft.wanted.left_out.iter().map(|(slot, (node, reason))| WaitingOn::SkippedNode {
+        node: draft.state.node_name(*node),
+        reason: explain(draft, *slot, *reason),
+    });
+    placement.into_iter().chain(skipped).collect()
+}
+
+fn explain(draft: &Draft<'_>, slot: Slot, reason: LeftOut<'_>) -> String {
+    match reason {
+        LeftOut::Down => "is down".to_owned(),
+        LeftOut::Cordoned => "is cordoned".to_owned(),
+        LeftOut::Draining => "is being drained; its replica stops after all others".to_owned(),
+        LeftOut::Unfit(reason) if reason.volume_conflict.is_some() || reason.nodes == 0 => {
+            format!("cannot use the volumes of slot {slot}: {reason}")
+        }
+        LeftOut::Unfit(reason)
+            if lacks_room(reason) && draft.limits.max_unavailable == 0 && has_predecessor(draft, slot) =>
+        {
+            let lack = reason.of_one_node();
+            format!("{lack} beside the present replica; `update.maxUnavailable: 1` lets that one stop first")
+        }
+        LeftOut::Unfit(reason) => reason.of_one_node(),
+    }
+}

@@ -1,0 +1,32 @@
+//! The requirements of a replica for its node: resources, and the feature level of the agent.
+
+use model::{ContainerSpec, FeatureLevel, MilliCpu, ReplicaTemplate, Service};
+use store::State;
+
+use crate::Amount;
+
+/// The requirements of the replicas of one revision, or of the attempts of one run.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Demand {
+    pub(crate) needs: FeatureLevel,
+    pub(crate) wants: Amount,
+}
+
+impl Demand {
+    pub(crate) fn of(state: &State, service: &Service, template: &ReplicaTemplate) -> Demand {
+        // The node enforces the rules about callers of the service.
+        let policy = state.allow_from(service).map_or(FeatureLevel::FIRST, |_| FeatureLevel::NETWORK_POLICY);
+        Demand { needs: template.needs().max(policy), wants: demand(template) }
+    }
+}
+
+/// Returns the resources that are reserved for one replica. Init containers run one at a time, before the others.
+pub fn demand(template: &ReplicaTemplate) -> Amount {
+    let containers = template.sidecars.iter().chain([&template.main]);
+    let together = containers.map(of_container).fold(Amount::NOTHING, Amount::plus);
+    template.init.iter().map(of_container).fold(together, Amount::at_least)
+}
+
+pub(crate) fn of_container(container: &ContainerSpec) -> Amount {
+    Amount { cpu: container.resources.cpu.unwrap_or(MilliCpu(0)), memory: container.resources.memory }
+}
