@@ -122,6 +122,7 @@ async fn change_node(client: &mut Client, node: &str, change: Change) -> Result<
     let node = node.strip_prefix("node/").unwrap_or(node).to_owned();
     let request = v1::ChangeNodeRequest { node: node.clone(), change: Some(change) };
     let needs_node = !matches!(request.change, Some(Change::Remove(_)));
+    let is_reservation = matches!(request.change, Some(Change::Reserve(_)));
     let mut answer = client.change_node(request.clone()).await;
     let is_unknown = answer.as_ref().is_err_and(|status| reason(status) == Some(Reason::NotFound));
     if needs_node && is_unknown && query::status(client, StatusQuery::nodes()).await?.nodes.is_empty() {
@@ -133,6 +134,10 @@ async fn change_node(client: &mut Client, node: &str, change: Change) -> Result<
         Ok(answer) => Ok(answer.into_inner().name),
         Err(status) if reason(&status) == Some(Reason::NotFound) => {
             Err(query::no_such_node(&query::status(client, StatusQuery::nodes()).await?, &node).into())
+        }
+        // Servers of earlier versions drop a change that they do not know.
+        Err(status) if is_reservation && status.message() == "the request names no change" => {
+            Err(super::apply::unsupported("reserved nodes"))
         }
         // `Invalid` has the exit code for invalid manifests, which does not apply here.
         Err(status) if reason(&status) == Some(Reason::Invalid) => Err(Failure::new(status.message())),
