@@ -34,7 +34,10 @@ pub fn exit_code(end: Option<&Ending>) -> Option<u16> {
 
 /// The start of the first attempt. If that may no longer be kept, the creation of the run.
 pub fn started_at(run: &Run) -> Option<Timestamp> {
-    if run.end.is_some() && run.attempts.len() == Run::KEPT_ATTEMPTS {
+    if run.end.is_some()
+        && run.attempts.len() == Run::KEPT_ATTEMPTS
+        && run.slots as usize > Run::KEPT_ATTEMPTS
+    {
         return Some(run.created_at);
     }
     run.attempts.iter().filter_map(|attempt| attempt.started_at).min()
@@ -61,13 +64,12 @@ pub fn node(of: &ServiceView, attempt: &Attempt) -> Option<String> {
 /// Iterates over the runs, newest first. The commands of `wharf run --from` are left out.
 pub fn of_job(job: &Service) -> impl Iterator<Item = &Run> {
     let is_temporary = job.spec.mode.as_job().is_some_and(|job| job.trigger == Trigger::Attach);
-    job.runs.iter().rev().filter(move |run| is_temporary || !matches!(run.cause, RunCause::Attached { .. }))
+    job.runs.iter().rev().filter(move |run| is_temporary || !run.is_attached())
 }
 
 /// The end of the last successful run.
 pub fn last_success_at(job: &Service) -> Option<Timestamp> {
-    let mut ends = of_job(job).filter_map(|run| run.end.as_ref());
-    ends.find(|end| end.result == RunResult::Succeeded).map(|end| end.at)
+    Some(job.runs.last_success()?.end.as_ref()?.at)
 }
 
 /// The next scheduled times. Empty without a schedule, and while it is suspended.

@@ -45,7 +45,7 @@ pub(crate) fn check<'a>(
 fn check_direct(state: &State, key: &ServiceKey) -> Result<(), DependencyError> {
     let exists = |key: &ServiceKey| state.service(key).is_some_and(|found| found.deleting_since.is_none());
     let never_runs =
-        |key: &ServiceKey| state.service(key).is_some_and(|found| found.rollout_cause().is_none());
+        |key: &ServiceKey| state.service(key).is_some_and(|found| found.spec.rollout_cause().is_none());
     if let Some(job) = dependencies(state, key).find(never_runs) {
         return Err(DependencyError::NeverRuns { service: key.clone(), job });
     }

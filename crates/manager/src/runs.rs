@@ -16,7 +16,7 @@ const MAX_SCHEDULE_SLEEP: Millis = Millis::from_secs(600);
 pub enum RunRequest {
     /// Starts a run. A request with the cause of a kept run changes nothing, so clients can repeat it.
     Start { cause: RunCause },
-    /// Cancels a run, or all active ones.
+    /// Cancels a run, or all active ones except those of `wharf run`.
     Cancel { run: Option<RunNumber> },
 }
 
@@ -33,11 +33,13 @@ pub enum RunError {
          {job}`, or set `overlap: allow`"
     )]
     Active { job: ServiceKey, run: RunNumber },
-    #[error("{0} has {max} active runs, which is the limit; wait for one, or end them with `wharf job cancel {0}`", max = Runs::MAX_ACTIVE)]
+    #[error("{0} has {max} active runs, which is the limit; wait for one, or end one with `wharf job cancel {0} --run NUMBER`", max = Runs::MAX_ACTIVE)]
     TooMany(ServiceKey),
     #[error("{service} has no run {run}; `wharf get runs {service}` lists those that are kept")]
     NoRun { service: ServiceKey, run: RunNumber },
-    #[error("{0} has no active run that matches, so there is nothing to cancel")]
+    #[error(
+        "{0} has no such active run; `wharf get runs {0}` lists all, and those of `wharf run` need `--run`"
+    )]
     NotActive(ServiceKey),
 }
 
@@ -91,11 +93,10 @@ fn start(service: &Service, cause: RunCause) -> Result<Vec<RunStep>, RunError> {
     if service.runs.active().count() >= Runs::MAX_ACTIVE {
         return Err(RunError::TooMany(key()));
     }
-    let is_attached = |cause| matches!(cause, RunCause::Attached { .. });
-    if !is_attached(cause) {
+    if !matches!(cause, RunCause::Attached { .. }) {
         let job = service.spec.mode.as_job().filter(|job| job.trigger != Trigger::Attach);
         let job = job.ok_or_else(|| RunError::NotAJob(key()))?;
-        let active = service.runs.active().find(|run| !is_attached(run.cause));
+        let active = service.runs.own().find(|run| run.end.is_none());
         if let Some(active) = active.filter(|_| job.overlap == Overlap::Forbid) {
             return Err(RunError::Active { job: key(), run: active.number });
         }
@@ -112,7 +113,8 @@ fn cancel(service: &Service, number: Option<RunNumber>) -> Result<Vec<RunStep>, 
         Some(number) => {
             run.number == number && run.result().is_none_or(|result| result == RunResult::Unknown)
         }
-        None => run.end.is_none(),
+        // The consoles of other users are ended only by their numbers.
+        None => run.end.is_none() && !run.is_attached(),
     };
     let halt = |run: &Run| RunStep::Halt { run: run.number, halt: Halt::Cancelled };
     let steps: Vec<RunStep> = service.runs.iter().filter(is_meant).map(halt).collect();

@@ -28,6 +28,11 @@ pub struct Replica {
 }
 
 impl Replica {
+    /// Whether the replica fills a slot of its service: it is not an attempt, and is not told to stop.
+    pub fn fills_slot(&self) -> bool {
+        self.run.is_none() && self.desired != Desired::Stopped
+    }
+
     /// Whether the replica has another copy of a volume than the one that `expected` returns for its name, if any.
     pub fn has_other_copy(&self, expected: impl Fn(&Name) -> Option<CopyId>) -> bool {
         self.volumes.iter().any(|(name, id)| expected(name).is_some_and(|expected| expected != *id))
@@ -78,7 +83,7 @@ pub enum StopReason {
     NodeDown { node: NodeId },
     /// The node is being drained.
     NodeDrained { node: NodeId },
-    /// The node does not have the labels that the service requires, or no longer has them.
+    /// The node does not satisfy the placement rules of the service, or no longer does.
     Misplaced { node: NodeId },
     /// Another replica of the same revision fills the slot.
     Surplus,
@@ -96,7 +101,7 @@ impl fmt::Display for StopReason {
             StopReason::NodeDown { node } => write!(f, "node {node} is down"),
             StopReason::NodeDrained { node } => write!(f, "node {node} is drained"),
             StopReason::Misplaced { node } => {
-                write!(f, "node {node} does not have the labels that the service asks for")
+                write!(f, "node {node} does not satisfy the placement rules")
             }
             StopReason::Surplus => f.write_str("another replica has its slot"),
             StopReason::VolumesCopied => f.write_str("its volumes are being copied or replaced"),

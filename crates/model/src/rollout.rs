@@ -2,7 +2,10 @@
 //!
 //! It is part of the replicated state, so a new leader continues where the previous one stopped.
 
-use crate::{Generation, Millis, RevisionNumber, RunNumber, Timestamp};
+use crate::{
+    Generation, Millis, ReplicaTemplate, RevisionNumber, RunNumber, Service, ServiceSpec, Timestamp,
+    ValueSetKind,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollout {
@@ -84,4 +87,38 @@ impl Rollout {
     pub fn progress_due(&self, progress_deadline: Millis) -> Timestamp {
         self.progressed_at + progress_deadline
     }
+}
+
+impl Service {
+    /// Returns the run that the rollout of `spec` has to wait for. `running` is the template of the present revision.
+    ///
+    /// A change that needs no run of its own does not skip one that has not succeeded.
+    pub fn awaited_run_for(&self, running: &ReplicaTemplate, spec: &ServiceSpec) -> Option<AwaitedRun> {
+        if !spec.begins_with_run() {
+            return None;
+        }
+        let (awaited, new) = (self.rollout.awaited_run, &spec.template);
+        let is_same = *new == ReplicaTemplate { restart_nonce: new.restart_nonce, ..running.clone() };
+        let is_restart = is_same && new.restart_nonce != running.restart_nonce;
+        let has_succeeded = self.runs.last_success().is_some_and(|run| run.revision == self.revision);
+        let is_active = |number| self.runs.active().any(|run| run.number == number);
+        match awaited {
+            // A job that had another trigger until now may never have run with this template.
+            None if !self.spec.begins_with_run() && spec.is_job() && !has_succeeded => Some(AwaitedRun::Due),
+            // A new password must not repeat an import.
+            None if spec.is_job() && without_secrets(new) == without_secrets(running) => None,
+            _ if is_restart => awaited,
+            Some(AwaitedRun::Created(number)) if is_same && is_active(number) => awaited,
+            None if is_same => None,
+            Some(AwaitedRun::Created(_) | AwaitedRun::Due) | None => Some(AwaitedRun::Due),
+        }
+    }
+}
+
+/// Returns a template that refers to no particular values of its secrets.
+fn without_secrets(template: &ReplicaTemplate) -> ReplicaTemplate {
+    let mut template = template.clone();
+    let uses = template.containers_mut().flat_map(|container| container.value_refs_mut());
+    uses.filter(|used| used.kind == ValueSetKind::Secret).for_each(|used| used.content = None);
+    template
 }

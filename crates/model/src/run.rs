@@ -23,9 +23,10 @@ impl fmt::Display for RunNumber {
 /// The runs of a job or service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Runs {
-    /// Oldest first: the newest [`Runs::KEPT`], the last successful and the last failed one, and all that are in use.
+    /// Oldest first: the newest [`Runs::KEPT`] of the own runs and of the attached ones, the last successful and the
+    /// last failed own run, and all that are in use.
     pub kept: Vec<Arc<Run>>,
-    /// The number of runs that failed or ended with an unknown result, including those that are not kept.
+    /// The number of own runs that failed or ended with an unknown result, including those that are not kept.
     pub failures: u64,
     /// Each scheduled time up to this time of day has started a run or was skipped.
     pub scheduled_until: Timestamp,
@@ -50,8 +51,13 @@ impl Runs {
         self.iter().filter(|run| run.end.is_none())
     }
 
+    /// Iterates over the runs of the job or of `preDeploy`, without the commands of `wharf run`.
+    pub fn own(&self) -> impl DoubleEndedIterator<Item = &Run> {
+        self.iter().filter(|run| !run.is_attached())
+    }
+
     pub fn last_success(&self) -> Option<&Run> {
-        self.iter().rfind(|run| run.result() == Some(RunResult::Succeeded))
+        self.own().rfind(|run| run.result() == Some(RunResult::Succeeded))
     }
 
     pub fn next_number(&self) -> RunNumber {
@@ -180,6 +186,10 @@ impl Run {
         self.end.as_ref().map(|end| end.result)
     }
 
+    pub fn is_attached(&self) -> bool {
+        matches!(self.cause, RunCause::Attached { .. })
+    }
+
     pub fn attempt(&self, replica: ReplicaId) -> Option<&Attempt> {
         self.attempts.iter().rfind(|attempt| attempt.replica == replica)
     }
@@ -214,7 +224,7 @@ impl Run {
             }
         }
         for (name, value) in variables {
-            template.main.env.entry(name.to_owned()).or_insert(EnvValue::Text(value));
+            template.main.env.insert(name.to_owned(), EnvValue::Text(value));
         }
         template
     }

@@ -144,6 +144,23 @@ impl ServiceSpec {
         levels.into_iter().fold(template.needs(), FeatureLevel::max)
     }
 
+    /// Returns the cause of the run that a rollout can wait for. `None` for jobs that do not run for a change.
+    pub fn rollout_cause(&self) -> Option<RunCause> {
+        match self.mode.as_job().map(|job| &job.trigger) {
+            None => Some(RunCause::PreDeploy),
+            Some(Trigger::Change) => Some(RunCause::Change),
+            // The apply starts this run, so there is no request with a key.
+            Some(Trigger::Attach) => Some(RunCause::Attached { key: 0 }),
+            Some(Trigger::Request | Trigger::Schedule(_)) => None,
+        }
+    }
+
+    /// Whether the first rollout of the spec begins with a run.
+    pub fn begins_with_run(&self) -> bool {
+        self.rollout_cause()
+            .is_some_and(|cause| cause != RunCause::PreDeploy || !self.template.pre_deploy.is_empty())
+    }
+
     pub fn is_job(&self) -> bool {
         self.mode.as_job().is_some()
     }
@@ -261,16 +278,6 @@ impl Service {
     /// Returns the desired number of replicas: 0 for a service that is being deleted.
     pub fn wanted(&self) -> u32 {
         if self.deleting_since.is_some() { 0 } else { self.spec.replicas }
-    }
-
-    /// Returns the cause of the run that a rollout of this workload can wait for.
-    pub fn rollout_cause(&self) -> Option<RunCause> {
-        match self.spec.mode.as_job().map(|job| &job.trigger) {
-            None => Some(RunCause::PreDeploy),
-            Some(Trigger::Change) => Some(RunCause::Change),
-            Some(Trigger::Attach) => Some(RunCause::Attached { key: 0 }),
-            Some(Trigger::Request | Trigger::Schedule(_)) => None,
-        }
     }
 
     /// Returns when the last rollout or run began. Failures of nodes before that may have been repaired.

@@ -171,7 +171,8 @@ impl Unplaceable {
             );
         }
         f.write_str(&self.of_one_node())?;
-        match self.cordoned + self.too_little_cpu + self.too_little_memory + self.lacking.len() as u32 {
+        let by_rules = (self.lacking.len() + self.excluded.len()) as u32;
+        match self.cordoned + self.too_little_cpu + self.too_little_memory + by_rules {
             0 => Ok(()),
             _ => write!(f, "; `wharf volume move {volume}` moves it to another node"),
         }

@@ -100,7 +100,8 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
 
 fn runs_stable_revision(draft: &Draft<'_>, service: &Service) -> bool {
     let revision = draft.state.revision(&service.key, service.revision);
-    revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
+    let is_failed_job = service.spec.is_job() && service.rollout.awaited_run.is_some();
+    !is_failed_job && revision.is_some_and(|revision| revision.status == RevisionStatus::Stable)
 }
 
 /// Whether the repeated exits of a new replica may be caused by another service that is still starting.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use model::{
-    AttemptRules, Ending, Halt, Replica, ReplicaId, ReplicaTemplate, RevisionNumber, Run, RunCause,
-    RunNumber, Service, Slot, Timestamp,
+    AttemptRules, AwaitedRun, Ending, Halt, Replica, ReplicaId, ReplicaTemplate, RevisionNumber, Run,
+    RunCause, RunNumber, Service, Slot, Timestamp,
 };
 
-use crate::State;
+use crate::{State, Step};
 
 /// A change of the runs of a job or service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl State {
         let is_known_to_have_started = run.attempt(replica.id).is_some_and(|one| one.started_at.is_some());
         Some(AttemptRules {
             timeout,
-            is_attached: matches!(run.cause, RunCause::Attached { .. }),
+            is_attached: run.is_attached(),
             may_have_started: is_known_to_have_started || run.halt == Some(Halt::Restored),
         })
     }
@@ -94,12 +94,15 @@ impl State {
 
 /// Returns the steps that keep a state from repeating runs after it was restored at the time of day `now`. The cluster
 /// that it was copied from may have continued.
-pub fn steps_after_restore(service: &Service, now: Timestamp) -> Vec<RunStep> {
+pub fn steps_after_restore(service: &Service, now: Timestamp) -> Vec<Step> {
     let halted = service.runs.active().map(|run| RunStep::Halt { run: run.number, halt: Halt::Restored });
     let schedule = service.spec.schedule().filter(|schedule| !schedule.is_suspended).map(|_| {
         let skipped =
             "the cluster was restored; scheduled times before that are skipped, because they may have run";
         RunStep::Schedule { until: now.max(service.runs.scheduled_until), skipped: Some(skipped.to_owned()) }
     });
-    halted.chain(schedule).collect()
+    let is_due = service.rollout.awaited_run == Some(AwaitedRun::Due);
+    let reason = "the cluster was restored, and the run for this revision may have happened after the backup";
+    let pause = is_due.then(|| Step::Pause { reason: reason.to_owned() });
+    halted.chain(schedule).map(Step::Run).chain(pause).collect()
 }

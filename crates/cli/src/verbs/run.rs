@@ -58,10 +58,7 @@ async fn run_attached(
 ) -> Result<ExitCode, Failure> {
     exec::check_terminal(args.tty)?;
     let settings = v1::ExecSettings { env: exec::environment(&args.env)?, ..Default::default() };
-    let mut random = [0; 8];
-    rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())
-        .or_fail("cannot generate a random key for the run")?;
-    let random = u64::from_ne_bytes(random);
+    let random = super::job::random_key()?;
     let (key, run) = match &args.from {
         Some(target) => {
             let key = lookup::key(client, global, target).await;
@@ -126,10 +123,10 @@ fn temporary_job(key: &ServiceKey, image: &str) -> Result<Vec<Declaration>, Fail
 
 async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure> {
     let request: v1::ApplyRequest = job.iter().collect();
-    let results = client.apply(request).await?.into_inner().into_results();
+    let results = client.apply(request).await?.into_inner().results;
     // A server of an earlier version stores a service without replicas instead.
-    let is_job = |result: &proto::ObjectResult| matches!(result, proto::ObjectResult::Service(result) if result.resolved.as_ref().is_some_and(|spec| spec.mode.is_some()));
-    if results.iter().any(is_job) { Ok(()) } else { Err(apply::unsupported("jobs, which `wharf run` needs")) }
+    let is_job = results.iter().filter_map(|result| result.resolved.as_ref()).any(|spec| spec.mode.is_some());
+    if is_job { Ok(()) } else { Err(apply::unsupported("jobs, which `wharf run` needs")) }
 }
 
 async fn remove(client: &mut Client, created: Created) -> Result<(), Failure> {

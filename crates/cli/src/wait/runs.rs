@@ -19,7 +19,7 @@ use crate::{
 /// Returns the last run that a rollout to the revision has waited for, unless it is of an earlier rollout.
 pub(super) fn of_rollout(found: &ServiceView, revision: RevisionNumber) -> Option<&Run> {
     let service = &found.service;
-    let is_meant = |run: &&Run| Some(run.cause) == service.rollout_cause() && run.revision == revision;
+    let is_meant = |run: &&Run| Some(run.cause) == service.spec.rollout_cause() && run.revision == revision;
     let run = service.runs.iter().rfind(is_meant)?;
     run.end.as_ref().is_none_or(|end| end.at.max(run.created_at) >= service.rollout.started_at).then_some(run)
 }

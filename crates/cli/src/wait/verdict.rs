@@ -134,7 +134,7 @@ pub fn rollout_result(found: &ServiceView) -> Option<(Code, String)> {
 fn job_result(found: &ServiceView) -> Option<(Code, String)> {
     let (job, revision) = (&found.service, found.service.rollout.to);
     let stored = || (Code::Done, format!("is stored as revision {revision}"));
-    if job.rollout_cause().is_none() {
+    if job.spec.rollout_cause().is_none() {
         return Some(stored());
     }
     match &job.rollout.phase {

@@ -97,8 +97,12 @@ fn next_change(copies: ReportedCopies<'_>, transfer: &Transfer, now: Timestamp) 
     let next = match transfer.phase {
         TransferPhase::Copying => {
             let service = key.service().and_then(|service| copies.state.service(service));
+            // An attempt of a job is not stopped, so the transfer waits for its end.
+            let service = service.filter(|service| !service.spec.is_job());
             // A rollout can wait for this very move, if its replica does not fit the present node.
-            let is_unplaced = |replica: &Arc<Replica>| replica.slot == key.slot() && replica.node.is_none();
+            let is_unplaced = |replica: &Arc<Replica>| {
+                replica.slot == key.slot() && replica.node.is_none() && replica.run.is_none()
+            };
             let may_stop = is_released
                 || service.is_some_and(|service| {
                     service.rollout.phase.is_over() || copies.state.replicas_of(&service.key).any(is_unplaced)

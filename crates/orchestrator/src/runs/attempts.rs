@@ -86,7 +86,8 @@ impl Planner<'_> {
         }
         let reason = match self.observed.refusals().exhausted(replica.id) {
             Some(reason) => format!("no node is left: {reason}"),
-            None if self.is_too_late(run, replica) => {
+            // Jobs wait for room without a limit.
+            None if is_awaited(run) && self.is_too_late(replica.created_at) => {
                 format!("no node could take it within {}", self.service.spec.update.progress_deadline)
             }
             None => return Change::None,
@@ -94,11 +95,19 @@ impl Planner<'_> {
         Change::End(self.ending(RunResult::Failed, reason))
     }
 
-    /// Whether an attempt that has not started has waited too long. Jobs wait for room without a limit.
-    fn is_too_late(&mut self, run: &Run, replica: &Replica) -> bool {
-        let is_awaited = matches!(run.cause, RunCause::PreDeploy | RunCause::Attached { .. });
-        let since = replica.created_at.min(self.now);
-        is_awaited && self.has_passed(since, self.service.spec.update.progress_deadline)
+    fn is_too_late(&mut self, since: Timestamp) -> bool {
+        self.has_passed(since.min(self.now), self.service.spec.update.progress_deadline)
+    }
+
+    /// Whether the node has failed to start an attempt for too long. A slow pull of an image is no failure for a job.
+    fn is_stuck(&mut self, run: &Run, replica: &Replica) -> bool {
+        let is_reported = replica.node.is_some_and(|node| self.observed.is_ready(node));
+        let seen =
+            self.observed.replica(replica.id).filter(|seen| is_reported && seen.timeline.started.is_none());
+        let Some((seen, placed_at)) = seen.zip(replica.placed_at) else { return false };
+        let has_problem = seen.message.is_some();
+        has_problem && self.is_superseded(run)
+            || (has_problem || is_awaited(run)) && self.is_too_late(placed_at)
     }
 
     /// Whether an attempt is stopped before it has ended.
@@ -118,15 +127,17 @@ impl Planner<'_> {
         if eviction == Eviction::WrongCopy || eviction.is_lost() && !has_started {
             return true;
         }
-        let is_reported = replica.node.is_some_and(|node| self.observed.is_ready(node));
-        let is_preparing =
-            self.observed.replica(replica.id).is_some_and(|seen| seen.phase == Phase::Preparing);
-        !has_started && is_reported && is_preparing && self.is_too_late(run, replica)
+        !has_started && self.is_stuck(run, replica)
     }
 
     pub(super) fn ending(&self, result: RunResult, reason: String) -> Ending {
         Ending { at: self.now, result, exit: None, reason: Some(reason) }
     }
+}
+
+/// Whether a rollout or a person waits for the run.
+fn is_awaited(run: &Run) -> bool {
+    matches!(run.cause, RunCause::PreDeploy | RunCause::Attached { .. })
 }
 
 /// Returns the result of an attempt whose containers have all ended.
@@ -138,7 +149,10 @@ fn reported_ending(seen: &Observed, halt: Option<Halt>, now: Timestamp) -> Endin
     let cause = exit.as_ref().map(|exit| &exit.cause);
     let has_completed = seen.phase == Phase::Completed
         || seen.phase == Phase::Removed && seen.message.is_none() && cause.is_some_and(ExitCause::is_success);
-    let message = || seen.message.as_deref().unwrap_or("it was stopped before it started");
+    let message = || {
+        let reason = seen.message.clone().or(cause.map(ExitCause::to_string));
+        reason.unwrap_or_else(|| "its node did not start it in time, or was told to stop it first".to_owned())
+    };
     let (result, reason) = match (has_completed, halt, cause) {
         (true, _, _) => (RunResult::Succeeded, None),
         (false, _, Some(ExitCause::Unknown)) => (RunResult::Unknown, Some(message())),

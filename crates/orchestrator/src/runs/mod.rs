@@ -6,8 +6,8 @@
 //! - A result is stored in the same command that tells the node to remove the replica, so it is never lost.
 //! - An exclusive run gets no attempt while an attempt of an earlier one may be running. For jobs, attempts on lost nodes
 //!   are given up instead, because one broken host must not end a schedule. For `preDeploy` they are awaited.
-//! - Only a cancellation, a deletion or the deadline of a drain stops an attempt on a reachable node. Its node enforces
-//!   the timeout.
+//! - Only a cancellation, a deletion or the deadline of a drain stops an attempt that runs on a reachable node. Its
+//!   node enforces the timeout.
 //!
 //! Start reading at [`plan`]; `attempts` follows the reports of nodes, `progress` decides what a run does next, and
 //! `schedule` creates runs at scheduled times.
@@ -127,13 +127,16 @@ impl<'a> Planner<'a> {
         let rollout = &self.service.rollout;
         let is_due =
             rollout.awaited_run == Some(AwaitedRun::Due) && rollout.phase == RolloutPhase::Progressing;
-        let Some(cause) = self.service.rollout_cause().filter(|_| is_due) else { return };
+        let Some(cause) = self.service.spec.rollout_cause().filter(|_| is_due) else { return };
         if *dependencies != Dependencies::Run {
             return;
         }
         let earlier = self.exclusive_runs().find(|run| run.end.is_none());
         match earlier {
-            Some(earlier) => self.wait(format!("{} has to end first", earlier.label())),
+            Some(earlier) => {
+                let (label, key) = (earlier.label(), &self.service.key);
+                self.wait(format!("{label} has to end first; `wharf job cancel {key}` stops it"));
+            }
             None => self.push(RunStep::Create { cause, revision: rollout.to }),
         }
     }

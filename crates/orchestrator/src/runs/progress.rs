@@ -86,9 +86,20 @@ impl Planner<'_> {
 
     /// Whether a run gets no further attempts, regardless of the results so far.
     pub(super) fn is_halted(&self, run: &Run) -> bool {
-        let is_awaited = self.service.rollout.awaited_run == Some(AwaitedRun::Created(run.number));
-        let is_superseded = run.cause == RunCause::PreDeploy && !is_awaited;
-        run.halt.is_some() || is_superseded || self.service.deleting_since.is_some()
+        run.halt.is_some() || self.is_superseded(run) || self.service.deleting_since.is_some()
+    }
+
+    /// Whether a later apply has made a run obsolete. A job's run is obsolete only until it starts, because the apply may
+    /// repair the reason why it cannot.
+    pub(super) fn is_superseded(&self, run: &Run) -> bool {
+        match run.cause {
+            RunCause::PreDeploy => self.service.rollout.awaited_run != Some(AwaitedRun::Created(run.number)),
+            RunCause::Change | RunCause::Request { .. } | RunCause::Schedule { .. } => {
+                run.revision != self.service.revision
+                    && run.attempts.iter().all(|one| one.started_at.is_none())
+            }
+            RunCause::Attached { .. } => false,
+        }
     }
 
     /// Whether dependencies and earlier runs allow new attempts.
@@ -217,7 +228,7 @@ impl Planner<'_> {
             _ if is_cancelled => (RunResult::Cancelled, None),
             (Some(_), _) => (RunResult::Unknown, Some("the cluster was restored during the run")),
             (None, Some(_)) => (RunResult::Failed, Some("it ended early, because a node was down")),
-            (None, None) => (RunResult::Cancelled, Some("its rollout was superseded")),
+            (None, None) => (RunResult::Cancelled, Some("a later apply superseded it")),
         };
         Ending { at: self.now, result, exit: None, reason: reason.map(str::to_owned) }
     }

@@ -84,8 +84,7 @@ enum Obstacle {
 }
 
 fn obstacle(state: &State, observed: &Observations, job: &Service) -> Obstacle {
-    let is_of_job = |cause: RunCause| !matches!(cause, RunCause::Attached { .. });
-    let active: Vec<_> = job.runs.active().filter(|run| is_of_job(run.cause)).collect();
+    let active: Vec<_> = job.runs.own().filter(|run| run.end.is_none()).collect();
     let is_exclusive = job.spec.mode.as_job().is_some_and(|spec| spec.overlap == Overlap::Forbid);
     let Some(last) = active.last().filter(|_| is_exclusive || active.len() >= Runs::MAX_ACTIVE) else {
         return Obstacle::None;

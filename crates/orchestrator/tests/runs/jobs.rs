@@ -1,6 +1,9 @@
 //! Jobs that run for each change or on request.
 
-use model::{Halt, JobSpec, RunNumber, Runs, ServiceSpec, Trigger};
+use model::{
+    ContentId, EnvValue, Halt, JobSpec, RunNumber, Runs, ServiceSpec, TextPart, TextTemplate, Trigger,
+    ValueRef, ValueSetKind,
+};
 use store::{Command, NodeChange, RunStep};
 
 use crate::{Workload, job, support};
@@ -85,7 +88,7 @@ fn a_failed_slot_lets_active_ones_finish_and_starts_no_others() {
 fn a_cancelled_program_has_not_succeeded_even_with_exit_code_0() {
     let mut work = on_request(JobSpec { retries: 5, ..JobSpec::default() });
     let id = work.start();
-    work.commit(vec![RunStep::Halt { run: RunNumber(1), halt: Halt::Cancelled }]);
+    work.commit(vec![store::Step::Run(RunStep::Halt { run: RunNumber(1), halt: Halt::Cancelled })]);
     assert_eq!((work.attempts(), work.results()), (vec![], vec!["active"]));
     work.cluster.observe(id, |seen, now| {
         support::completed(seen, now);
@@ -189,4 +192,73 @@ fn the_job_of_a_single_command_removes_itself() {
     assert!(work.cluster.exists(&work.key));
     work.advance(5);
     assert!(!work.cluster.exists(&work.key));
+}
+
+#[test]
+fn a_change_supersedes_a_run_that_cannot_start() {
+    let mut work = Workload::new(job(1, JobSpec::default()));
+    let stuck = work.attempts()[0];
+    work.cluster.observe(stuck, |seen, _| seen.message = Some("cannot be prepared yet".to_owned()));
+    work.apply(job(2, JobSpec::default()));
+    work.cluster.observe(stuck, |seen, now| {
+        support::removed(seen, now);
+        seen.message = None;
+    });
+    work.settle();
+    work.finish(0);
+    assert_eq!(work.results(), ["failed", "succeeded"]);
+}
+
+#[test]
+fn an_attempt_that_its_node_cannot_start_is_stopped_at_the_deadline() {
+    let mut work = on_request(JobSpec::default());
+    work.cluster.observe(work.attempts()[0], |seen, _| {
+        (seen.phase, seen.message) = (model::Phase::Running, Some("no space left on device".to_owned()));
+    });
+    work.advance(599);
+    assert_eq!(work.attempts().len(), 1);
+    work.advance(1);
+    assert_eq!(work.attempts(), []);
+}
+
+#[test]
+fn a_new_value_starts_a_run_for_a_config_but_not_for_a_secret() {
+    for (kind, runs) in [(ValueSetKind::Config, 2), (ValueSetKind::Secret, 1)] {
+        let using = |content| {
+            let mut spec = job(1, JobSpec::default());
+            let used =
+                ValueRef { kind, name: "db".parse().unwrap(), key: None, content: Some(ContentId(content)) };
+            let value = EnvValue::Template(TextTemplate(vec![TextPart::Value(used)]));
+            spec.template.main.env.insert("URL".to_owned(), value);
+            spec
+        };
+        let mut work = Workload::new(using(1));
+        work.finish(0);
+        let job = work.cluster.service(&work.key);
+        let awaited = job.awaited_run_for(&job.spec.template, &using(2));
+        assert_eq!(1 + awaited.iter().count(), runs);
+    }
+}
+
+#[test]
+fn a_job_that_gets_the_trigger_change_runs_and_holds_back_its_dependents() {
+    let mut work = Workload::new(job(1, JobSpec { trigger: Trigger::Request, ..JobSpec::default() }));
+    work.apply(job(1, JobSpec::default()));
+    work.finish(1);
+    work.advance(1);
+    let web = support::key("web");
+    work.cluster
+        .apply(&web, ServiceSpec { depends_on: vec![work.key.name.clone()], ..support::spec(1) })
+        .unwrap();
+    assert!(matches!(work.cluster.plan(&web).steps[0], store::Step::Pause { .. }));
+}
+
+#[test]
+fn a_restored_state_creates_no_run_for_a_waiting_change() {
+    let mut work = Workload::new(job(1, JobSpec::default()));
+    let first = work.start();
+    work.apply(job(2, JobSpec::default()));
+    work.commit(store::steps_after_restore(work.cluster.service(&work.key), work.cluster.now));
+    work.exit(first, 0);
+    assert_eq!((work.results(), work.phase().as_str()), (vec!["succeeded"], "paused"));
 }

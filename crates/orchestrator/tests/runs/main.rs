@@ -70,22 +70,22 @@ impl Workload {
     /// Places all waiting replicas on the first node that takes any.
     fn place(&mut self) {
         let Cluster { state, observed, now, .. } = &self.cluster;
-        let mut open = state.nodes().filter(|node| node.scheduling.is_open()).map(|node| node.info.id);
-        let node = open.find(|node| observed.is_ready(*node)).unwrap();
+        let node = state.nodes().find(|node| node.scheduling.is_open() && observed.is_ready(node.info.id));
+        let node = node.unwrap().info.id;
         let placements = state.replicas().map(|one| ReplicaPlacement { replica: one.id, node }).collect();
-        self.cluster.commit(Command::Place { placements, at: *now }).unwrap();
+        let command = Command::Place { placements, at: *now };
+        self.cluster.commit(command).unwrap();
     }
 
-    fn commit(&mut self, steps: Vec<RunStep>) {
+    fn commit(&mut self, steps: Vec<Step>) {
         let (service, based_on) = (self.key.clone(), self.cluster.service(&self.key).version);
-        let steps = steps.into_iter().map(Step::Run).collect();
         self.cluster.commit(Command::Progress { service, based_on, steps, at: self.cluster.now }).unwrap();
         self.settle();
     }
 
     fn request(&mut self, key: u64) {
         let revision = self.cluster.service(&self.key).revision;
-        self.commit(vec![RunStep::Create { cause: model::RunCause::Request { key }, revision }]);
+        self.commit(vec![Step::Run(RunStep::Create { cause: model::RunCause::Request { key }, revision })]);
     }
 
     fn advance(&mut self, seconds: u64) {

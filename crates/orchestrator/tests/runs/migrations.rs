@@ -89,11 +89,10 @@ fn neither_scaling_nor_a_restart_nor_an_undo_skips_a_failed_command() {
     let (key, at) = (web.key.clone(), web.cluster.now);
     web.cluster.commit(Command::Scale { service: key.clone(), replicas: 2, at }).unwrap();
     web.settle();
-    web.finish(1);
     let mut restarted = service(1, &["migrate"]);
     restarted.template.restart_nonce = 9;
     web.apply(restarted);
-    web.finish(1);
+    assert_eq!((revisions(&web), web.results(), web.phase().as_str()), (vec![], vec!["failed"], "paused"));
     web.apply(service(2, &["migrate"]));
     web.finish(1);
     web.cluster.commit(Command::Undo { service: key, to: RevisionNumber(1), at }).unwrap();

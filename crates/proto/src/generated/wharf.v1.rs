@@ -4373,7 +4373,7 @@ pub struct StartRunResponse {
 pub struct CancelRunRequest {
     #[prost(message, optional, tag = "1")]
     pub service: ::core::option::Option<ServiceKey>,
-    /// Absent: all active runs.
+    /// Absent: all active runs that no client is attached to.
     #[prost(uint64, optional, tag = "2")]
     pub run: ::core::option::Option<u64>,
 }

@@ -2,7 +2,7 @@
 
 use manager::View;
 use metrics::{Labels, Page};
-use model::{Run, RunCause, RunResult, Service, Timestamp, Timetable, Trigger};
+use model::{Run, RunResult, Service, Timestamp, Timetable, Trigger};
 
 pub(super) fn describe(page: &mut Page, view: &View) {
     let is_declared =
@@ -51,19 +51,13 @@ fn seconds(at: Timestamp) -> f64 {
     at.0 as f64 / 1e3
 }
 
-/// Iterates over the runs, newest first, without the commands of `wharf run --from`.
-fn own_runs(job: &Service) -> impl Iterator<Item = &Run> {
-    job.runs.iter().rev().filter(|run| !matches!(run.cause, RunCause::Attached { .. }))
-}
-
 fn has_failed(job: &Service) -> bool {
-    let mut results = own_runs(job).filter_map(Run::result);
+    let mut results = job.runs.own().rev().filter_map(Run::result);
     results.find(|result| *result != RunResult::Cancelled).is_some_and(RunResult::is_failure)
 }
 
 fn last_success(job: &Service) -> Option<Timestamp> {
-    let mut ends = own_runs(job).filter_map(|run| run.end.as_ref());
-    ends.find(|end| end.result == RunResult::Succeeded).map(|end| end.at)
+    Some(job.runs.last_success()?.end.as_ref()?.at)
 }
 
 fn timetable(job: &Service) -> Option<Timetable> {

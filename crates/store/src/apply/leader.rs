@@ -231,7 +231,12 @@ impl State {
             }
             Step::Complete => {
                 // A rollout without replicas does not prove that the revision works.
-                if service.spec.replicas > 0 || service.spec.mode != Mode::Replicated {
+                let has_run = match service.spec.mode {
+                    Mode::Replicated => service.spec.replicas > 0,
+                    Mode::Global => self.replicas_of(key).any(|one| one.revision == to && one.run.is_none()),
+                    Mode::Job(_) => true,
+                };
+                if has_run {
                     self.set_revision_status(key, to, RevisionStatus::Stable);
                 }
                 if service.rollout.from != Some(to) {

@@ -6,20 +6,12 @@ use std::{
 };
 
 use model::{
-    Attempt, AwaitedRun, Desired, Ending, EventKind, NodeId, Replica, ReplicaId, ReplicaTemplate,
-    RevisionNumber, RevisionStatus, Run, RunCause, RunNumber, RunResult, Runs, Service, ServiceKey, Slot,
-    Timestamp, schedule,
+    Attempt, AwaitedRun, Desired, Ending, EventKind, NodeId, Replica, ReplicaId, RevisionNumber, Run,
+    RunCause, RunNumber, RunResult, Runs, Service, ServiceKey, ServiceSpec, Slot, Timestamp, schedule,
 };
 
 use super::Changes;
 use crate::{RunStep, State};
-
-/// The reason why a service gets a new rollout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RolloutCause {
-    Apply,
-    Undo,
-}
 
 impl State {
     pub(super) fn step_run(&mut self, key: &ServiceKey, step: RunStep, at: Timestamp, changes: &mut Changes) {
@@ -89,7 +81,8 @@ impl State {
             RunCause::Attached { .. } => (1, "for `wharf run`".to_owned()),
         };
         let number = service.runs.next_number();
-        if service.rollout.awaited_run == Some(AwaitedRun::Due) && service.rollout_cause() == Some(cause) {
+        if service.rollout.awaited_run == Some(AwaitedRun::Due) && service.spec.rollout_cause() == Some(cause)
+        {
             service.rollout.awaited_run = Some(AwaitedRun::Created(number));
         }
         prune(service, &with_replicas);
@@ -137,74 +130,41 @@ impl State {
         let Some(run) = self.run_mut(key, number) else { return };
         let (result, revision, cause) = (end.result, run.revision, run.cause);
         let change = format!("{} {end}", run.label());
-        let is_first_end = run.end.replace(end).is_none();
-        let Some(service) = self.service_mut(key) else { return };
-        service.runs.failures += u64::from(is_first_end && result.is_failure());
+        let is_counted = run.end.replace(end).is_none() && !run.is_attached();
+        let Some(Service { runs, rollout, .. }) = self.service_mut(key) else { return };
+        runs.failures += u64::from(is_counted && result.is_failure());
         // After a failed run of a job, a user can repair the cause and request another one.
-        let is_awaited = |awaited| match (awaited, cause) {
-            (AwaitedRun::Created(awaited), RunCause::Request { .. }) => awaited < number,
-            (AwaitedRun::Created(awaited), _) => awaited == number,
-            (AwaitedRun::Due, _) => false,
+        let is_repair = matches!(cause, RunCause::Request { .. }) && revision == rollout.to;
+        let is_awaited = match rollout.awaited_run {
+            Some(AwaitedRun::Created(awaited)) => awaited == number || is_repair && awaited < number,
+            Some(AwaitedRun::Due) | None => false,
         };
-        let rollout = &mut service.rollout;
-        if result == RunResult::Succeeded
-            && revision == rollout.to
-            && rollout.awaited_run.is_some_and(is_awaited)
-        {
+        if result == RunResult::Succeeded && is_awaited {
             (rollout.awaited_run, rollout.progressed_at) = (None, at);
         }
         self.record_service_event(at, key, EventKind::Applied { change });
     }
 
-    /// Returns the run that a new rollout to `to` waits for. `service` has the new spec and the previous rollout.
-    pub(super) fn awaited_run(
-        &self,
-        service: &Service,
-        to: RevisionNumber,
-        cause: RolloutCause,
-    ) -> Option<AwaitedRun> {
-        let target = self.revision(&service.key, to).filter(|target| needs_run(service, &target.template))?;
-        let is_restart = self.revision(&service.key, service.revision).is_some_and(|from| {
-            let restart_nonce = target.template.restart_nonce;
-            *target.template == ReplicaTemplate { restart_nonce, ..ReplicaTemplate::clone(&from.template) }
-        });
-        // A job that ran only on request until now may never have run with this template.
-        let is_untried = service.spec.is_job()
-            && service.rollout.awaited_run.is_none()
-            && service.runs.last_success().is_none_or(|run| run.revision != to);
-        match (is_restart && !is_untried, cause) {
-            // Scaling, restarts and retries need no run of their own, but do not skip one that has not succeeded.
-            (true, _) => match service.rollout.awaited_run? {
-                AwaitedRun::Created(number) if service.runs.active().any(|run| run.number == number) => {
-                    Some(if to == service.revision { AwaitedRun::Created(number) } else { AwaitedRun::Due })
-                }
-                AwaitedRun::Created(_) | AwaitedRun::Due => Some(AwaitedRun::Due),
-            },
-            (false, RolloutCause::Undo) if target.status == RevisionStatus::Stable => None,
-            (false, RolloutCause::Apply | RolloutCause::Undo) => Some(AwaitedRun::Due),
-        }
+    /// Returns the run that the rollout of a changed spec waits for.
+    pub(super) fn awaited_run(&self, service: &Service, spec: &ServiceSpec) -> Option<AwaitedRun> {
+        service.awaited_run_for(&self.revision(&service.key, service.revision)?.template, spec)
     }
-}
-
-/// Whether a rollout to the template begins with a run.
-pub(super) fn needs_run(service: &Service, template: &ReplicaTemplate) -> bool {
-    service
-        .rollout_cause()
-        .is_some_and(|cause| cause != RunCause::PreDeploy || !template.pre_deploy.is_empty())
 }
 
 /// Makes room for another run: removes old runs and most attempts of ended ones, unless they are in use.
 fn prune(service: &mut Service, with_replicas: &BTreeSet<RunNumber>) {
     let runs = &mut service.runs;
-    let last_failure = runs.iter().rfind(|run| run.result().is_some_and(RunResult::is_failure));
-    let notable = [runs.last_success(), last_failure].map(|run| run.map(|run| run.number));
-    let oldest = runs.next_number().0.saturating_sub(Runs::KEPT as u64 - 1);
+    let last_failure = runs.own().rfind(|run| run.result().is_some_and(RunResult::is_failure));
+    let newest_own = runs.own().rev().take(Runs::KEPT - 1);
+    let newest_attached = runs.iter().rev().filter(|run| run.is_attached()).take(Runs::KEPT - 1);
+    let notable = newest_own.chain(newest_attached).chain(runs.last_success()).chain(last_failure);
+    let notable: BTreeSet<RunNumber> = notable.map(|run| run.number).collect();
     let is_in_use = |run: &Run| {
         run.end.is_none()
             || with_replicas.contains(&run.number)
             || service.rollout.awaited_run == Some(AwaitedRun::Created(run.number))
     };
-    runs.kept.retain(|run| run.number.0 >= oldest || notable.contains(&Some(run.number)) || is_in_use(run));
+    runs.kept.retain(|run| notable.contains(&run.number) || is_in_use(run));
     let is_large = |run: &&mut Arc<Run>| run.attempts.len() > Run::KEPT_ATTEMPTS && !is_in_use(run);
     for run in runs.kept.iter_mut().filter(is_large) {
         let attempts = &mut Arc::make_mut(run).attempts;

@@ -11,10 +11,7 @@ use model::{
     ValueRef,
 };
 
-use super::{
-    Changes, Outcome, Rejected,
-    runs::{RolloutCause, needs_run},
-};
+use super::{Changes, Outcome, Rejected};
 use crate::{Apply, State};
 
 impl State {
@@ -61,9 +58,10 @@ impl State {
         let schedules = service.spec.schedule().zip(apply.spec.schedule());
         next.runs.is_schedule_new |=
             apply.spec.schedule().is_some() && !schedules.is_some_and(|(old, new)| old.has_same_times(new));
+        next.rollout.awaited_run = self.awaited_run(&service, &apply.spec);
         next.spec = apply.spec;
         next.generation = generation;
-        self.start_rollout(next, revision, RolloutCause::Apply, apply.at);
+        self.start_rollout(next, revision, apply.at);
         let rollout = revision != service.revision;
         Ok((Outcome::Changed { revision, rollout }, Changes::of_service(&key)))
     }
@@ -137,7 +135,7 @@ impl State {
             virtual_address,
             runs,
         };
-        service.rollout.awaited_run = needs_run(&service, &service.spec.template).then_some(AwaitedRun::Due);
+        service.rollout.awaited_run = service.spec.begins_with_run().then_some(AwaitedRun::Due);
         self.put_service(service);
         (Outcome::Created { revision }, Changes::of_service(&key))
     }
@@ -167,7 +165,7 @@ impl State {
         next.spec.replicas = replicas;
         next.generation = service.generation.next();
         if service.rollout.phase.is_over() {
-            self.start_rollout(next, revision, RolloutCause::Apply, at);
+            self.start_rollout(next, revision, at);
         } else {
             self.continue_rollout(next, at);
         }
@@ -200,7 +198,10 @@ impl State {
             &key,
             EventKind::Applied { change: format!("undone to revision {to}") },
         );
-        self.start_rollout(next, to, RolloutCause::Undo, at);
+        // A revision that was rolled out has had its run.
+        let is_stable = revision.status == RevisionStatus::Stable && to != service.revision;
+        next.rollout.awaited_run = self.awaited_run(&service, &next.spec).filter(|_| !is_stable);
+        self.start_rollout(next, to, at);
         Ok((Outcome::Changed { revision: to, rollout: service.revision != to }, Changes::of_service(&key)))
     }
 
@@ -220,9 +221,8 @@ impl State {
 
     /// Stores the changed service `next` with a rollout from its current revision to `to`. A rollout with the same
     /// target continues.
-    fn start_rollout(&mut self, mut next: Service, to: RevisionNumber, cause: RolloutCause, at: Timestamp) {
+    fn start_rollout(&mut self, mut next: Service, to: RevisionNumber, at: Timestamp) {
         let from = next.revision;
-        next.rollout.awaited_run = self.awaited_run(&next, to, cause);
         if from == to && next.rollout.to == to && !next.rollout.phase.is_over() {
             return self.continue_rollout(next, at);
         }
@@ -268,8 +268,8 @@ impl State {
         number
     }
 
-    /// Removes the oldest revisions beyond [`Revision::MAX_PER_SERVICE`]. Revisions that have replicas or active runs, belong to the
-    /// current rollout or are the newest stable one always remain.
+    /// Removes the oldest revisions beyond [`Revision::MAX_PER_SERVICE`]. Revisions that have replicas or active runs,
+    /// belong to the current rollout or are the newest stable one always remain.
     fn prune_revisions(&mut self, key: &ServiceKey, newest: RevisionNumber) {
         let in_use = |state: &State, number| {
             state.replicas_of(key).any(|replica| replica.revision == number)

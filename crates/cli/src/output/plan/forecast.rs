@@ -1,7 +1,7 @@
 //! The consequences of an apply beyond its changed fields: runs that will start, and replicas that will not fit.
 
 use client::{status::decoded, text::count};
-use model::{AwaitedRun, Mode, Service, ServiceKey, ServiceSpec, Timestamp, Trigger, Unplaceable};
+use model::{AwaitedRun, Revision, Service, ServiceKey, ServiceSpec, Timestamp, Trigger, Unplaceable};
 use proto::v1::{self, apply_result::Outcome};
 use serde::Serialize;
 
@@ -30,22 +30,18 @@ pub(super) fn runs(spec: &ServiceSpec, result: &v1::ApplyResult, now: Timestamp)
     Ok(format!("  {line}\n"))
 }
 
-/// Whether the apply itself starts a run. This follows the decision of the store, `State::awaited_run`.
+/// Whether the apply itself starts a run.
 pub(super) fn starts_run(spec: &ServiceSpec, result: &v1::ApplyResult) -> Result<bool, Failure> {
-    let has_runs = match &spec.mode {
-        Mode::Job(job) => job.trigger == Trigger::Change,
-        Mode::Replicated | Mode::Global => !spec.template.pre_deploy.is_empty(),
-    };
-    if !has_runs || result.outcome() == Outcome::Unchanged {
+    if !spec.begins_with_run() || result.outcome() == Outcome::Unchanged {
         return Ok(false);
     }
-    let previous = decoded(result.previous.clone().map(Service::try_from).transpose())?;
-    let Some(Service { rollout, runs, .. }) = previous.filter(|_| !result.rollout) else { return Ok(true) };
-    Ok(match rollout.awaited_run {
-        Some(AwaitedRun::Created(number)) => !runs.active().any(|run| run.number == number),
-        Some(AwaitedRun::Due) => true,
-        None => spec.is_job() && runs.last_success().is_none_or(|run| run.revision.0 != result.revision),
-    })
+    let Some(previous) = decoded(result.previous.clone().map(Service::try_from).transpose())? else {
+        return Ok(true);
+    };
+    let running = result.running.iter().find(|revision| revision.number == previous.revision.0);
+    let running = decoded(running.cloned().map(Revision::try_from).transpose())?;
+    let running = running.as_ref().map_or(&previous.spec.template, |revision| &revision.template);
+    Ok(previous.awaited_run_for(running, resolved(result)?.as_ref().unwrap_or(spec)) == Some(AwaitedRun::Due))
 }
 
 /// Returns the next times of a schedule in its time zone (RFC 3339). A suspended schedule has none.

@@ -94,7 +94,7 @@ fn print_line(job: &ServiceKey, slots: u32, line: &v1::LogLine) -> Result<(), Fa
     written.or_else(|failure| if failure.exit_code() == Code::Done { Ok(()) } else { Err(failure) })
 }
 
-/// Reads the job. A watch is the query that outlasts the loss of a server.
+/// Reads the job. Unlike a single query, a watch continues with another server if one is lost.
 async fn current(client: &Client, job: &ServiceKey) -> Result<Option<ServiceView>, Failure> {
     Ok(StatusWatch::after_change(client, &StatusQuery::named([job])).next().await?.services.pop())
 }
@@ -120,7 +120,13 @@ fn result(job: &ServiceKey, number: RunNumber, found: Option<&ServiceView>) -> C
     let found = found.filter(|found| found.service.deleting_since.is_none());
     let run = found.and_then(|found| found.service.runs.get(number));
     let Some((run, end)) = run.and_then(|run| Some((run, run.end.as_ref()?))) else {
-        report(&format!("{} job {job} was deleted during run {number}\n", "✗".red()));
+        let reason = match found {
+            Some(_) => {
+                format!("run {number} of job {job} is no longer kept; `wharf events {job}` has its result")
+            }
+            None => format!("job {job} was deleted during run {number}"),
+        };
+        report(&format!("{} {reason}\n", "✗".red()));
         return Code::Superseded;
     };
     let text = one_line(&format!("job {job}: {}", runs::summary(run, end)));

@@ -47,11 +47,15 @@ pub async fn run(client: &mut Client, global: &Global, verb: Job) -> Result<Code
     }
 }
 
-async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {
+/// Returns the idempotency key for the start of a run.
+pub(super) fn random_key() -> Result<u64, Failure> {
     let mut key = [0; 8];
     getrandom(&mut key, GetRandomFlags::empty()).or_fail("cannot generate a random key for the run")?;
-    let request =
-        v1::StartRunRequest { service: Some(job.into()), key: u64::from_ne_bytes(key), attached: false };
+    Ok(u64::from_ne_bytes(key))
+}
+
+async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {
+    let request = v1::StartRunRequest { service: Some(job.into()), key: random_key()?, attached: false };
     match client.start_run(request).await {
         Err(status) if is_transient(&status) => Err(Failure::from(status)
             .help(format!("the run may have started; check `wharf get runs {job}` before you try again"))),

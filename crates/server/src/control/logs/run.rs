@@ -56,7 +56,7 @@ impl RunLogs {
                 ))
             })?,
             None if !service.spec.is_job() || chosen.replica_id().is_some() => return Ok(None),
-            None => service.runs.iter().next_back().ok_or_else(|| {
+            None => service.runs.own().next_back().ok_or_else(|| {
                 not_found(format!("job {key} has not run yet; `wharf job run {key}` starts a run"))
             })?,
         };
@@ -104,7 +104,7 @@ impl RunLogs {
         view.state.service(self.key())?.runs.get(self.number)
     }
 
-    /// A followed run is read as wide as it runs, so the lines of consecutive attempts keep their order.
+    /// Returns how many logs are read at a time: as many as attempts run in parallel, so consecutive ones keep their order.
     fn concurrency(&self, view: &View) -> usize {
         let job = view.state.service(self.key()).and_then(|service| service.spec.mode.as_job());
         let is_attached = self.run(view).is_some_and(|run| matches!(run.cause, RunCause::Attached { .. }));
