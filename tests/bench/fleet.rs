@@ -114,7 +114,7 @@ fn show(cluster: &ProcessCluster, what: &str, took: Option<Duration>) {
 }
 
 /// Returns the user and system time of a process.
-fn processor_time(pid: i32) -> Duration {
+pub(crate) fn processor_time(pid: i32) -> Duration {
     let path = format!("/proc/{pid}/stat");
     let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
     // Skips the process name, which may contain spaces. Source: proc_pid_stat(5), fields 14 and 15.

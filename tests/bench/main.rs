@@ -13,6 +13,7 @@ mod declared;
 mod execs;
 mod fleet;
 mod image;
+mod jobs;
 mod memory;
 mod moves;
 mod network;
@@ -30,12 +31,13 @@ use image::Image;
 use swarm::Swarm;
 use wharf::Wharf;
 
-const USAGE: &str = "usage: bench [services|writes|agents|images|network|readiness|moves] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
+const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
 
 /// The benchmark to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Services,
+    Jobs,
     Writes,
     Agents,
     Images,
@@ -72,6 +74,7 @@ fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
     print_host();
     match mode {
         Mode::Services => services(rounds.unwrap_or(3)),
+        Mode::Jobs => jobs::run(rounds.unwrap_or(3)),
         Mode::Writes => writes::run(rounds.unwrap_or(5), &writes),
         Mode::Agents => fleet::run(agents),
         Mode::Images => pulls::run(rounds.unwrap_or(3)),
@@ -100,6 +103,7 @@ fn services(rounds: usize) -> Result<(), String> {
 fn read(args: &[String]) -> Result<Args, String> {
     let (mode, mut rest) = match args.split_first() {
         Some((mode, rest)) if mode == "services" => (Mode::Services, rest),
+        Some((mode, rest)) if mode == "jobs" => (Mode::Jobs, rest),
         Some((mode, rest)) if mode == "writes" => (Mode::Writes, rest),
         Some((mode, rest)) if mode == "agents" => (Mode::Agents, rest),
         Some((mode, rest)) if mode == "images" => (Mode::Images, rest),

@@ -9,13 +9,14 @@ use std::{collections::BTreeMap, path::Path, process::Command, time::Duration};
 use serde_json::Value;
 use tests::{
     leftovers::{Process, processes},
-    wait_closely_for,
+    wait_closely_for, wait_for,
 };
 
 use self::daemon::Daemon;
 use crate::{
     cases::{Orchestrator, Policy, Service},
     image::{self, Image},
+    jobs::{CONCURRENCY, RunsJobs},
 };
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -88,6 +89,27 @@ impl Swarm {
             let status = &self.get("/v1.41/services/bench")?["UpdateStatus"]["State"];
             if status == "completed" { Ok(()) } else { Err(status.to_string()) }
         });
+    }
+}
+
+impl RunsJobs for Swarm {
+    fn complete(&mut self, completions: u32) {
+        let (total, concurrent) = (completions.to_string(), CONCURRENCY.min(completions).to_string());
+        let mut args = vec!["service", "create", "--detach", "--name", "bench", "--mode", "replicated-job"];
+        args.extend(["--replicas", &total, "--max-concurrent", &concurrent]);
+        args.extend(["--no-resolve-image", "--init", "--limit-memory", "16M", "--limit-pids", "64"]);
+        args.extend([image::NAME, "/bin/busybox", "true"]);
+        self.docker(&args);
+        let is_complete = || {
+            let services = self.get("/v1.41/services?status=true")?;
+            let completed = &services[0]["ServiceStatus"]["CompletedTasks"];
+            if *completed == completions { Ok(()) } else { Err(completed.to_string()) }
+        };
+        // Each answer counts all tasks, so frequent requests would slow a large job down.
+        match completions {
+            1 => wait_closely_for("the task to complete", PATIENCE, is_complete),
+            _ => wait_for("the tasks to complete", PATIENCE * 10, is_complete),
+        }
     }
 }
 

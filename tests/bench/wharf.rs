@@ -11,6 +11,7 @@ use tests::{
 use crate::{
     cases::{Orchestrator, Policy, Service},
     image::{self, Image},
+    jobs::{self, CONCURRENCY, RunsJobs},
 };
 
 #[derive(Debug)]
@@ -24,6 +25,10 @@ impl Wharf {
         let archive = image.archive();
         cluster.ok(&["image", "load", archive.to_str().expect("UTF-8"), "--name", image::NAME]);
         Wharf { cluster }
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 
     /// Returns the agent, its launcher, the launcher's keepers, and their init processes.
@@ -55,7 +60,7 @@ impl Orchestrator for Wharf {
     }
 
     fn remove(&mut self) {
-        self.cluster.ok(&["delete", "bench"]);
+        self.cluster.ok(&["delete", "bench", "--wait"]);
         wait_closely_for(
             "the keepers to end",
             Duration::from_secs(30),
@@ -70,6 +75,15 @@ impl Orchestrator for Wharf {
         let mut parts = self.of_agent();
         parts.insert("server", self.cluster.daemons("server"));
         parts
+    }
+}
+
+impl RunsJobs for Wharf {
+    fn complete(&mut self, completions: u32) {
+        let slots =
+            format!("  completions: {completions}\n  parallelism: {}\n", CONCURRENCY.min(completions));
+        let applied = self.cluster.apply("bench", &jobs::manifest("bench", &slots));
+        assert_eq!(applied.code, 0, "{applied:#?}");
     }
 }
 
