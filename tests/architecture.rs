@@ -19,7 +19,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("manifest", &["model"]),
     ("store", &["model"]),
     ("consensus", &[]),
-    ("orchestrator", &["model", "store"]),
+    ("orchestrator", &["model", "store", "scheduler"]),
     ("scheduler", &["model", "store"]),
     ("manager", &["reference", "model", "store", "consensus", "orchestrator", "scheduler"]),
     ("generate", &[]),
@@ -135,6 +135,11 @@ const FORBIDDEN: &[(&str, &str)] = &[
     ("std::net::Tcp", "pure code does no I/O"),
     ("std::thread", "pure code has no threads"),
     ("std::process", "pure code does no I/O"),
+    ("Timestamp::now", "callers pass the time"),
+    ("DateTime::now", "callers pass the time"),
+    ("Zoned::now", "callers pass the time"),
+    ("TimeZone::system", "the host's time zone differs between servers"),
+    ("tz::db", "the host's time zone rules are files; use the bundled database"),
     ("std::env", "pure code does no I/O"),
 ];
 

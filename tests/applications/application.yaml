@@ -47,6 +47,7 @@ spec:
     DATABASE_PASSWORD: {secret: shop-login, key: password}
   resources: {memory: 256Mi}
   ports: [{name: http, port: 8000}]
+  preDeploy: [{command: [python3, /app/migrate.py], timeout: 10m}]
   dependsOn: [postgres, redis]
   update: {minReady: 0s}
 ---
@@ -59,7 +60,7 @@ spec:
     DATABASE_USER: {secret: shop-login, key: user}
     DATABASE_PASSWORD: {secret: shop-login, key: password}
   resources: {memory: 128Mi}
-  dependsOn: [postgres, redis]
+  dependsOn: [postgres, redis, web]    # The rollout of web creates the tables.
   update: {minReady: 0s}
 ---
 apiVersion: wharf/v1

@@ -97,8 +97,8 @@ fn files_are_copied_with_their_owners_and_permissions() {
 }
 
 #[test]
-fn ports_are_forwarded_and_commands_run_in_a_container_of_their_own() {
-    let cluster = start_with_busybox();
+fn ports_are_forwarded_and_a_selector_deletes_only_its_services() {
+    let cluster = Cluster::start();
     let manifest = hello(1, ONE, "", "").replace(", publish: 18080", "");
     assert_eq!(cluster.apply("web", &manifest).code, 0);
     let mut command = cluster.command(&["port-forward", "service/web", ":http"]);
@@ -113,10 +113,6 @@ fn ports_are_forwarded_and_commands_run_in_a_container_of_their_own() {
     signal(forwarding.id() as i32, rustix::process::Signal::TERM);
     forwarding.wait().expect("it ends");
 
-    let ran = cluster.wharf(&["run", "--rm", "box:1", "--", "sh", "-c", "echo $((40+2)); exit 7"]);
-    assert_eq!((ran.code, ran.stdout.as_str()), (7, "42\n"), "{ran:#?}");
-    let without_shell = cluster.wharf(&["run", "--rm", ONE]);
-    assert!(without_shell.code == 125 && without_shell.stderr.contains("`sleep`"), "{without_shell:#?}");
     cluster.ok(&["delete", "-l", "app=shop"]);
     let left = cluster.ok(&[
         "get",

@@ -26,7 +26,7 @@ fn start() -> (Hosts, Application, Registry) {
     let (hosts, registry) = Registry::start_with_hosts(3);
     let application =
         Application::deploy_from(Some(&registry), Cli::at_socket(&hosts.cluster.socket()), Edition::Full);
-    wait_for("the worker to create the table", SOON, || are(&hosts, "0 orders"));
+    wait_for("the application", SOON, || are(&hosts, "0 orders"));
     (hosts, application, registry)
 }
 
@@ -38,7 +38,7 @@ fn are(hosts: &Hosts, expected: &str) -> Result<(), Result<String, String>> {
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn application_of_six_services_runs_on_three_hosts() {
-    let (hosts, _application, registry) = start();
+    let (hosts, application, registry) = start();
     let ask = |host: u8, port: u16, path: &str| get_at(hosts.address(host), port, path);
     for host in hosts.all() {
         assert_eq!(ask(host, 8080, "/order").as_deref(), Ok("ordered"), "host {host}");
@@ -69,13 +69,48 @@ print(*set(futures.ThreadPoolExecutor(50).map(socket.gethostbyname, names)))";
     signal(hosts.cluster.pids("postgres")[0], Signal::KILL);
     wait_for("the database after a crash", SOON, || are(&hosts, "3 orders"));
 
+    check_migrations(&hosts, &application);
+    check_dumps(&hosts, &application);
+
     hosts.cluster.ok(&["scale", "worker", "--replicas", "0", "--wait"]);
     let said = hosts.cluster.ok(&["logs", "worker", "--revision", "1"]);
     assert!(said.contains("finished"), "the worker was told to stop: {said}");
-    let deleted = ["postgres", "redis", "web", "worker", "nginx", "java"];
+    let deleted = ["postgres", "redis", "web", "worker", "nginx", "java", "dump", "restore"];
     hosts.cluster.ok(&[&["delete"], &deleted[..], &["--wait"]].concat());
     drop(registry);
     hosts.end();
+}
+
+/// The migration adds a row whenever it runs.
+fn check_migrations(hosts: &Hosts, application: &Application) {
+    let migrations = || application.sql("SELECT run, revision FROM migrations ORDER BY run");
+    assert_eq!(migrations(), "1|1\n", "two replicas have one migration");
+    hosts.cluster.ok(&["set", "env", "web", "RELEASE=2", "--wait"]);
+    hosts.cluster.ok(&["scale", "web", "3", "--wait"]);
+    hosts.cluster.ok(&["rollout", "restart", "web", "--wait"]);
+    assert_eq!(migrations(), "1|1\n2|2\n");
+}
+
+/// A scheduled dump goes through a backup of its volume into an empty database.
+fn check_dumps(hosts: &Hosts, application: &Application) {
+    let ok = |args: &[&str]| hosts.cluster.ok(args);
+    let wait_for_dumps = |what, is_done: fn(&str) -> bool| {
+        wait_for(what, SOON, || match ok(&["get", "runs", "dump"]) {
+            runs if is_done(&runs) => Ok(()),
+            runs => Err((runs, hosts.cluster.wharf(&["logs", "dump"]))),
+        });
+    };
+    application.apply(&["--set", "DUMP_SCHEDULE=*/3 * * * * *"]);
+    wait_for_dumps("a scheduled dump", |runs| runs.contains("succeeded"));
+    ok(&["job", "suspend", "dump"]);
+    wait_for_dumps("the end of the last dump", |runs| !runs.contains("active"));
+    let backup = hosts.cluster.folder().join("dumps.tar.zst").display().to_string();
+    ok(&["volume", "backup", "dumps", &backup]);
+    ok(&["volume", "restore", "restored-dumps.1", &backup, "--node", "host-1"]);
+    ok(&["job", "run", "restore", "--wait"]);
+    let orders = "SELECT what, placed_at FROM orders ORDER BY placed_at";
+    let restored = application.sql_in("restored", orders);
+    assert_eq!((restored.lines().count(), restored), (3, application.sql(orders)));
 }
 
 #[test]
@@ -151,6 +186,8 @@ fn no_acknowledged_payment_is_lost() {
         get_at(hosts.address(1), 8080, "/paid")
     });
     acknowledged.verify(&written);
+    let migrations = application.sql("SELECT run FROM migrations ORDER BY run");
+    assert_eq!(migrations, "1\n2\n", "only the first deploy and the new password have run the migration");
     drop(registry);
     hosts.end();
 }

@@ -93,6 +93,11 @@ fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
     let hosts = Hosts::start(4);
     let applied = hosts.cluster.apply("hello", include_str!("../../manifests/hello.yaml"));
     assert_eq!(applied.code, 0, "{applied:#?}");
+    let job = "apiVersion: wharf/v1\nkind: Job\nmetadata: {name: report}\n\
+               spec: {image: 'wharf.local/hello:1', command: [/wharf, --version], schedule: '@yearly'}\n";
+    let applied = hosts.cluster.apply("report", job);
+    assert_eq!(applied.code, 0, "{applied:#?}");
+    hosts.cluster.ok(&["job", "run", "report", "--wait"]);
     let prometheus = Prometheus::start(&hosts);
     let up = wait_for("four hosts", Duration::from_secs(90), || {
         let found = prometheus.query("up{job=\"wharf\"} == 1").unwrap_or_else(|error| vec![error.into()]);
@@ -104,6 +109,7 @@ fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
     for (expression, expected) in [
         ("count(wharf_container_cpu_seconds_total{service=\"hello\"})", "3"),
         ("sum(wharf_service_replicas_available{service=\"hello\"})", "3"),
+        ("count(wharf_job_last_success_timestamp_seconds{service=\"report\"})", "1"),
         ("sum(wharf_server_is_leader)", "1"),
         ("count(wharf_agent_build_info)", "4"),
         ("sum(wharf_node_ready)", "4"),

@@ -18,9 +18,10 @@ const SOON: Duration = Duration::from_secs(120);
 /// The port of nginx on every host.
 pub const PORT: u16 = 8080;
 
-const MANIFESTS: [&str; 2] = [
+const MANIFESTS: [&str; 3] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/applications/application.yaml"),
     concat!(env!("CARGO_MANIFEST_DIR"), "/applications/java.yaml"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/applications/dumps.yaml"),
 ];
 const SERVICES: [&str; 6] = ["postgres", "redis", "web", "worker", "nginx", "java"];
 
@@ -28,7 +29,7 @@ const SERVICES: [&str; 6] = ["postgres", "redis", "web", "worker", "nginx", "jav
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edition {
     Full,
-    /// Without Java, and with small images, for emulated hosts.
+    /// Without Java and dumps, and with small images, for emulated hosts.
     Small,
 }
 
@@ -92,10 +93,15 @@ impl Application {
         // Paths in a manifest are relative to its file.
         let manifests =
             manifests.replace("{file: ", concat!("{file: ", env!("CARGO_MANIFEST_DIR"), "/applications/"));
-        let file =
-            application.file("all.yaml", &manifests.replace("  image: ", &format!("  image: {prefix}")));
-        application.cli.ok(&["apply", "--wait", "-f", &file]);
+        application.file("all.yaml", &manifests.replace("  image: ", &format!("  image: {prefix}")));
+        application.apply(&[]);
         application
+    }
+
+    /// Applies the manifests with additional options, and waits for the rollouts.
+    pub fn apply(&self, options: &[&str]) {
+        let file = self.folder.path().join("all.yaml");
+        self.cli.ok(&[&["apply", "--wait", "-f", file.to_str().expect("UTF-8")], options].concat());
     }
 
     /// Sets the name and password with which the application uses the database, and waits for the rollouts.
@@ -107,6 +113,11 @@ impl Application {
 
     /// Runs statements as the administrator of PostgreSQL, and returns their rows without headers.
     pub fn sql(&self, statements: &str) -> String {
+        self.sql_in("postgres", statements)
+    }
+
+    /// Like [`Application::sql`], in another database.
+    pub fn sql_in(&self, database: &str, statements: &str) -> String {
         self.cli.ok(&[
             "exec",
             "postgres",
@@ -114,6 +125,8 @@ impl Application {
             "/usr/lib/postgresql/15/bin/psql",
             "--username",
             "postgres",
+            "--dbname",
+            database,
             "-Atc",
             statements,
         ])

@@ -14,6 +14,7 @@ pub mod cluster;
 pub mod hosts;
 pub mod http;
 mod inside;
+pub mod jobs;
 pub mod leftovers;
 pub mod load;
 pub mod name_server;

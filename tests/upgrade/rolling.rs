@@ -9,7 +9,7 @@ use tests::{
     registers::{Pace, Registers, Servers},
 };
 
-use crate::{Service, level, load_image, newest, ok, pids, previous, wait_for_level};
+use crate::{Service, jobs, level, load_image, newest, ok, pids, previous, wait_for_level};
 
 const SERVERS: [&str; 3] = ["server1", "server2", "server3"];
 const PORT: u16 = 18_080;
@@ -93,6 +93,7 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     }
     replace_agent(&mut cluster, "agent1", &new, 3);
     check_user_operations(&cluster, 1);
+    jobs::check_refusals(&cluster, &SERVERS);
     // Upgrades the leader. An upgraded server may become the next one.
     let leader = cluster.leader();
     let second = if leader == followers[0] { followers[1] } else { leader.as_str() };
@@ -101,6 +102,7 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     cluster.ok(&["cluster", "transfer-leader", followers[0]]);
     check_user_operations(&cluster, 2);
     assert!(level(&cluster, followers[0]).starts_with("14"), "{}", level(&cluster, followers[0]));
+    jobs::check_refusals(&cluster, &SERVERS);
     // Upgrades the last server, after which the cluster raises its feature level.
     let last =
         SERVERS.into_iter().find(|server| *server != second && *server != followers[0]).expect("one is left");
@@ -108,6 +110,7 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     for server in SERVERS {
         wait_for_level(&cluster, server);
     }
+    jobs::check_after_servers(&cluster, last, "agent2");
     replace_agent(&mut cluster, "agent2", &new, 3);
     check_user_operations(&cluster, 3);
 

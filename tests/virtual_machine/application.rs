@@ -39,7 +39,7 @@ fn application_loses_no_acknowledged_payment_when_its_hosts_reboot() {
         Ok(seen) if seen == expected => Ok(()),
         seen => Err(seen),
     };
-    wait_for("the worker to create the table", SOON, || is(address(1), "0 orders"));
+    wait_for("the application", SOON, || is(address(1), "0 orders"));
     println!("the application runs after {:.0?}", began.elapsed());
     hosts.add_servers();
 

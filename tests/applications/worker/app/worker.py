@@ -14,8 +14,6 @@ def stop(_signal, _frame):
 
 signal.signal(signal.SIGTERM, stop)
 queue, database = parts.queue(), parts.database()
-with database, database.cursor() as cursor:
-    cursor.execute("CREATE TABLE IF NOT EXISTS orders (what text)")
 print("working")
 while not stopping:
     # An order stays in the queue until it is in the database.
