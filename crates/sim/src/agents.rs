@@ -20,7 +20,7 @@ use crate::{
     host::Host,
     leases::Heartbeats,
     ledger::Ledger,
-    plan::{NodePlan, name},
+    plan::{NodePlan, ZONE, name},
     world::{SimEvent, World},
 };
 
@@ -35,6 +35,8 @@ pub(crate) struct Node {
     /// The number of actions after which the agent crashes.
     pub(crate) crash_after: Option<u32>,
     pub(crate) unreachable_until: Timestamp,
+    /// Set if the host is off for good: the time from which users ask to remove the node.
+    pub(crate) removed_from: Option<Timestamp>,
     pub(crate) wall: HostClock,
     /// The clock that agents use, which continues until the host reboots.
     pub(crate) clock: HostClock,
@@ -84,7 +86,7 @@ impl Node {
         let info = NodeInfo {
             id: NodeId(index as u64 + 1),
             name: node_name,
-            labels: BTreeMap::new(),
+            labels: BTreeMap::from([(ZONE.to_owned(), ["a", "b"][index % 2].to_owned())]),
             cpu: plan.cpu,
             memory: plan.memory,
             address: std::net::Ipv4Addr::new(192, 0, 2, index as u8 + 1),
@@ -99,6 +101,7 @@ impl Node {
             host,
             crash_after: None,
             unreachable_until: Timestamp(0),
+            removed_from: None,
             wall: plan.clock,
             clock: plan.clock,
         }
@@ -122,7 +125,7 @@ impl Node {
 
 impl World {
     pub(crate) fn agent_starts(&mut self, node: usize) {
-        if self.nodes[node].agent.is_some() {
+        if self.nodes[node].agent.is_some() || self.nodes[node].removed_from.is_some() {
             return;
         }
         self.nodes[node].incarnation += 1;
@@ -314,6 +317,7 @@ impl World {
     pub(crate) fn reboot(&mut self, node: usize) {
         self.agent_crashes(node);
         self.volumes_reboot(node);
+        self.attempts.note_reboot(node);
         self.nodes[node].host.reboot();
         let remembered = self.nodes[node].ledger.records().map(Record::latest).max();
         let wall = self.nodes[node].wall;

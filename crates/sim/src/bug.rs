@@ -75,10 +75,22 @@ pub enum Bug {
     DropValues,
     /// Replicas get the current values of their configs instead of those of their revision.
     MixValues,
+    /// An agent treats attempts like replicas of a service, and restarts them.
+    RestartAttempts,
+    /// An agent reports a failed attempt as completed.
+    ClaimSuccess,
+    /// Runs of a schedule get the scheduled time of an earlier run.
+    RepeatScheduledTime,
+    /// The log lacks the events for skipped scheduled times.
+    SkipSilently,
+    /// The `preDeploy` commands of a manifest do not reach the server.
+    SkipMigration,
+    /// An agent does not report the labels of its host, so global services leave it out.
+    HideLabels,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 36] = [
+    pub const ALL: [Bug; 42] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -115,5 +127,11 @@ impl Bug {
         Bug::RetryOnFullDisk,
         Bug::DropValues,
         Bug::MixValues,
+        Bug::RestartAttempts,
+        Bug::ClaimSuccess,
+        Bug::RepeatScheduledTime,
+        Bug::SkipSilently,
+        Bug::SkipMigration,
+        Bug::HideLabels,
     ];
 }

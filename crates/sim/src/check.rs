@@ -8,6 +8,10 @@
 //! - [`timing`]: minimum durations are respected, regardless of the hosts' clocks.
 //! - [`node_loss`]: nodes are not declared down, and their replicas not replaced, too early.
 //! - [`serving`]: load balancers do not keep endpoints that do not serve.
+//! - [`runs`]: no run starts twice, and stored results agree with the processes.
+//! - [`schedules`]: no scheduled time runs twice, or is dropped without an event.
+//! - [`migrations`]: replicas start only after their migration, and migrations do not overlap.
+//! - [`global`]: exactly the eligible nodes end with a replica of a global service.
 //! - [`convergence`]: after the last fault, the cluster converges to the desired state in bounded time.
 //!
 //! Other checks are made where the checked events happen, for example in `leases.rs`, `volumes.rs`, `values.rs` and
@@ -16,10 +20,14 @@
 pub(crate) mod agreement;
 mod availability;
 pub(crate) mod convergence;
+mod global;
 pub(crate) mod history;
 pub mod linear;
 pub(crate) mod logs;
+pub(crate) mod migrations;
 pub(crate) mod node_loss;
+pub(crate) mod runs;
+pub(crate) mod schedules;
 pub(crate) mod service;
 mod serving;
 pub(crate) mod timing;

@@ -1,4 +1,4 @@
-//! The server's codec, with a deliberate bug between the log and the state. For a server of an older version, it
+//! The server's codec, with deliberate bugs between the log and the state. For a server of an older version, it
 //! refuses entries of newer feature levels.
 
 use std::cell::RefCell;
@@ -6,20 +6,20 @@ use std::cell::RefCell;
 use manager::{Codec, CodecError};
 use model::{FeatureLevel, ReplicaTemplate};
 use server::codec::WireCodec;
-use store::{Command, State};
+use store::{Command, RunStep, State, Step};
 
 use crate::bug::Bug;
 
 #[derive(Debug)]
 pub(crate) struct SimCodec {
-    swaps: bool,
+    bug: Option<Bug>,
     known: FeatureLevel,
     held_back: RefCell<Option<Command>>,
 }
 
 impl SimCodec {
     pub(crate) fn new(bug: Option<Bug>, known: FeatureLevel) -> SimCodec {
-        SimCodec { swaps: bug == Some(Bug::SwapEntries), known, held_back: RefCell::default() }
+        SimCodec { bug, known, held_back: RefCell::default() }
     }
 
     fn check_level(&self, level: FeatureLevel) -> Result<(), CodecError> {
@@ -28,8 +28,23 @@ impl SimCodec {
     }
 }
 
+/// A deliberate bug: removes the events for skipped times from a command.
+fn without_skipped_times(mut command: Command) -> Command {
+    if let Command::Progress { steps, .. } = &mut command {
+        for step in steps {
+            if let Step::Run(RunStep::Schedule { skipped, .. }) = step {
+                *skipped = None;
+            }
+        }
+    }
+    command
+}
+
 impl Codec for SimCodec {
     fn encode_command(&self, command: &Command) -> Vec<u8> {
+        if self.bug == Some(Bug::SkipSilently) {
+            return WireCodec.encode_command(&without_skipped_times(command.clone()));
+        }
         WireCodec.encode_command(command)
     }
 
@@ -39,7 +54,7 @@ impl Codec for SimCodec {
             Command::Raise { to } => *to,
             command => command.needs(),
         })?;
-        if !self.swaps {
+        if self.bug != Some(Bug::SwapEntries) {
             return Ok(command);
         }
         // Returns the previous command instead, so that from the second one on, each is applied one entry too late.

@@ -16,6 +16,7 @@ use model::{
 use crate::{
     behaviour::{Behaviour, Lifecycle},
     clocks::HostClock,
+    task::Task,
 };
 
 #[derive(Debug)]
@@ -67,8 +68,9 @@ impl Process {
         }
     }
 
-    pub(crate) fn behaviour(&self) -> Behaviour {
-        Behaviour::of(&self.template.main)
+    /// Whether it is a server that stops exiting once fault injection has ended.
+    pub(crate) fn recovers(&self) -> bool {
+        Task::of(&self.template.main).is_none() && Behaviour::of(&self.template.main).converges()
     }
 }
 

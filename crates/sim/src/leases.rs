@@ -113,7 +113,10 @@ impl World {
         }
         self.plan_end_of_lease(node);
         let is_other = |other: &Process| {
-            other.needs_lease() && other.slot == (assignment.service.clone(), assignment.slot)
+            // Each run has slots of its own.
+            other.needs_lease()
+                && other.slot == (assignment.service.clone(), assignment.slot)
+                && other.template.main.env.get("WHARF_RUN") == assignment.template.main.env.get("WHARF_RUN")
         };
         let is_rival =
             |other: &ContainerId| other.replica != id.replica && !self.is_lost_in_restore(other.replica);

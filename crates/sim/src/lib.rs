@@ -24,6 +24,7 @@ mod host;
 mod leases;
 mod ledger;
 mod members;
+mod operator;
 mod outcome;
 mod plan;
 mod queue;
@@ -32,6 +33,7 @@ mod restore;
 mod server;
 mod sessions;
 mod shrink;
+mod task;
 mod trace;
 mod users;
 mod values;
@@ -42,6 +44,7 @@ pub use bug::Bug;
 /// Public for the histories of real processes.
 pub use check::linear;
 pub use outcome::{Outcome, Violation};
+pub use plan::has_further_workloads;
 pub use shrink::{Shrunk, shrink};
 
 use crate::{plan::Plan, trace::BEGINNING, world::World};

@@ -4,14 +4,19 @@
 mod data;
 mod draw;
 mod manifest;
+mod request;
+mod workloads;
 
-use model::{Bytes, MilliCpu, Millis, ServiceKey, Slot, Timestamp, VolumeKey};
+use model::{Bytes, MilliCpu, Millis, ServiceKey, Timestamp};
 
 use crate::{clocks::HostClock, random::Random, trace::BEGINNING, volumes::Pass};
 use draw::{Hosts, draw_membership_requests, draw_net, draw_node, draw_requests, moment};
 
 pub(crate) use data::first_volume;
 pub(crate) use manifest::{ServiceDraft, images, key, name};
+pub(crate) use request::{MembershipRequest, NodeAction, UserRequest};
+pub(crate) use workloads::ZONE;
+pub use workloads::has_further_workloads;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -48,42 +53,8 @@ pub(crate) struct NodePlan {
     pub(crate) clock: HostClock,
     pub(crate) cpu: MilliCpu,
     pub(crate) memory: Bytes,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum UserRequest {
-    Apply(Vec<(ServiceKey, ServiceDraft)>),
-    /// Creates a service only if it does not exist.
-    Create(ServiceKey, ServiceDraft),
-    Scale(ServiceKey, u32),
-    Undo(ServiceKey),
-    Restart(ServiceKey),
-    Delete(ServiceKey),
-    /// Changes the config of a service.
-    Configure(ServiceKey),
-    /// Moves the volume of a slot to another node.
-    MoveVolume(ServiceKey, Slot),
-    CancelTransfer(VolumeKey),
-    /// Uses the copy of a volume that the cluster proposes.
-    Adopt(VolumeKey),
-    /// Drains the node that has the first volume of the database.
-    DrainDatabase,
-    Uncordon(usize),
-    Read,
-    Members(MembershipRequest),
-}
-
-/// A request that concerns the servers, which are identified by index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MembershipRequest {
-    /// Registers one of the initial servers, which gives it a name.
-    Introduce(usize),
-    Join,
-    JoinAsLearner,
-    Promote(usize),
-    Demote(usize),
-    Remove(usize),
-    Transfer(usize),
+    /// The time before the first start of its agent.
+    pub(crate) joins_after: Millis,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,6 +120,16 @@ pub(crate) enum Fault {
     NodeReboot {
         node: usize,
     },
+    /// Switches the host of a node off for good. A user removes the node later.
+    HostLost {
+        node: usize,
+        removed_after: Millis,
+    },
+    /// Hits the node that prepares the next attempt of a run, after a delay.
+    DuringAttempt {
+        harm: Harm,
+        after: Millis,
+    },
     SessionCut {
         node: usize,
     },
@@ -185,34 +166,33 @@ pub(crate) enum Fault {
     BackupInTransfer {
         reports: u32,
     },
+    /// Makes a backup of the cluster after the given number of further changes of runs.
+    BackupInRun {
+        changes: u32,
+    },
     /// Destroys all servers and restores the backup, if there is one.
     Restore,
 }
 
-impl UserRequest {
-    pub(crate) fn describe(&self) -> String {
+/// A fault that is aimed at an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    AgentCrash,
+    LeaderCrash,
+    Partition,
+    AgentStop,
+    Reboot,
+}
+
+impl Harm {
+    pub(crate) fn on(self, node: usize, random: &mut Random) -> Fault {
+        let count = random.between(0, 3) as u32;
         match self {
-            UserRequest::Create(key, draft) => {
-                format!("create {key} x{} {}", draft.spec.replicas, draft.behaviour.as_str())
-            }
-            UserRequest::Apply(drafts) => {
-                let one = |(key, draft): &(ServiceKey, ServiceDraft)| {
-                    format!("{key} x{} {}", draft.spec.replicas, draft.behaviour.as_str())
-                };
-                format!("apply {}", drafts.iter().map(one).collect::<Vec<_>>().join(", "))
-            }
-            UserRequest::Scale(key, replicas) => format!("scale {key} to {replicas}"),
-            UserRequest::Undo(key) => format!("undo {key}"),
-            UserRequest::Restart(key) => format!("restart {key}"),
-            UserRequest::Delete(key) => format!("delete {key}"),
-            UserRequest::Configure(key) => format!("change the config of {key}"),
-            UserRequest::MoveVolume(key, slot) => format!("move the volume of {key}.{slot}"),
-            UserRequest::CancelTransfer(volume) => format!("cancel the transfer of {volume}"),
-            UserRequest::Adopt(volume) => format!("adopt a copy of {volume}"),
-            UserRequest::DrainDatabase => "drain the node of the database".to_owned(),
-            UserRequest::Uncordon(node) => format!("uncordon node {node}"),
-            UserRequest::Read => "read".to_owned(),
-            UserRequest::Members(what) => format!("members: {what:?}"),
+            Harm::AgentCrash => Fault::AgentCrash { node, actions: count },
+            Harm::LeaderCrash => Fault::LeaderCrash { effects: count },
+            Harm::Partition => Fault::Partition { node, lasts: random.millis(10_000, 45_000) },
+            Harm::AgentStop => Fault::AgentStop { node },
+            Harm::Reboot => Fault::NodeReboot { node },
         }
     }
 }
@@ -281,6 +261,9 @@ impl Plan {
             gentle,
             snapshot_every,
         };
+        if let Some(mut for_workloads) = workloads::generator(seed) {
+            plan.add_workloads(&mut for_workloads);
+        }
         plan.add_risks_for_data(&mut random);
         plan.requests.sort_by_key(|(at, _)| *at);
         plan.faults.sort_by_key(|(at, _)| *at);

@@ -1,7 +1,7 @@
 //! Backups of the cluster, and their restore after the loss of all servers.
 //!
 //! A restore takes the control plane back in time, while nodes keep their processes and their data. The checkers of the
-//! log and of the history begin again with the state of the backup. Those of volumes continue.
+//! log and of the history begin again with the state of the backup. Those of volumes and runs continue.
 
 use consensus::{HardState, Recovered};
 use manager::force_new_cluster::single_member_snapshot;
@@ -11,6 +11,7 @@ use store::State;
 
 use crate::{
     check::{agreement::Agreement, history::History, logs::Logs, node_loss::NodeLosses},
+    clocks::HostClock,
     members::name_and_address,
     server::Server,
     world::{SimEvent, World},
@@ -24,6 +25,8 @@ pub(crate) struct Backups {
     latest: Option<State>,
     /// The number of further reports about a transfer after which a backup is made.
     pub(crate) due_after_reports: Option<u32>,
+    /// The number of further changes of runs after which a backup is made.
+    pub(crate) due_after_run_changes: Option<u32>,
     /// The server that was restored from the backup. All servers before it are lost.
     pub(crate) restored_server: Option<usize>,
 }
@@ -39,6 +42,13 @@ impl Backups {
     }
 }
 
+/// Counts an event. Returns whether it is the one that a backup waits for.
+fn count_down(left: &mut Option<u32>) -> bool {
+    let is_due = *left == Some(0);
+    *left = left.and_then(|left| left.checked_sub(1));
+    is_due
+}
+
 impl World {
     pub(crate) fn back_up(&mut self) {
         let Some(state) = self.logs.state_at(self.agreement.newest()) else { return };
@@ -48,10 +58,15 @@ impl World {
 
     /// Makes the backup that waits for a transfer, if it is due.
     pub(crate) fn transfer_is_reported(&mut self) {
-        match self.backups.due_after_reports.take() {
-            Some(0) => self.back_up(),
-            Some(left) => self.backups.due_after_reports = Some(left - 1),
-            None => {}
+        if count_down(&mut self.backups.due_after_reports) {
+            self.back_up();
+        }
+    }
+
+    /// Makes the backup that waits for a run, if it is due.
+    pub(crate) fn run_has_changed(&mut self) {
+        if count_down(&mut self.backups.due_after_run_changes) {
+            self.back_up();
         }
     }
 
@@ -65,16 +80,24 @@ impl World {
             self.server_crashes(lost);
         }
         let last = self.agreement.newest().index + VERSION_GAP;
+        let last_leader = self.agreement.elected_last();
         self.restart_checkers(&state);
 
         let (id, now) = (MemberId(server as u64 + 1), self.cx.now);
         let (name, address) = name_and_address(server);
         let itself = Member { id, name, address, part: MemberPart::Voter, since: now };
-        let snapshot = single_member_snapshot(&WireCodec, state, (last, 1), id, Some(itself), now);
+        let other_clock = HostClock::draw(&mut self.cx.random);
+        // Scheduled times can only repeat if the new host has about the time of the last leader.
+        let wall =
+            last_leader.filter(|_| !self.cx.random.one_in(3)).map_or(other_clock, |at| self.servers[at].wall);
+        self.schedules.note_restore(wall.shows(now));
+        let snapshot =
+            single_member_snapshot(&WireCodec, state, (last, 1), id, Some(itself), wall.shows(now));
         self.logs.begin_with(&mut self.cx, &snapshot);
         let hard_state = HardState { term: snapshot.meta.term, vote: 0, commit: snapshot.meta.index };
         let begins = Recovered { id: id.0, hard_state, snapshot: Some(snapshot), entries: Vec::new() };
         self.servers.push(Server::new(begins, self.cx.random.fork(), false));
+        self.servers[server].wall = wall;
         self.backups.restored_server = Some(server);
         self.cx.after_between(0, 5_000, SimEvent::ServerStarts { server });
     }
@@ -91,6 +114,7 @@ impl World {
         self.logs = Logs::default();
         self.agreement = Agreement::default();
         self.losses = NodeLosses::default();
+        self.attempts.note_restore();
         self.values.forget_acknowledged();
         // Replicas of the backup may have been stopped since, which is no fault of the restored cluster.
         self.plan.gentle = false;

@@ -201,6 +201,7 @@ impl World {
         let status = running.manager.status();
         self.plan_server_wake(server, incarnation);
         self.agreement.check(&mut self.cx, &self.logs, server, incarnation, &status);
+        self.follow_commits();
         self.note_role(server, &status);
         for effect in effects {
             if !self.servers[server].may_execute_effect() {

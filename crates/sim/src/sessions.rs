@@ -71,6 +71,9 @@ impl World {
         if self.cx.has(Bug::Boast) {
             info.memory.0 *= 2;
         }
+        if self.cx.has(Bug::HideLabels) {
+            info.labels.clear();
+        }
         let sent_at = Some(self.nodes[node].clock.shows(now));
         let hello = Hello {
             volumes: self.volume_inventory(node),
@@ -109,6 +112,14 @@ impl World {
         if self.cx.has(Bug::ForgetBreaks) {
             for seen in report.observed.iter_mut().filter(|seen| seen.ready_since.is_some()) {
                 seen.ready_since = seen.ready_since.min(seen.timeline.ready);
+            }
+        }
+        if self.cx.has(Bug::ClaimSuccess) {
+            let ledger = &self.nodes[node].ledger;
+            let is_attempt = |id| ledger.get(id).is_some_and(|record| record.assignment.attempt.is_some());
+            for seen in report.observed.iter_mut().filter(|seen| seen.has_ended() && is_attempt(seen.replica))
+            {
+                seen.phase = if seen.phase == Phase::Failed { Phase::Completed } else { seen.phase };
             }
         }
         report.sent_at = Some(self.nodes[node].clock.shows(self.cx.now));
@@ -201,7 +212,7 @@ impl World {
     fn assign(&mut self, node: usize, incarnation: u32, session: SessionId, dispatch: Dispatch) {
         let loses = self.cx.has(Bug::LoseIncrement) && self.cx.random.one_in(5);
         let Some(link) = self.sessions.links.get_mut(&session) else { return };
-        let dispatch = match dispatch {
+        let mut dispatch = match dispatch {
             Dispatch::Increment { follows, .. } if loses => {
                 link.lost_after.get_or_insert(follows);
                 return;
@@ -212,6 +223,14 @@ impl World {
             }
             full @ Dispatch::Full { .. } => full,
         };
+        let (Dispatch::Full { assignments, .. } | Dispatch::Increment { changed: assignments, .. }) =
+            &mut dispatch;
+        if self.cx.has(Bug::RestartAttempts) {
+            assignments.iter_mut().for_each(|assignment| assignment.attempt = None);
+        }
+        if self.cx.has(Bug::RepeatScheduledTime) {
+            assignments.iter_mut().for_each(|assignment| self.schedules.repeat_first_time(assignment));
+        }
         self.agent_receives(node, incarnation, AgentEvent::Assigned(dispatch));
     }
 

@@ -4,9 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use manager::{
-    Applied, Event, NodeRequest, ReadId, Reply, Request, RequestError, RequestId, View, VolumeRequest,
+    Applied, Event, NodeRequest, ReadId, RebalanceRequest, Reply, Request, RequestError, RequestId,
+    RunRequest, View, VolumeRequest,
 };
-use model::{Declaration, Millis, ObjectKey, ServiceDeclaration, ServiceKey, Timestamp, Version, VolumeKey};
+use model::{
+    Declaration, Millis, ObjectKey, RunCause, ServiceDeclaration, ServiceKey, Timestamp, Version, VolumeKey,
+};
 use store::Rejected;
 
 use crate::{
@@ -15,7 +18,7 @@ use crate::{
         history::OperationRef,
         service::{Action, NOTE, note_of},
     },
-    plan::{ServiceDraft, UserRequest, key},
+    plan::{NodeAction, ServiceDraft, UserRequest, key},
     values,
     world::{SimEvent, World},
 };
@@ -145,14 +148,26 @@ impl World {
                 (Vec::new(), Request::Volume(VolumeRequest::Adopt { volume, copy: None }))
             }
             UserRequest::DrainDatabase => {
-                let node = self.nodes[self.node_of_database().unwrap_or(0)].info.id;
-                (
-                    Vec::new(),
-                    Request::Node { node, request: NodeRequest::Drain { within: None, reason: None } },
-                )
+                let node = self.node_of_database().unwrap_or(0);
+                self.request(planned, UserRequest::Node(node, NodeAction::Drain { within: None }))
             }
             UserRequest::Uncordon(node) => {
                 (Vec::new(), Request::Node { node: self.nodes[node].info.id, request: NodeRequest::Uncordon })
+            }
+            UserRequest::Node(node, action) => {
+                (Vec::new(), Request::Node { node: self.nodes[node].info.id, request: action.request() })
+            }
+            UserRequest::Rebalance => {
+                let (namespace, volumes) = (key(1).namespace, scheduler::Volumes::Stay);
+                let request = RebalanceRequest { namespace, services: Vec::new(), dry_run: false, volumes };
+                (Vec::new(), Request::Rebalance(request))
+            }
+            UserRequest::StartRun(service) => {
+                let request = RunRequest::Start { cause: RunCause::Request { key: planned as u64 } };
+                (Vec::new(), Request::Run { service, request })
+            }
+            UserRequest::CancelRuns(service) => {
+                (Vec::new(), Request::Run { service, request: RunRequest::Cancel { run: None } })
             }
             UserRequest::Delete(service) => {
                 self.users.asked_to_delete.insert(service.clone());
@@ -176,7 +191,10 @@ impl World {
         let expects = (creates && !self.cx.has(Bug::SkipCompareAndSet)).then_some(Version(0));
         let mut actions = Vec::new();
         let mut declarations = Vec::new();
-        for (service, draft) in writes {
+        for (service, mut draft) in writes {
+            if self.cx.has(Bug::SkipMigration) {
+                draft.spec.template.pre_deploy.clear();
+            }
             if draft.spec.template.value_refs().next().is_some() {
                 declarations.push(values::declaration(&service, planned));
             }

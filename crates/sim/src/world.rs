@@ -22,10 +22,10 @@ use crate::{
     bug::Bug,
     check::{
         agreement::Agreement, convergence::Convergence, history::History, logs::Logs, node_loss::NodeLosses,
-        timing::Timing,
+        runs::Attempts, schedules::Schedules, timing::Timing,
     },
     outcome::Violation,
-    plan::{Fault, Plan},
+    plan::{Fault, Harm, NodePlan, Plan},
     queue::Queue,
     random::Random,
     restore::Backups,
@@ -151,9 +151,13 @@ pub(crate) struct World {
     pub(crate) convergence: Convergence,
     pub(crate) timing: Timing,
     pub(crate) losses: NodeLosses,
+    pub(crate) attempts: Attempts,
+    pub(crate) schedules: Schedules,
     pub(crate) volumes: Volumes,
     pub(crate) values: NodeValues,
     pub(crate) backups: Backups,
+    /// The faults that wait for the next attempt, with their delays.
+    awaiting_attempt: Vec<(Harm, Millis)>,
 }
 
 impl World {
@@ -178,8 +182,8 @@ impl World {
         for server in 0..plan.servers {
             cx.after_between(0, 500, SimEvent::ServerStarts { server });
         }
-        for node in 0..plan.nodes.len() {
-            cx.after_between(0, 2_000, SimEvent::AgentStarts { node });
+        for (node, NodePlan { joins_after, .. }) in plan.nodes.iter().enumerate() {
+            cx.after_between(joins_after.0, joins_after.0 + 2_000, SimEvent::AgentStarts { node });
         }
         for (planned, (at, _)) in plan.requests.iter().enumerate() {
             cx.at(*at, SimEvent::UserAsks { planned, attempt: 1 });
@@ -202,9 +206,12 @@ impl World {
             convergence: Convergence::default(),
             timing: Timing::default(),
             losses: NodeLosses::default(),
+            attempts: Attempts::default(),
+            schedules: Schedules::default(),
             volumes: Volumes::default(),
             values: NodeValues::default(),
             backups: Backups::default(),
+            awaiting_attempt: Vec::new(),
             plan,
         }
     }
@@ -267,6 +274,7 @@ impl World {
             SimEvent::Check => {
                 self.check_periodically();
                 self.user_follows_advice();
+                self.user_looks_at_cluster();
                 self.cx.after(CHECK_INTERVAL, SimEvent::Check);
             }
         }
@@ -314,6 +322,8 @@ impl World {
             Fault::AgentCrash { node, actions } => self.nodes[node].crash_after = Some(actions),
             Fault::AgentStop { node } => self.agent_stops(node),
             Fault::NodeReboot { node } => self.reboot(node),
+            Fault::HostLost { node, removed_after } => self.lose_host(node, removed_after),
+            Fault::DuringAttempt { harm, after } => self.awaiting_attempt.push((harm, after)),
             Fault::SessionCut { node } => self.cut_session(node),
             Fault::Partition { node, lasts } => self.partition(node, lasts),
             Fault::DiskFills { pass } => self.volumes.next_fill = Some(DiskFill::In(pass)),
@@ -330,6 +340,7 @@ impl World {
             }
             Fault::Backup => self.back_up(),
             Fault::BackupInTransfer { reports } => self.backups.due_after_reports = Some(reports),
+            Fault::BackupInRun { changes } => self.backups.due_after_run_changes = Some(changes),
             Fault::Restore => self.restore_cluster(),
             Fault::SlowDisk { server, lasts } => self.servers[server].slow_until = self.cx.now + lasts,
             Fault::BothCrash { server, node } => {
@@ -337,6 +348,13 @@ impl World {
                 self.agent_crashes(node);
             }
         }
+    }
+
+    /// Schedules a fault that has waited for a node to prepare an attempt.
+    pub(crate) fn attempt_is_prepared(&mut self, node: usize) {
+        let Some((harm, after)) = self.awaiting_attempt.pop() else { return };
+        self.cx.after(after, SimEvent::Fault(self.plan.faults.len()));
+        self.plan.faults.push((self.cx.now + after, harm.on(node, &mut self.cx.random)));
     }
 
     fn partition(&mut self, node: usize, lasts: Millis) {

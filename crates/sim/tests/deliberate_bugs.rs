@@ -3,17 +3,43 @@
 
 use std::fmt::Write as _;
 
-use sim::{Bug, Detail, run, shrink};
+use sim::{Bug, Detail, has_further_workloads, run, shrink};
 
 /// The number of seeds within which each bug must be detected.
 const SEEDS: u64 = 500;
 
+/// Returns the rule that has to detect a bug, for the bugs that exist to test one checker.
+fn intended_rule(bug: Bug) -> Option<&'static str> {
+    let rules = [
+        (Bug::RestartAttempts, "no run starts twice"),
+        (Bug::ClaimSuccess, "stored results agree with what happened"),
+        (Bug::RepeatScheduledTime, "no scheduled time runs twice"),
+        (Bug::SkipSilently, "no scheduled time is dropped without an event"),
+        (Bug::SkipMigration, "no replica starts before its migration has succeeded"),
+        (Bug::HideLabels, "exactly the eligible nodes have a global replica"),
+    ];
+    rules.into_iter().find(|(of, _)| *of == bug).map(|(_, rule)| rule)
+}
+
 #[test]
 fn every_deliberate_bug_is_detected() {
+    check_detected(Bug::ALL.into_iter().filter(|bug| intended_rule(*bug).is_none()));
+}
+
+#[test]
+fn bugs_of_runs_and_global_services_violate_the_intended_rules() {
+    check_detected(Bug::ALL.into_iter().filter(|bug| intended_rule(*bug).is_some()));
+}
+
+fn check_detected(bugs: impl Iterator<Item = Bug>) {
     let mut missed = Vec::new();
     let mut told = String::new();
-    for bug in Bug::ALL {
-        let caught = (0..SEEDS).find_map(|seed| Some((seed, run(seed, Some(bug), Detail::Hash).violation?)));
+    for bug in bugs {
+        // The seeds whose workloads suit the bug are first, which saves time.
+        let mut seeds: Vec<u64> = (0..SEEDS).collect();
+        seeds.sort_by_key(|seed| has_further_workloads(*seed) != intended_rule(bug).is_some());
+        let mut found = seeds.into_iter().filter_map(|seed| Some((seed, run(seed, Some(bug), Detail::Hash).violation?)));
+        let caught = found.find(|(_, violation)| intended_rule(bug).is_none_or(|rule| rule == violation.rule));
         match caught {
             Some((seed, violation)) => writeln!(told, "{bug:?}: seed {seed}, {violation}").unwrap(),
             None => missed.push(bug),

@@ -10,6 +10,8 @@ use super::{BalancerUpdate, Node};
 use crate::{
     behaviour::{Behaviour, Lifecycle},
     bug::Bug,
+    host::Process,
+    task::Task,
     world::{SimEvent, World},
 };
 
@@ -33,6 +35,9 @@ impl World {
             | Action::ConfirmDirectory { .. }
             | Action::ReopenSession => unreachable!("{action} is not an action on the host"),
         };
+        if let Action::Signal { id, .. } | Action::Kill { id } = &action {
+            self.attempts.note_signal(id);
+        }
         let Some(agent) = self.nodes[node].agent.as_mut() else { return };
         agent.replica_actions.entry(replica).or_default().orders.push_back(action);
         self.next_order(node, replica);
@@ -122,6 +127,9 @@ impl World {
         if self.backups.was_restored() {
             self.nodes[node].host.forget_starts(replica);
         }
+        if assignment.attempt.is_some() {
+            self.attempt_is_prepared(node);
+        }
         self.volumes_prepare(node, assignment);
         let address = self.nodes[node].host.prepare(replica, address);
         let prepared = Prepared { address, image_probes: Vec::new() };
@@ -143,9 +151,12 @@ impl World {
         }
         let (now, calm) = (self.cx.now, self.cx.calm);
         let lifecycle = match id.container.as_str() {
-            "main" => {
-                Lifecycle::draw(Behaviour::of(&assignment.template.main), calm, now, &mut self.cx.random)
-            }
+            "main" => match Task::of(&assignment.template.main) {
+                Some(task) => task.lifecycle(now, &mut self.cx.random),
+                None => {
+                    Lifecycle::draw(Behaviour::of(&assignment.template.main), calm, now, &mut self.cx.random)
+                }
+            },
             "fetch" => Lifecycle::draw_init(calm, now, &mut self.cx.random),
             _ => Lifecycle::draw(Behaviour::Healthy, calm, now, &mut self.cx.random),
         };
@@ -154,6 +165,7 @@ impl World {
             self.cx.at(at, SimEvent::ProcessEnds { node, id: id.clone(), cause, by_itself });
         }
         let pid = self.nodes[node].host.start(now, &id, assignment, lifecycle);
+        self.runs_start(node, &id, assignment);
         self.check_start(node, &id, assignment);
         self.volumes_open(node, &id, assignment);
         self.values_open(node, &id, assignment);
@@ -177,12 +189,13 @@ impl World {
     pub(crate) fn process_ends(&mut self, node: usize, id: &ContainerId, cause: ExitCause, by_itself: bool) {
         let (now, calm, incarnation) = (self.cx.now, self.cx.calm, self.nodes[node].incarnation);
         let host = &mut self.nodes[node].host;
-        let spared = by_itself && calm && host.processes.get(id).is_some_and(|p| p.behaviour().converges());
+        let spared = by_itself && calm && host.processes.get(id).is_some_and(Process::recovers);
         if spared {
             return;
         }
         let Some(exit) = host.end(now, id, cause) else { return };
         self.volumes_close(node, id);
+        self.runs_end(node, id, &exit.cause, by_itself);
         let exit = Exit { at: self.nodes[node].clock.shows(exit.at), ..exit };
         self.record_end(node, id, &exit.cause);
         self.cx.log(format_args!("node {node}: {id} ends: {}", exit.cause));
@@ -328,7 +341,8 @@ impl World {
     /// Checks that no replica is stopped that should run, in plans whose replicas have no faults of their own.
     fn check_may_end(&mut self, node: usize, id: &ContainerId) {
         let runs = self.nodes[node].host.processes.get(id).is_some_and(|process| process.runs());
-        if self.plan.gentle && runs && self.is_wanted(id.replica) && !self.was_without_lease(node, id) {
+        let has_reason = self.was_without_lease(node, id) || self.attempt_is_over(node, id.replica);
+        if self.plan.gentle && runs && self.is_wanted(id.replica) && !has_reason {
             let detail = format!("{id} on node {node} is stopped without a reason");
             self.cx.violate("desired replicas continue to run", detail);
         }

@@ -46,6 +46,12 @@ impl Agreement {
         self.leaders.get(&term).copied()
     }
 
+    /// The committed entry that follows another one, or the first.
+    pub(super) fn committed_after(&self, last: Option<Position>) -> Option<Position> {
+        let next = self.committed.range(last.map_or(0, |last| last.index + 1)..).next();
+        next.map(|(&index, &term)| Position { index, term })
+    }
+
     fn committed_at(&self, index: u64) -> Option<Position> {
         self.committed.get(&index).map(|&term| Position { index, term })
     }

@@ -20,7 +20,7 @@ impl World {
             let Some(command) = command else { continue };
             // The leader proposed the command, although another server's disk may receive it first.
             let decider = self.agreement.leader_of(at.term).unwrap_or(server);
-            self.check_timing(&before, &command);
+            self.check_timing(decider, &before, &command);
             self.check_node_loss(decider, &before, &command);
             let index = at.index;
             if let Command::Progress { service, steps, .. } = &command {
@@ -46,7 +46,10 @@ impl World {
             return;
         };
         let limits = limits_after(before, service, steps);
-        let is_counted = |replica: &Replica| replica.slot.get() <= limits.wanted && self.serves(replica);
+        let slots = self.slots_known_to(decider, before, service);
+        let is_counted = |replica: &Replica| {
+            replica.run.is_none() && slots.contains(&replica.slot) && self.serves(replica)
+        };
         let stopped: BTreeSet<ReplicaId> = steps
             .iter()
             .filter_map(|step| match step {
@@ -68,7 +71,7 @@ impl World {
             .filter(|replica| replica.desired == Desired::Running && !stopped.contains(&replica.id))
             .filter(|replica| is_counted(replica))
             .count();
-        let must = limits.must_be_available() as usize;
+        let must = slots.len().saturating_sub(limits.max_unavailable as usize);
         if !lost.is_empty() && left < must {
             let detail = format!("{key}: stops the serving {lost:?}, {left} remain, but {must} are required");
             self.cx.violate("rollouts respect maxUnavailable", detail);
@@ -158,6 +161,8 @@ impl std::fmt::Display for Steps<'_> {
                 Step::Pause { reason } => write!(f, "pause ({reason})")?,
                 Step::PauseByUser => f.write_str("pause by a user")?,
                 Step::Remove => f.write_str("remove")?,
+                Step::Target { id, node } => write!(f, "target {id} at {:?}", node.map(|node| node.0))?,
+                Step::Run(step) => write!(f, "{step:?}")?,
             }
         }
         Ok(())

@@ -1,6 +1,8 @@
 //! Convergence: after the last fault and the last request, the cluster reaches exactly the desired state, and all
 //! servers and agents know it.
 
+mod services;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::Ipv4Addr,
@@ -8,9 +10,7 @@ use std::{
 
 use agent::core::Published;
 use manager::View;
-use model::{
-    Desired, Millis, Observed, OnFailure, Phase, Replica, ReplicaId, RolloutPhase, Service, Timestamp,
-};
+use model::{Desired, Millis, Observed, Phase, Replica, ReplicaId, RolloutPhase, Timestamp};
 use scheduler::Decision;
 
 use crate::{agents::Node, behaviour::Behaviour, server::Server, world::World};
@@ -37,7 +37,7 @@ impl World {
         if !self.cx.calm {
             return;
         }
-        match self.difference_from_desired() {
+        match self.unmet_rule() {
             None => {
                 let since = *self.convergence.since.get_or_insert(now);
                 if now.since(since) >= STABLE_FOR {
@@ -45,13 +45,25 @@ impl World {
                     self.history.check_linearizable(&mut self.cx);
                 }
             }
-            Some(why) => {
+            Some((rule, why)) => {
                 self.convergence.since = None;
                 if now.since(self.plan.calm_at) > CONVERGENCE_TIMEOUT {
-                    self.cx.violate("everything comes to rest", why);
+                    self.cx.violate(rule, why);
                 }
             }
         }
+    }
+
+    /// Returns the first rule for the end of a simulation that is not met, with the reason.
+    fn unmet_rule(&self) -> Option<(&'static str, String)> {
+        if let Some(why) = self.difference_from_desired() {
+            return Some(("everything comes to rest", why));
+        }
+        if let Some(why) = self.unreported_result() {
+            return Some(("recorded results are reported", why));
+        }
+        let why = self.wrong_global_replicas(self.logs.state_at(self.agreement.newest())?)?;
+        Some(("exactly the eligible nodes have a global replica", why))
     }
 
     /// Returns the first difference from the desired state.
@@ -84,36 +96,11 @@ impl World {
             .or_else(|| self.nodes.iter().find_map(|node| self.unsettled_node(view, node)))
     }
 
-    fn unsettled_service(&self, view: &View, service: &Service) -> Option<String> {
-        let key = &service.key;
-        if service.deleting_since.is_some() {
-            return Some(format!("{key} is still being deleted"));
-        }
-        if let Some(why) = self.unsettled_values(view, service) {
-            return Some(why);
-        }
-        let replicas: Vec<&Replica> = view.state.replicas_of(key).map(|replica| &**replica).collect();
-        let slots: BTreeSet<u32> = replicas.iter().map(|replica| replica.slot.get()).collect();
-        let wanted: BTreeSet<u32> = (1..=service.spec.replicas).collect();
-        if slots != wanted {
-            return Some(format!("{key}: slots {slots:?} of {wanted:?}"));
-        }
-        match &service.rollout.phase {
-            RolloutPhase::Paused { .. } => None,
-            RolloutPhase::Progressing if may_never_complete(view, service) => None,
-            RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => {
-                Some(format!("{key}: {:?}, waiting on {:?}", service.rollout, view.waiting_on(key)))
-            }
-            RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => {
-                let strange = replicas.iter().find(|replica| replica.revision != service.revision);
-                let doubled = replicas.len() != wanted.len();
-                (doubled || strange.is_some()).then(|| format!("{key}: has {replicas:?}"))
-            }
-        }
-    }
-
     fn unsettled_node(&self, view: &View, node: &Node) -> Option<String> {
         let name = &node.info.name;
+        if node.removed_from.is_some() {
+            return view.state.node(node.info.id).map(|_| format!("{name} is not removed yet"));
+        }
         let Some(agent) = node.agent.as_ref().filter(|agent| agent.session.is_some()) else {
             return Some(format!("{name} has no session"));
         };
@@ -238,13 +225,4 @@ fn timeless(seen: &Observed) -> Observed {
     let mut seen = seen.clone();
     seen.translate(|_| Timestamp(0));
     seen
-}
-
-/// Whether the rollout of a service may continue forever, because its failures are ignored or it depends on such a
-/// service.
-fn may_never_complete(view: &View, service: &Service) -> bool {
-    let progresses = service.rollout.phase == RolloutPhase::Progressing;
-    let mut dependencies = service.dependencies().filter_map(|key| view.state.service(&key));
-    let never_counts = service.spec.update.on_failure == OnFailure::Continue;
-    progresses && (never_counts || dependencies.any(|dependency| may_never_complete(view, dependency)))
 }

@@ -50,7 +50,7 @@ impl World {
 
     fn check_replaced(&mut self, before: &State, service: &Service, steps: &[Step]) {
         let stopped: BTreeSet<ReplicaId> = steps.iter().filter_map(stops_for_itself).collect();
-        let here = || before.replicas_of(&service.key);
+        let here = || before.replicas_of(&service.key).filter(|one| one.run.is_none());
         for step in steps {
             let replaced: Vec<&Replica> = match step {
                 Step::Create { slot, revision, .. } => here()

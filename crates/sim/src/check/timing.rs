@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use agent::core::ContainerId;
 use model::{ExitCause, Millis, ReplicaId, RestartWhen, RevisionNumber, Service, Slot, Timestamp};
-use orchestrator::RolloutLimits;
 use store::{Command, State, Step};
 
 use crate::world::World;
@@ -55,6 +54,11 @@ impl Runs {
 }
 
 impl Timing {
+    /// The simulation time at which the first container of a replica started.
+    pub(super) fn started_at(&self, replica: ReplicaId) -> Option<Timestamp> {
+        self.started.get(&replica).copied()
+    }
+
     /// The simulation time at which a command with this timestamp was first logged.
     pub(super) fn decided_at(&self, at: Timestamp) -> Option<Timestamp> {
         self.decided.get(&at).copied()
@@ -92,7 +96,7 @@ impl World {
     }
 
     /// Checks a command that is logged for the first time.
-    pub(crate) fn check_timing(&mut self, before: &State, command: &Command) {
+    pub(crate) fn check_timing(&mut self, decider: usize, before: &State, command: &Command) {
         let now = self.cx.now;
         if let Some(at) = command.at() {
             self.timing.decided.entry(at).or_insert(now);
@@ -106,7 +110,7 @@ impl World {
                     self.check_available(before, service, target, *available);
                 }
                 Step::Complete => {
-                    let wanted = RolloutLimits::of(before, service).wanted;
+                    let wanted = self.slots_known_to(decider, before, service).len() as u32;
                     self.check_available(before, service, target, wanted);
                 }
                 Step::RollBack { reason, back_to } => {
@@ -115,7 +119,7 @@ impl World {
                 }
                 Step::Pause { reason } => self.check_deadline(before, service, reason),
                 Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => {}
-                Step::RolledBack | Step::PauseByUser | Step::Remove => {}
+                Step::RolledBack | Step::PauseByUser | Step::Remove | Step::Target { .. } | Step::Run(_) => {}
             }
         }
     }
@@ -129,7 +133,8 @@ impl World {
                 || self.timing.completed.contains(&id)
                 || self.may_be_unreported(before, id, min_ready)
         };
-        let at_target = before.replicas_of(&service.key).filter(|one| one.revision == target);
+        let at_target =
+            before.replicas_of(&service.key).filter(|one| one.revision == target && one.run.is_none());
         let slots: BTreeSet<Slot> = at_target.filter(|one| may_be(one.id)).map(|one| one.slot).collect();
         if (slots.len() as u32) < claimed {
             let detail = format!("{}: {claimed} count as available, but only {slots:?} can be", service.key);
@@ -163,8 +168,10 @@ impl World {
             let began = self.timing.decided_at(service.rollout.progressed_at);
             began.is_none_or(|began| has_passed(began, policy.progress_deadline))
         } else if reason.contains("was not ready within") {
-            let mut started =
-                before.replicas_of(&service.key).filter_map(|one| self.timing.started.get(&one.id));
+            let mut started = before
+                .replicas_of(&service.key)
+                .filter(|one| one.run.is_none())
+                .filter_map(|one| self.timing.started.get(&one.id));
             started.any(|started| has_passed(*started, policy.healthy_deadline))
         } else {
             return;

@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU32;
 
-use model::{Millis, OnDrain, ServiceKey, Settings, Slot, Timestamp, VolumeKey};
+use model::{Millis, Mode, OnDrain, PlacementRules, ServiceKey, Settings, Slot, Timestamp, VolumeKey};
 
 use super::{Fault, Plan, ServiceDraft, UserRequest, draw_node, moment};
 use crate::{behaviour::Behaviour, clocks::HOUR_MS, random::Random, trace::BEGINNING, volumes::Pass};
@@ -54,12 +54,16 @@ impl Plan {
             UserRequest::Apply(drafts) => &drafts[..],
             _ => &[],
         });
-        let (service, mut draft) =
-            declared.find(|(_, draft)| !draft.spec.template.volumes().is_empty())?.clone();
+        let (service, mut draft) = declared
+            .find(|(_, draft)| {
+                draft.spec.mode == Mode::Replicated && !draft.spec.template.volumes().is_empty()
+            })?
+            .clone();
         draft.behaviour = Behaviour::Lingering;
         draft.spec.template.main.args = Some(vec![draft.behaviour.as_str().to_owned()]);
         draft.spec.replicas = draft.spec.replicas.clamp(1, 2);
         draft.spec.depends_on.clear();
+        draft.spec.placement = PlacementRules::default();
         draft.spec.on_drain = OnDrain::Move;
         Some((service, draft))
     }

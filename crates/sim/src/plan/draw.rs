@@ -1,6 +1,6 @@
 //! Random generation of the parts of a plan.
 
-use model::{Bytes, MilliCpu, ServiceKey, Slot, Timestamp};
+use model::{Bytes, MilliCpu, Millis, ServiceKey, Slot, Timestamp};
 
 use super::{Fault, MembershipRequest, Net, NodePlan, ServiceDraft, UserRequest, key};
 use crate::{
@@ -53,6 +53,7 @@ pub(super) fn draw_node(random: &mut Random) -> NodePlan {
         clock: HostClock::draw(&mut random.fork()),
         cpu: MilliCpu(random.between(1, 8) * 1_000),
         memory,
+        joins_after: Millis::ZERO,
     }
 }
 
@@ -91,7 +92,7 @@ pub(super) fn add_volumes(
         }
         has_volumes = true;
         let service = key(number);
-        for draft in drafts_of(&service, requests) {
+        for draft in drafts_of(service.clone(), requests) {
             draft.spec.template.main.mounts.push(volumes::mount(&service));
         }
         for _ in 0..random.between(0, 4) {
@@ -106,7 +107,7 @@ pub(super) fn add_volumes(
 pub(super) fn add_configs(requests: &mut Vec<(Timestamp, UserRequest)>, span: u64, random: &mut Random) {
     for service in (1..=3).map(key) {
         if random.one_in(3) {
-            drafts_of(&service, requests).for_each(|draft| values::add_to(&service, draft));
+            drafts_of(service.clone(), requests).for_each(|draft| values::add_to(&service, draft));
             let changes = random.between(0, 4);
             requests.extend(
                 (0..changes).map(|_| (moment(span, random), UserRequest::Configure(service.clone()))),
@@ -116,16 +117,16 @@ pub(super) fn add_configs(requests: &mut Vec<(Timestamp, UserRequest)>, span: u6
 }
 
 /// Returns all declarations of a service.
-fn drafts_of<'a>(
-    service: &'a ServiceKey,
-    requests: &'a mut [(Timestamp, UserRequest)],
-) -> impl Iterator<Item = &'a mut ServiceDraft> {
+pub(super) fn drafts_of(
+    service: ServiceKey,
+    requests: &mut [(Timestamp, UserRequest)],
+) -> impl Iterator<Item = &mut ServiceDraft> {
     let drafts = requests.iter_mut().flat_map(|(_, request)| match request {
         UserRequest::Apply(writes) => writes.iter_mut().map(|(key, draft)| (&*key, draft)).collect(),
         UserRequest::Create(key, draft) => vec![(&*key, draft)],
         _ => Vec::new(),
     });
-    drafts.filter(move |(key, _)| *key == service).map(|(_, draft)| draft)
+    drafts.filter(move |(key, _)| **key == service).map(|(_, draft)| draft)
 }
 
 pub(super) fn draw_request(number: u64, behaviours: &[Behaviour], random: &mut Random) -> UserRequest {

@@ -1,7 +1,7 @@
 //! Random services of many kinds, as users declare them.
 
 use model::{
-    Backoff, Bytes, ContainerSpec, CountOrPercent, Digest, Health, ImageRef, MilliCpu, Millis, Name,
+    Backoff, Bytes, ContainerSpec, CountOrPercent, Digest, Health, ImageRef, MilliCpu, Millis, Mode, Name,
     NodeImage, NodeLoss, OnFailure, OnPartition, Port, Probe, ProbeAction, Protocol, ReplicaTemplate,
     Resources, RestartPolicy, RestartWhen, ServiceKey, ServiceSpec, UpdateOrder, UpdatePolicy,
     probe::ProbePort,
@@ -40,6 +40,19 @@ pub(crate) fn images() -> Vec<NodeImage> {
 }
 
 impl ServiceDraft {
+    pub(super) fn describe(&self) -> String {
+        let ServiceSpec { mode, replicas, placement, depends_on, template, .. } = &self.spec;
+        let mut words = vec![match mode {
+            Mode::Replicated => format!("x{replicas} {}", self.behaviour.as_str()),
+            Mode::Global => format!("global {}", self.behaviour.as_str()),
+            Mode::Job(job) => format!("{:?} {job:?}", template.main.command.as_deref().unwrap_or_default()),
+        }];
+        words.extend(template.pre_deploy.iter().map(|command| format!("{command:?}")));
+        words.extend(depends_on.iter().map(|name| format!("after {name}")));
+        words.extend((!placement.is_empty()).then(|| format!("{placement:?}")));
+        words.join(" ")
+    }
+
     pub(crate) fn draw(service: u64, behaviours: &[Behaviour], random: &mut Random) -> ServiceDraft {
         // Half of the services are healthy, because otherwise most rollouts would fail.
         let behaviour = if random.one_in(2) { Behaviour::Healthy } else { random.pick(behaviours) };

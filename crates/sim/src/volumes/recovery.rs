@@ -41,10 +41,14 @@ impl World {
             revision.is_some_and(|revision| Behaviour::of(&revision.template.main).converges())
         };
         let service = state.mounting_service(volume).map(|service| &**service).filter(can_run);
+        // Its replicas may have to wait for a migration.
+        let service = service.filter(|service| service.rollout.awaited_run.is_none());
         let is_wanted = service.is_some_and(|service| volume.slot.get() <= service.wanted());
         // A replica that has failed by itself is replaced only after a pause.
         let slot = service.into_iter().flat_map(|service| state.replicas_of(&service.key));
-        let ids = slot.filter(|replica| replica.slot == volume.slot).map(|replica| replica.id);
+        let ids = slot
+            .filter(|replica| replica.slot == volume.slot && replica.run.is_none())
+            .map(|replica| replica.id);
         let mut records = ids.flat_map(|id| self.nodes.iter().filter_map(move |node| node.ledger.get(id)));
         if records.any(|record| record.phase == Phase::Failed) {
             return true;
@@ -77,9 +81,10 @@ impl World {
         let Some(view) = leader.and_then(|leader| self.servers[leader].published.as_ref()) else { return };
         let advised = view.state.services().find_map(|service| {
             view.waiting_on(&service.key).iter().find_map(|waiting| {
-                let WaitingOn::Placement { slot, reason } = waiting else { return None };
-                let volume = VolumeKey::of_slot(&service.key, *slot, &service.key.name);
-                reason.to_string().contains(&format!("`wharf volume adopt {volume}`")).then_some(volume)
+                let advice = waiting.to_string();
+                let slots = view.state.replicas_of(&service.key).map(|replica| replica.slot);
+                let mut volumes = slots.map(|slot| VolumeKey::of_slot(&service.key, slot, &service.key.name));
+                volumes.find(|volume| advice.contains(&format!("`wharf volume adopt {volume}`")))
             })
         });
         if let Some(volume) = advised {

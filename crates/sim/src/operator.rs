@@ -1,0 +1,65 @@
+//! The requests that users make because of what they see: they remove lost hosts, and suspend schedules and cancel
+//! backlogs of runs so that the cluster can come to rest.
+
+use manager::View;
+use model::{Millis, Mode, Service, Trigger};
+
+use crate::{
+    check::schedules,
+    plan::{NodeAction, UserRequest},
+    world::World,
+};
+
+/// The number of active runs that a job can finish one after the other within the time limit for convergence.
+const MAX_BACKLOG: usize = 3;
+
+impl World {
+    /// Switches a host off for good.
+    pub(crate) fn lose_host(&mut self, node: usize, removed_after: Millis) {
+        self.reboot(node);
+        self.nodes[node].removed_from = Some(self.cx.now + removed_after);
+        // Servers count the replicas of the host as available until they know better.
+        self.plan.gentle = false;
+    }
+
+    pub(crate) fn user_looks_at_cluster(&mut self) {
+        let Some(leader) = self.leading().filter(|_| !self.users.are_waiting()) else { return };
+        let Some(view) = &self.servers[leader].published else { return };
+        let wall = self.servers[leader].wall.shows(self.cx.now);
+        // A schedule that is behind stays active, and keeps the cluster from converging.
+        let job = view.state.services().find(|job| self.cx.calm && schedules::is_current(job, wall));
+        let suspension = job.and_then(|job| self.suspension(job));
+        if let Some(request) = self.removal(view).or(suspension).or_else(|| self.cancellation(view)) {
+            self.user_asks_now(request);
+        }
+    }
+
+    fn removal(&self, view: &View) -> Option<UserRequest> {
+        let node = self.nodes.iter().position(|node| {
+            node.removed_from.is_some_and(|from| from <= self.cx.now)
+                && view.state.node(node.info.id).is_some()
+        })?;
+        Some(UserRequest::Node(node, NodeAction::Remove))
+    }
+
+    fn cancellation(&self, view: &View) -> Option<UserRequest> {
+        let backlog = |job: &Service| job.runs.active().filter(|run| run.halt.is_none()).count();
+        let job = view.state.services().find(|job| self.cx.calm && backlog(job) > MAX_BACKLOG)?;
+        Some(UserRequest::CancelRuns(job.key.clone()))
+    }
+
+    /// Returns the last declaration of a job with a schedule, changed to suspend it.
+    fn suspension(&self, job: &Service) -> Option<UserRequest> {
+        let declared = self.plan.requests.iter().flat_map(|(_, request)| request.drafts());
+        let mut of_job = declared.filter(|(key, draft)| **key == job.key && draft.spec.schedule().is_some());
+        let mut draft = of_job.next_back()?.1.clone();
+        if let Mode::Job(spec) = &mut draft.spec.mode
+            && let Trigger::Schedule(schedule) = &mut spec.trigger
+        {
+            schedule.is_suspended = true;
+        }
+        // Its dependencies may have been deleted.
+        draft.spec.depends_on.clear();
+        Some(UserRequest::Apply(vec![(job.key.clone(), draft)]))
+    }
+}

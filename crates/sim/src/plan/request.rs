@@ -1,0 +1,110 @@
+//! The requests of users in a plan.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use manager::NodeRequest;
+use model::{Millis, ServiceKey, Slot, VolumeKey};
+
+use super::ServiceDraft;
+
+#[derive(Clone, Debug)]
+pub(crate) enum UserRequest {
+    Apply(Vec<(ServiceKey, ServiceDraft)>),
+    /// Creates a service only if it does not exist.
+    Create(ServiceKey, ServiceDraft),
+    Scale(ServiceKey, u32),
+    Undo(ServiceKey),
+    Restart(ServiceKey),
+    Delete(ServiceKey),
+    /// Changes the config of a service.
+    Configure(ServiceKey),
+    /// Moves the volume of a slot to another node.
+    MoveVolume(ServiceKey, Slot),
+    CancelTransfer(VolumeKey),
+    /// Uses the copy of a volume that the cluster proposes.
+    Adopt(VolumeKey),
+    /// Drains the node that has the first volume of the database.
+    DrainDatabase,
+    Uncordon(usize),
+    Node(usize, NodeAction),
+    Rebalance,
+    StartRun(ServiceKey),
+    /// Cancels the active runs of a job or service.
+    CancelRuns(ServiceKey),
+    Read,
+    Members(MembershipRequest),
+}
+
+/// A request that concerns a node.
+#[derive(Clone, Debug)]
+pub(crate) enum NodeAction {
+    Drain { within: Option<Millis> },
+    Label(&'static str, String),
+    Unlabel(&'static str),
+    Remove,
+}
+
+/// A request that concerns the servers, which are identified by index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MembershipRequest {
+    /// Registers one of the initial servers, which gives it a name.
+    Introduce(usize),
+    Join,
+    JoinAsLearner,
+    Promote(usize),
+    Demote(usize),
+    Remove(usize),
+    Transfer(usize),
+}
+
+impl UserRequest {
+    /// Returns the services that the request declares.
+    pub(crate) fn drafts(&self) -> Vec<(&ServiceKey, &ServiceDraft)> {
+        match self {
+            UserRequest::Apply(drafts) => drafts.iter().map(|(key, draft)| (key, draft)).collect(),
+            UserRequest::Create(key, draft) => vec![(key, draft)],
+            _ => Vec::new(),
+        }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            UserRequest::Create(key, draft) => format!("create {key} {}", draft.describe()),
+            UserRequest::Apply(drafts) => {
+                let one = |(key, draft): &(ServiceKey, ServiceDraft)| format!("{key} {}", draft.describe());
+                format!("apply {}", drafts.iter().map(one).collect::<Vec<_>>().join(", "))
+            }
+            UserRequest::Scale(key, replicas) => format!("scale {key} to {replicas}"),
+            UserRequest::Undo(key) => format!("undo {key}"),
+            UserRequest::Restart(key) => format!("restart {key}"),
+            UserRequest::Delete(key) => format!("delete {key}"),
+            UserRequest::Configure(key) => format!("change the config of {key}"),
+            UserRequest::MoveVolume(key, slot) => format!("move the volume of {key}.{slot}"),
+            UserRequest::CancelTransfer(volume) => format!("cancel the transfer of {volume}"),
+            UserRequest::Adopt(volume) => format!("adopt a copy of {volume}"),
+            UserRequest::DrainDatabase => "drain the node of the database".to_owned(),
+            UserRequest::Uncordon(node) => format!("uncordon node {node}"),
+            UserRequest::Node(node, action) => format!("node {node}: {action:?}"),
+            UserRequest::Rebalance => "rebalance".to_owned(),
+            UserRequest::StartRun(job) => format!("run {job}"),
+            UserRequest::CancelRuns(key) => format!("cancel the runs of {key}"),
+            UserRequest::Read => "read".to_owned(),
+            UserRequest::Members(what) => format!("members: {what:?}"),
+        }
+    }
+}
+
+impl NodeAction {
+    pub(crate) fn request(self) -> NodeRequest {
+        match self {
+            NodeAction::Drain { within } => NodeRequest::Drain { within, reason: None },
+            NodeAction::Label(name, value) => {
+                NodeRequest::Label { set: BTreeMap::from([(name.to_owned(), value)]), unset: BTreeSet::new() }
+            }
+            NodeAction::Unlabel(name) => {
+                NodeRequest::Label { set: BTreeMap::new(), unset: BTreeSet::from([name.to_owned()]) }
+            }
+            NodeAction::Remove => NodeRequest::Remove { force: true },
+        }
+    }
+}
