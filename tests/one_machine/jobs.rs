@@ -144,7 +144,7 @@ fn active_run_excludes_others_until_it_is_cancelled(jobs: &Jobs) {
         expect(&refused, 1, &["run 1", "still active", "wharf job cancel"]);
         expect(&waiting.join().expect("the apply ends"), FAILED, &["cancelled"]);
     });
-    expect(&jobs.cli.run(&["job", "cancel", "single"]), 1, &["nothing to cancel"]);
+    expect(&jobs.cli.run(&["job", "cancel", "single"]), 1, &["no such active run"]);
 
     // The run of a change waits for a requested one.
     jobs.cli.ok(&["job", "run", "single"]);
