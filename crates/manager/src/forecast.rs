@@ -1,8 +1,8 @@
 //! Adds to the answer of a dry run which replicas of the changed services will find no node.
 
-use model::{Mode, UpdateOrder};
+use model::UpdateOrder;
 use orchestrator::RolloutLimits;
-use scheduler::Wish;
+use scheduler::ChangedService;
 use store::{Outcome, State};
 
 use crate::{Applied, AppliedService, Codec, Manager, Reply};
@@ -13,20 +13,21 @@ impl<C: Codec> Manager<C> {
         let is_changed =
             |one: &&AppliedService| matches!(one.outcome, Outcome::Created { .. } | Outcome::Changed { .. });
         let changed = reply.services().filter(is_changed).filter_map(|one| after.service(&one.service));
-        let wishes: Vec<Wish<'_>> = changed
+        let changes: Vec<ChangedService<'_>> = changed
             .map(|service| {
-                let limits = RolloutLimits::of(after, service);
-                let is_in_place = service.spec.mode == Mode::Global && limits.max_unavailable > 0;
-                let order = if is_in_place { UpdateOrder::StopFirst } else { limits.order };
-                let slots = orchestrator::wanted(after, &self.observed, service, service.revision).slots;
-                Wish { service, slots, order }
+                let wanted = orchestrator::wanted(after, &self.observed, service, service.revision);
+                let order = match wanted.may_update_in_place {
+                    true => UpdateOrder::StopFirst,
+                    false => RolloutLimits::of(after, service).order,
+                };
+                ChangedService { service, slots: wanted.slots, order }
             })
             .collect();
         // Nothing is known about a node that has not connected to a new leader yet, so alarms could be false.
-        if wishes.is_empty() || self.may_node_return() {
+        if changes.is_empty() || self.may_node_return() {
             return;
         }
-        let mut unfit = scheduler::forecast(after, &self.observed, &wishes);
+        let mut unfit = scheduler::forecast(after, &self.observed, &changes);
         for applied in &mut reply.applied {
             if let Applied::Service(applied) = applied {
                 applied.unfit = unfit.remove(&applied.service).unwrap_or_default();

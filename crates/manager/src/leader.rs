@@ -164,7 +164,7 @@ impl<C: Codec> Manager<C> {
     }
 
     fn reconcile(&mut self, now: Timestamp, key: ServiceKey) {
-        self.watch_surroundings(now, &key);
+        self.watch_placement_inputs(now, &key);
         let Some(based_on) = self.state.service(&key).map(|service| service.version) else {
             self.leader.timers.set(&key, None);
             self.leader.progress_due.remove(&key);
@@ -197,7 +197,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Registers a service for the changes of nodes and other services that its placement depends on.
-    fn watch_surroundings(&mut self, now: Timestamp, key: &ServiceKey) {
+    fn watch_placement_inputs(&mut self, now: Timestamp, key: &ServiceKey) {
         self.watch_nodes_for(key);
         let service = self.state.service(key).map(|service| &**service);
         self.leader.rebalancing.note(now, key, service);

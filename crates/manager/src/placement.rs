@@ -66,6 +66,10 @@ impl Placement {
         let has_unplaced =
             |service: &ServiceKey| state.replicas_of(service).any(|replica| is_unplaced(replica));
         self.is_dirty |= changes.services.iter().any(has_unplaced);
+        // Another service may have dropped the `apartFrom` that excludes a replica.
+        let is_excluded =
+            |on: &WaitingOn| matches!(on, WaitingOn::Placement { reason, .. } if !reason.excluded.is_empty());
+        self.is_dirty |= !changes.services.is_empty() && self.unplaceable.values().flatten().any(is_excluded);
     }
 }
 

@@ -11,15 +11,15 @@ use crate::{
     wanted::{LeftOut, lacks_room},
 };
 
-/// Stops the replicas that wait in vain for a node that is left out.
+/// Stops the unplaced replicas of nodes that are left out. Only one of the target keeps waiting for an unfit node.
 pub(crate) fn stop_unplaced(draft: &mut Draft<'_>) {
-    let waits_in_vain = |replica: &&SlotReplica<'_>| match draft.wanted.left_out.get(&replica.slot) {
+    let is_unneeded = |replica: &&SlotReplica<'_>| match draft.wanted.left_out.get(&replica.slot) {
         Some((_, LeftOut::Down | LeftOut::Cordoned | LeftOut::Draining)) => true,
         Some((_, LeftOut::Unfit(_))) => replica.revision != draft.target,
         None => false,
     };
     let unplaced = draft.replicas().filter(|replica| replica.is_kept() && replica.node.is_none());
-    let unplaced: Vec<SlotReplica<'_>> = unplaced.filter(waits_in_vain).copied().collect();
+    let unplaced: Vec<SlotReplica<'_>> = unplaced.filter(is_unneeded).copied().collect();
     for replica in unplaced {
         draft.stop(&replica, StopReason::Surplus);
     }
@@ -27,7 +27,7 @@ pub(crate) fn stop_unplaced(draft: &mut Draft<'_>) {
 
 /// Replaces successors that do not fit beside their predecessors by prepared ones, which take over their resources.
 pub(crate) fn prepare_in_place(draft: &mut Draft<'_>, ids: &mut IdSource) {
-    if !may_update_in_place(draft) {
+    if !draft.wanted.may_update_in_place {
         return;
     }
     for slot in draft.wanted_slots() {
@@ -45,11 +45,11 @@ pub(crate) fn prepare_in_place(draft: &mut Draft<'_>, ids: &mut IdSource) {
 /// Returns the order in which the replicas of a slot are replaced.
 pub(crate) fn order_of(draft: &Draft<'_>, slot: Slot) -> UpdateOrder {
     let is_prepared = || draft.successor(slot).is_some_and(|new| new.desired == Desired::Prepared);
-    if may_update_in_place(draft) && is_prepared() { UpdateOrder::StopFirst } else { draft.limits.order }
-}
-
-fn may_update_in_place(draft: &Draft<'_>) -> bool {
-    draft.service.spec.mode == Mode::Global && draft.limits.max_unavailable > 0
+    if draft.wanted.may_update_in_place && is_prepared() {
+        UpdateOrder::StopFirst
+    } else {
+        draft.limits.order
+    }
 }
 
 fn has_predecessor(draft: &Draft<'_>, slot: Slot) -> bool {

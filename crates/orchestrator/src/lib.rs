@@ -78,7 +78,7 @@ pub fn reconcile(
     } else {
         scale::stop_surplus(&mut draft);
         global::stop_unplaced(&mut draft);
-        moves::abandon_hopeless(&mut draft);
+        moves::cancel_failed(&mut draft);
         eviction::stop_overdue(&mut draft);
         rollout::record_progress(&mut draft);
         end_failed_rollout(&mut draft, state);

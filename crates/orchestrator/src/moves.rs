@@ -8,11 +8,11 @@ use model::{Mode, NodeId, RolloutPhase, Slot, Timestamp};
 use crate::{draft::Draft, eviction::Eviction, failure, slot_replica::SlotReplica};
 
 /// Clears the targets of all moves that cannot succeed.
-pub(crate) fn abandon_hopeless(draft: &mut Draft<'_>) {
+pub(crate) fn cancel_failed(draft: &mut Draft<'_>) {
     if draft.service.spec.mode != Mode::Replicated {
         return;
     }
-    let is_hopeless = |draft: &Draft<'_>, one: &SlotReplica<'_>| {
+    let must_cancel = |draft: &Draft<'_>, one: &SlotReplica<'_>| {
         let to = one.target.filter(|to| one.is_kept() && one.node != Some(*to));
         to.is_some_and(|to| match one.node {
             Some(_) => !may_continue(draft, one, to),
@@ -22,7 +22,7 @@ pub(crate) fn abandon_hopeless(draft: &mut Draft<'_>) {
     // The placed replicas are first, because their successors follow their targets.
     for is_placed in [true, false] {
         let replicas =
-            draft.replicas().filter(|one| one.node.is_some() == is_placed && is_hopeless(draft, one));
+            draft.replicas().filter(|one| one.node.is_some() == is_placed && must_cancel(draft, one));
         for replica in replicas.copied().collect::<Vec<_>>() {
             draft.clear_target(&replica);
         }

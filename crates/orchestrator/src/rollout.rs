@@ -85,7 +85,11 @@ enum MayStop {
 }
 
 fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop {
-    if old.is_idle() && !holding::keeps(draft, old) && !has_returned(draft, old) {
+    if old.is_idle()
+        && !holding::keeps(draft, old)
+        && !has_returned(draft, old)
+        && !is_bound_by_volumes(draft, old)
+    {
         return MayStop::Now;
     }
     let is_covered = draft.slot(old.slot).iter().any(|other| other.id != old.id && draft.is_available(other));
@@ -116,6 +120,20 @@ fn has_returned(draft: &Draft<'_>, old: &SlotReplica<'_>) -> bool {
         && placed.is_some_and(|(replica, node)| draft.state.may_return_to(replica, node, draft.now))
 }
 
+/// Whether a misplaced replica has volumes that its successor needs. That successor gets no node until a user moves
+/// them, so the replica is the only one that can serve the slot.
+fn is_bound_by_volumes(draft: &Draft<'_>, old: &SlotReplica<'_>) -> bool {
+    let Eviction::Misplaced { node } = old.eviction else { return false };
+    let key = &draft.service.key;
+    let Some(target) = draft.state.revision(key, draft.target) else { return false };
+    let copies = draft.state.volumes().next_copies(key, old.slot, &target.template);
+    old.desired == Desired::Running && !old.has_failed() && copies.values().any(|copy| copy.node == node)
+}
+
+fn awaits_volume_move(draft: &Draft<'_>, slot: Slot) -> bool {
+    draft.outdated(slot).any(|old| is_bound_by_volumes(draft, old))
+}
+
 fn stop_reason(draft: &Draft<'_>, old: &SlotReplica<'_>) -> StopReason {
     if old.revision == draft.target || old.eviction.is_lost() {
         return old.eviction.stop_reason().unwrap_or(StopReason::Surplus);
@@ -133,11 +151,29 @@ fn stop_reason(draft: &Draft<'_>, old: &SlotReplica<'_>) -> StopReason {
 
 /// Creates replicas of the target in slots that still have an outdated one, as many as the limits allow.
 pub(crate) fn create_successors(draft: &mut Draft<'_>, ids: &mut IdSource) {
+    if draft.rollout.awaited_run.is_some() {
+        return;
+    }
+    prepare_for_volume_moves(draft, ids);
     match draft.limits.order {
-        _ if draft.rollout.awaited_run.is_some() => {}
         UpdateOrder::StartFirst if !draft.may_start() => {}
         UpdateOrder::StartFirst => surge(draft, ids),
         UpdateOrder::StopFirst => prepare(draft, ids),
+    }
+}
+
+/// Gives each slot that awaits a volume move a prepared successor, whose placement tells users what is wrong. It may
+/// wait for ever, so it does not count for the limits.
+fn prepare_for_volume_moves(draft: &mut Draft<'_>, ids: &mut IdSource) {
+    let slots: Vec<Slot> = draft.wanted_slots().filter(|&slot| awaits_volume_move(draft, slot)).collect();
+    for slot in slots {
+        let is_surge = |new: &SlotReplica<'_>| new.node.is_none() && new.desired == Desired::Running;
+        if let Some(new) = draft.successor(slot).filter(is_surge) {
+            draft.stop(&new, StopReason::Surplus);
+        }
+        if draft.successor(slot).is_none() {
+            draft.create(slot, draft.target, Desired::Prepared, ids);
+        }
     }
 }
 
@@ -176,11 +212,12 @@ fn prepare(draft: &mut Draft<'_>, ids: &mut IdSource) {
     }
 }
 
-/// Returns the wanted slots with an outdated replica: first those where it is not available, then by number.
+/// Returns the wanted slots with an outdated replica that can be replaced: first those where it is not available, then
+/// by number.
 fn outdated_slots(draft: &Draft<'_>) -> impl Iterator<Item = Slot> + use<> {
     let mut slots: Vec<(bool, Slot)> = draft
         .wanted_slots()
-        .filter(|&slot| draft.outdated(slot).next().is_some())
+        .filter(|&slot| draft.outdated(slot).next().is_some() && !awaits_volume_move(draft, slot))
         .map(|slot| (draft.outdated(slot).any(|old| draft.is_available(old)), slot))
         .collect();
     slots.sort_unstable();

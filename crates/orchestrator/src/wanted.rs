@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Desired, Mode, Node, NodeId, Replica, RevisionNumber, Scheduling, Service, Slot, StopReason, Unplaceable,
+    UpdateOrder,
 };
 use scheduler::Eligibility;
 use store::{Observations, State};
@@ -22,6 +23,8 @@ pub struct Wanted<'a> {
     pub(crate) left_out: BTreeMap<Slot, (NodeId, LeftOut<'a>)>,
     /// The slots of a global service whose replicas have to stop.
     pub(crate) leaving: BTreeMap<Slot, StopReason>,
+    /// Whether a global service may stop a replica first on a node that has no room for its successor beside it.
+    pub may_update_in_place: bool,
     /// The number to which percentages of the update policy refer.
     pub(crate) size: u32,
 }
@@ -70,9 +73,7 @@ fn of_global<'a>(
     let (known, used) = known_slots(state, service);
     let mut unused = (1..).filter_map(Slot::new).filter(|slot| !used.contains(slot));
     let mut kept: BTreeMap<Slot, Vec<&Replica>> = BTreeMap::new();
-    for replica in
-        state.replicas_of(&service.key).filter(|one| one.run.is_none() && one.desired != Desired::Stopped)
-    {
+    for replica in state.replicas_of(&service.key).filter(|one| one.fills_slot()) {
         kept.entry(replica.slot).or_default().push(replica);
     }
     let eligibility = Eligibility::of(state, service);
@@ -93,11 +94,15 @@ fn of_global<'a>(
         }
     }
     wanted.size = eligible.len() as u32;
-    let may_be_unavailable = service.spec.update.max_unavailable.of_rounded_down(wanted.size) > 0;
+    let policy = &service.spec.update;
+    wanted.may_update_in_place =
+        policy.order == UpdateOrder::StopFirst || policy.max_unavailable.of_rounded_down(wanted.size) > 0;
     for (slot, node) in eligible {
         let replicas = kept.get(&slot).map_or(&[][..], Vec::as_slice);
         match left_out(observed, node, replicas, target) {
-            Some(LeftOut::Unfit(reason)) if may_be_unavailable && lacks_room_for_two(replicas, reason) => {
+            Some(LeftOut::Unfit(reason))
+                if wanted.may_update_in_place && lacks_room_for_two(replicas, reason) =>
+            {
                 wanted.slots.push((slot, Some(node.info.id)));
             }
             Some(reason) => {

@@ -115,7 +115,7 @@ impl Board {
             node.replicas += 1;
             return;
         }
-        if pending.rules.one_per.is_some() || !pending.related.apart.is_empty() {
+        if pending.rules.one_per.is_some() || pending.related.is_avoided() {
             node.claim(&pending.service, pending.slot);
         }
         self.count(id, pending);

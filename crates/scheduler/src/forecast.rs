@@ -28,7 +28,7 @@ const MAX_REASONS: usize = 5;
 
 /// A changed service and the slots that it wants.
 #[derive(Clone, Debug)]
-pub struct Wish<'a> {
+pub struct ChangedService<'a> {
     pub service: &'a Service,
     pub slots: Vec<(Slot, Option<NodeId>)>,
     /// `StopFirst` if a replica may take over the resources of its predecessor.
@@ -62,16 +62,16 @@ struct Forecast<'a> {
 pub fn forecast<'a>(
     state: &'a State,
     observed: &'a Observations,
-    wishes: &[Wish<'a>],
+    changes: &[ChangedService<'a>],
 ) -> BTreeMap<ServiceKey, Vec<Unfit>> {
     let inputs = Inputs::new(state, observed, Occupants::Lasting);
     let budget = MAX_VISITS / inputs.nodes.len().max(10);
     let mut forecast = Forecast { state, observed, board: Board::new(inputs.node_views()), budget };
     let (mut needs, mut probes) = (Vec::new(), Vec::<Pending>::new());
-    for wish in wishes {
-        let Some(next) = inputs.next_replica(wish.service) else { continue };
-        probes.extend(probe(wish, &next));
-        forecast.add_needs(wish, &next, &mut needs);
+    for change in changes {
+        let Some(next) = inputs.next_replica(change.service) else { continue };
+        probes.extend(probe(change, &next));
+        forecast.add_needs(change, &next, &mut needs);
     }
     // A run can take place before or after the other changes.
     probes.truncate(budget);
@@ -85,9 +85,9 @@ pub fn forecast<'a>(
             add(unfit.entry(pending.service.clone()).or_default(), &pending, reason);
         }
     }
-    for wish in wishes.iter().filter(|wish| wish.service.spec.mode == Mode::Global) {
-        for group in unfit.get_mut(&wish.service.key).into_iter().flatten() {
-            group.reason.nodes = wish.slots.len() as u32;
+    for change in changes.iter().filter(|change| change.service.spec.mode == Mode::Global) {
+        for group in unfit.get_mut(&change.service.key).into_iter().flatten() {
+            group.reason.nodes = change.slots.len() as u32;
         }
     }
     for probe in probes {
@@ -100,12 +100,12 @@ pub fn forecast<'a>(
 
 /// Returns a replica that needs a node without keeping it: an attempt of a job, a `preDeploy` command, or any replica
 /// of a global service without an eligible node.
-fn probe(wish: &Wish<'_>, next: &Pending) -> Option<Pending> {
-    let Service { spec, rollout, .. } = wish.service;
+fn probe(change: &ChangedService<'_>, next: &Pending) -> Option<Pending> {
+    let Service { spec, rollout, .. } = change.service;
     let attempt = || Pending { needs: next.needs.max(FeatureLevel::RUNS), is_counted: false, ..next.clone() };
     match spec.mode {
         Mode::Job(_) => Some(Pending { is_counted: true, ..attempt() }),
-        Mode::Global if wish.slots.is_empty() && spec.placement.with.is_empty() => Some(next.clone()),
+        Mode::Global if change.slots.is_empty() => Some(next.clone()),
         Mode::Global | Mode::Replicated => (rollout.awaited_run == Some(AwaitedRun::Due)).then(|| Pending {
             wants: of_container(&spec.template.main),
             volumes: Vec::new(),
@@ -131,22 +131,22 @@ fn add(groups: &mut Vec<Unfit>, pending: &Pending, reason: Unplaceable) {
 
 impl<'a> Forecast<'a> {
     /// Adds the slots that need a new replica, and releases the replicas that stop without a successor.
-    fn add_needs(&mut self, wish: &Wish<'a>, next: &Pending, needs: &mut Vec<Need<'a>>) {
-        let service = wish.service;
+    fn add_needs(&mut self, change: &ChangedService<'a>, next: &Pending, needs: &mut Vec<Need<'a>>) {
+        let service = change.service;
         let is_global = service.spec.mode == Mode::Global;
         let misplaced = if is_global { Default::default() } else { misplaced(self.state, service) };
         let mut present: BTreeMap<Slot, Vec<(&Replica, NodeId)>> = BTreeMap::new();
         for (replica, node) in serving(self.state, &service.key) {
             present.entry(replica.slot).or_default().push((replica, node));
         }
-        for &(slot, target) in &wish.slots {
+        for &(slot, target) in &change.slots {
             let mut predecessors = present.remove(&slot).unwrap_or_default();
             let stays = |one: &Replica| one.revision == service.revision && !misplaced.contains(&one.id);
             if predecessors.iter().any(|(one, _)| stays(one)) {
                 predecessors.retain(|(one, _)| !stays(one));
                 predecessors.into_iter().for_each(|(one, node)| self.release(one, node));
             } else if needs.len() < self.budget {
-                let frees = match wish.order {
+                let frees = match change.order {
                     UpdateOrder::StartFirst => Vec::new(),
                     UpdateOrder::StopFirst => {
                         predecessors.iter().map(|(one, node)| (*node, self.share(one))).collect()
@@ -167,7 +167,7 @@ impl<'a> Forecast<'a> {
     fn place(&mut self, mut needs: Vec<Need<'a>>) -> Vec<Need<'a>> {
         loop {
             let count = needs.len();
-            // A further round could find nodes for them.
+            // Without the budget for another round, it is unknown whether these replicas fit, so none is reported.
             let Some(left) = self.budget.checked_sub(count) else { return Vec::new() };
             self.budget = left;
             let (vacant, occupied): (Vec<_>, Vec<_>) =

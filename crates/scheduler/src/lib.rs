@@ -43,7 +43,7 @@ use board::Board;
 pub use demand::demand;
 pub use elsewhere::{place_elsewhere, unfit};
 pub use filter::merge;
-pub use forecast::{Unfit, Wish, forecast};
+pub use forecast::{ChangedService, Unfit, forecast};
 pub use ineligible::Ineligible;
 pub use rebalance::{Move, MoveStatus, Obstacle, Volumes, rebalance};
 pub use rules::{Eligibility, Related, misplaced};

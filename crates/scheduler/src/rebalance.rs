@@ -2,7 +2,8 @@
 //!
 //! A replica moves for its service only if that lowers the number of its siblings in its domain or, with an equal
 //! number there, on its node. The most crowded node gives first, so few replicas move, and each at most once. A replica
-//! moves for the load only if its service stays as even as it is.
+//! moves for the load only if its service stays as even as it is. A replica with volumes also moves if its node
+//! violates its rules, because nothing else moves its data.
 //!
 //! The moves of one plan run at the same time. So none of them counts on resources or a domain that another one frees.
 
@@ -11,15 +12,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use model::{
-    Desired, Mode, NodeId, Replica, ReplicaId, RolloutPhase, Service, ServiceKey, Slot, TransferPurpose,
-};
+use model::{Mode, NodeId, Replica, ReplicaId, RolloutPhase, Service, ServiceKey, Slot, TransferPurpose};
 use store::{Observations, State};
 
 use crate::{
     Amount, NodeView, Pending,
     board::Board,
-    rules::serving,
+    rules::{misplaced, serving},
     score::{SpreadCounts, fullness_permille},
     views::{Inputs, Occupants},
 };
@@ -67,6 +66,8 @@ struct Mover<'a> {
     pending: Pending,
     status: MoveStatus,
     replicas: BTreeMap<NodeId, Vec<&'a Replica>>,
+    /// The replicas that violate their rules, and stay because of their volumes.
+    misplaced: BTreeSet<ReplicaId>,
 }
 
 struct Planner {
@@ -86,14 +87,21 @@ pub fn rebalance(
     let inputs = Inputs::new(state, observed, Occupants::All);
     let board = Board::new(inputs.node_views());
     let mut planner = Planner { board, freed: BTreeMap::new(), moves: Vec::new() };
+    // Earlier requests may have started moves of any service.
+    for service in state.services().filter(|one| one.spec.mode == Mode::Replicated) {
+        planner.charge_started(state, &inputs, service);
+    }
     let mut movers = Vec::new();
     for service in services.iter().filter(|one| one.spec.mode == Mode::Replicated && one.wanted() > 0) {
         let started = started_moves(state, service);
         if let Some(pending) = inputs.next_replica(service).filter(|_| started.is_empty()) {
-            let status =
-                obstacle(state, observed, service, volumes).map_or(MoveStatus::Planned, MoveStatus::Blocked);
+            let mut misplaced = misplaced(state, service);
+            misplaced.retain(|id| state.replica(*id).is_some_and(|one| !one.volumes.is_empty()));
+            let status = obstacle(state, observed, service, volumes, &misplaced)
+                .map_or(MoveStatus::Planned, MoveStatus::Blocked);
             let replicas = planner.one_per_slot(state, service);
-            movers.push(Mover { pending: Pending { volumes: Vec::new(), ..pending }, status, replicas });
+            let pending = Pending { volumes: Vec::new(), ..pending };
+            movers.push(Mover { pending, status, replicas, misplaced });
         }
         planner.moves.extend(started);
     }
@@ -118,7 +126,13 @@ fn started_moves(state: &State, service: &Service) -> Vec<Move> {
     serving(state, &service.key).filter_map(started).collect()
 }
 
-fn obstacle(state: &State, observed: &Observations, service: &Service, volumes: Volumes) -> Option<Obstacle> {
+fn obstacle(
+    state: &State,
+    observed: &Observations,
+    service: &Service,
+    volumes: Volumes,
+    misplaced: &BTreeSet<ReplicaId>,
+) -> Option<Obstacle> {
     let revision = state.revision(&service.key, service.revision);
     if volumes == Volumes::Stay && revision.is_some_and(|one| !one.template.volumes().is_empty()) {
         return Some(Obstacle::Volumes);
@@ -133,8 +147,10 @@ fn obstacle(state: &State, observed: &Observations, service: &Service, volumes: 
         replica.node.is_some_and(|node| observed.is_ready(node))
             && observed.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some())
     };
-    let kept =
-        state.replicas_of(&service.key).filter(|one| one.run.is_none() && one.desired != Desired::Stopped);
+    // The successor of a misplaced replica gets a node only after the move.
+    let waiting: BTreeSet<Slot> = misplaced.iter().filter_map(|id| Some(state.replica(*id)?.slot)).collect();
+    let awaits_move = |replica: &Replica| replica.node.is_none() && waiting.contains(&replica.slot);
+    let kept = state.replicas_of(&service.key).filter(|one| one.fills_slot() && !awaits_move(one));
     let slots = kept.map(|replica| serves(replica).then_some(replica.slot.get()));
     (!slots.eq((1..=service.wanted()).map(Some))).then_some(Obstacle::Unsettled)
 }
@@ -147,6 +163,18 @@ fn crowding(similar: SpreadCounts) -> Crowding {
 }
 
 impl Planner {
+    /// Accounts for the resources that the started moves of a service will take and free.
+    fn charge_started(&mut self, state: &State, inputs: &Inputs<'_>, service: &Service) {
+        for Move { slot, from, to, .. } in started_moves(state, service) {
+            let Some(next) = inputs.next_replica(service) else { return };
+            let freed = self.freed.entry(from).or_default();
+            *freed = freed.plus(next.wants);
+            if !serving(state, &service.key).any(|(replica, node)| replica.slot == slot && node == to) {
+                self.board.take(to, &Pending { slot, ..next });
+            }
+        }
+    }
+
     /// Returns the newest replica of each slot, by node. The others no longer count for the spread.
     fn one_per_slot<'a>(
         &mut self,
@@ -171,6 +199,12 @@ impl Planner {
 
     fn spread(&mut self, mover: &mut Mover<'_>) {
         let mut sources: BTreeSet<NodeId> = mover.replicas.keys().copied().collect();
+        for &from in &sources {
+            // A lower slot is misplaced only if the higher ones on its node are.
+            while mover.replicas[&from].last().is_some_and(|last| mover.misplaced.contains(&last.id))
+                && self.try_move(mover, from, |_, _, _| true)
+            {}
+        }
         loop {
             let crowded =
                 sources.iter().map(|&node| (crowding(self.board.similar(&mover.pending, node)), node));

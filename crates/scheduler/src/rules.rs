@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use model::{Desired, Name, Node, NodeId, PlacementRules, Replica, ReplicaId, Service, ServiceKey, Slot};
+use model::{Mode, Name, Node, NodeId, PlacementRules, Replica, ReplicaId, Service, ServiceKey, Slot};
 use store::State;
 
 /// The services that influence where the replicas of one service go.
@@ -18,8 +18,18 @@ pub struct Related {
     pub with: Vec<ServiceKey>,
     /// A node must have none of them, whichever of the two services has the rule. The text names that rule.
     pub apart: Vec<(ServiceKey, String)>,
+    /// Whether a global service avoids this one. It is not in `apart`, because it would exclude every node. It leaves
+    /// the nodes of this one instead.
+    pub is_avoided_by_global: bool,
     /// The services that have to be on nodes with this one.
     pub followers: Vec<ServiceKey>,
+}
+
+impl Related {
+    /// Whether another service has to know the nodes of this one in order to avoid them.
+    pub(crate) fn is_avoided(&self) -> bool {
+        !self.apart.is_empty() || self.is_avoided_by_global
+    }
 }
 
 /// Returns the relations of all services that have any.
@@ -33,7 +43,11 @@ pub(crate) fn relations(state: &State) -> BTreeMap<ServiceKey, Arc<Related>> {
         }
         for other in avoided(service) {
             let (own, reverse) = (format!("apartFrom: {}", other.name), format!("apartFrom of {}", key.name));
-            all.entry(other.clone()).or_default().apart.push((key.clone(), reverse));
+            let of_other = all.entry(other.clone()).or_default();
+            match service.spec.mode {
+                Mode::Global => of_other.is_avoided_by_global = true,
+                Mode::Replicated | Mode::Job(_) => of_other.apart.push((key.clone(), reverse)),
+            }
             all.entry(key.clone()).or_default().apart.insert(0, (other, own));
         }
     }
@@ -94,7 +108,7 @@ pub(crate) fn serving<'a>(
     state: &'a State,
     key: &'a ServiceKey,
 ) -> impl Iterator<Item = (&'a Replica, NodeId)> + 'a {
-    let kept = state.replicas_of(key).filter(|one| one.run.is_none() && one.desired != Desired::Stopped);
+    let kept = state.replicas_of(key).filter(|one| one.fills_slot());
     kept.filter_map(|replica| Some((&**replica, replica.node?)))
 }
 

@@ -104,7 +104,7 @@ impl<'a> Inputs<'a> {
     /// Whether a rule needs [`NodeView::claims`] of a service.
     fn has_claims(&self, service: &Service) -> bool {
         service.spec.placement.one_per.is_some()
-            || self.relations.get(&service.key).is_some_and(|related| !related.apart.is_empty())
+            || self.relations.get(&service.key).is_some_and(|related| related.is_avoided())
     }
 
     /// Claims the nodes that have the volumes of a slot or receive them, because the slot can run nowhere else.
@@ -194,9 +194,8 @@ impl<'a> Inputs<'a> {
 
 fn entries<'a>(state: &'a State, service: &'a Service, occupants: Occupants) -> Vec<Entry<'a>> {
     let mut known = BTreeMap::new();
-    let is_lasting = |replica: &Replica| replica.run.is_none() && replica.desired != Desired::Stopped;
     let replicas =
-        state.replicas_of(&service.key).filter(|one| occupants == Occupants::All || is_lasting(one));
+        state.replicas_of(&service.key).filter(|one| occupants == Occupants::All || one.fills_slot());
     let entry = |replica: &'a Arc<Replica>| {
         let (template, demand) = known.entry((replica.revision, replica.run)).or_insert_with(|| {
             let template = state.template_of(replica);

@@ -38,6 +38,7 @@ pub(crate) enum ReplicaEvent {
     /// The node cannot prepare the replica.
     Refused,
     Ready,
+    Unready,
     Failed,
     Completed,
     Removed,
@@ -120,12 +121,12 @@ impl Agent {
         seen.ready_since = seen.ready_since.filter(|_| event == ReplicaEvent::Ready);
         seen.phase = match event {
             ReplicaEvent::Prepared => Phase::Prepared,
-            ReplicaEvent::Ready => Phase::Running,
+            ReplicaEvent::Ready | ReplicaEvent::Unready => Phase::Running,
             ReplicaEvent::Failed | ReplicaEvent::Refused => Phase::Failed,
             ReplicaEvent::Completed => Phase::Completed,
             ReplicaEvent::Removed => Phase::Removed,
         };
-        if !matches!(event, ReplicaEvent::Ready) {
+        if !matches!(event, ReplicaEvent::Ready | ReplicaEvent::Unready) {
             main.written = None;
         }
         match event {
@@ -143,7 +144,7 @@ impl Agent {
                 main.state = ContainerState::Ended;
                 seen.message = Some(format!("cannot be prepared: no /data on n{}", self.node.0));
             }
-            ReplicaEvent::Prepared | ReplicaEvent::Removed => {}
+            ReplicaEvent::Prepared | ReplicaEvent::Unready | ReplicaEvent::Removed => {}
         }
         seen.clone()
     }

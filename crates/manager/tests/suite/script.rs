@@ -434,6 +434,7 @@ fn replica_event(word: &str) -> ReplicaEvent {
         "prepared" => ReplicaEvent::Prepared,
         "refused" => ReplicaEvent::Refused,
         "ready" => ReplicaEvent::Ready,
+        "unready" => ReplicaEvent::Unready,
         "failed" => ReplicaEvent::Failed,
         "completed" => ReplicaEvent::Completed,
         "removed" => ReplicaEvent::Removed,

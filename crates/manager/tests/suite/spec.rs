@@ -131,6 +131,7 @@ fn set_scheduling(spec: &mut ServiceSpec, name: &str, value: &str) -> Option<()>
         ("one-per", "node") => spec.placement.one_per = Some(Node::NAME_LABEL.to_owned()),
         ("one-per", _) => spec.placement.one_per = Some(value.to_owned()),
         ("spread", _) => spec.placement.spread = Some(value.to_owned()),
+        ("after", _) => spec.depends_on.extend([value.parse::<model::Name>().ok()?]),
         ("with", _) => spec.placement.with.push(value.parse().ok()?),
         ("apart", _) => spec.placement.apart_from.push(value.parse().ok()?),
         ("reserved", _) => spec.placement.reserved = Some(value.to_owned()),

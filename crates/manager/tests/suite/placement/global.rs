@@ -116,3 +116,35 @@ fn starts_after_its_pre_deploy_command() {
     test.run("n1 sees log/1.1 completed");
     assert_eq!((test.placed("log").as_str(), test.phase("log")), ("1@2:n1 2@2:n2", "completed"));
 }
+
+#[test]
+fn starts_after_the_service_that_it_depends_on() {
+    let mut test = Test::new(2);
+    test.run("apply # db needs=disk:ssd + log mode=global after=db");
+    assert_eq!((test.placed("log").as_str(), test.phase("log")), ("", "progressing"));
+    assert_contains(&test.waiting_on("log"), "db has to run first");
+    test.run("label # n1 disk=ssd");
+    assert_eq!((test.placed("log").as_str(), test.phase("log")), ("1@1:n1 2@1:n2", "completed"));
+}
+
+#[test]
+fn leaves_the_node_of_a_service_that_it_avoids() {
+    let mut test = Test::new(2);
+    test.run("apply # log mode=global apart=db; apply # db");
+    assert_eq!((test.placed("db").as_str(), test.placed("log").as_str()), ("1@1:n1", "2@1:n2"));
+}
+
+#[test]
+fn does_not_complete_a_rollout_that_can_update_no_node() {
+    for (before, memory) in
+        [("tick", "600Mi"), ("cordon # n1", "600Mi"), ("cordon # n1; cordon # n2", "10Mi")]
+    {
+        let mut test = Test::new(2);
+        test.run(&format!("apply # log mode=global memory=600Mi; {before}"));
+        test.run(&format!("apply # log mode=global memory={memory} say=2"));
+        assert_eq!(test.phase("log"), "progressing", "{before}");
+        test.run("advance 601s");
+        assert_ne!(test.phase("log"), "completed", "{before}");
+        assert_eq!(test.placed("log"), "1@1:n1 2@1:n2", "{before}");
+    }
+}

@@ -83,3 +83,26 @@ fn rebalances_by_itself_once_the_nodes_are_stable_and_then_rests() {
     );
     assert_eq!(test.script.cluster.members[&1].manager.as_ref().unwrap().next_wake(), None);
 }
+
+#[test]
+fn a_repeated_request_counts_the_moves_that_have_started() {
+    let mut test = Test::new(1);
+    test.run("apply # a replicas=4 memory=100Mi + b memory=200Mi");
+    test.join(2);
+    let moves = "a.3 from n1 to n2, a.4 from n1 to n2";
+    assert_eq!(test.ask("rebalance #"), moves);
+    assert_eq!(test.ask("rebalance #"), moves);
+}
+
+#[test]
+fn moves_volumes_whose_node_violates_the_rules() {
+    let mut test = crowded("db replicas=3 volume=data");
+    test.run("apply # db replicas=3 volume=data one-per=node; rebalance # volumes");
+    assert_eq!(test.placed("db"), "1@1:n1 2@1:n3 3@1:n2");
+
+    let mut test = crowded("db volume=data");
+    test.run("label # n1 wharf/reserved=other");
+    assert_contains(&test.ask("rebalance #"), "db.1 from n1 to n2 (it has volumes");
+    test.run("rebalance # volumes");
+    assert_eq!(test.placed("db"), "1@1:n2");
+}

@@ -89,3 +89,30 @@ fn an_attempt_needs_an_agent_that_knows_runs() {
     test.run("hello n1 level=16; apply # backup job=change");
     assert_contains(&test.waiting_on("backup"), "has an agent older than");
 }
+
+#[test]
+fn a_misplaced_replica_with_volumes_stays_while_it_is_not_ready() {
+    let mut test = Test::new(1);
+    test.run("apply # db volume=data; label # n1 wharf/reserved=other");
+    test.send("n1 sees db.1@1 unready; tick");
+    assert_eq!(test.placed("db"), "1@1:n1");
+    assert_contains(&test.waiting_on("db"), "a reservation for other");
+}
+
+#[test]
+fn a_misplaced_replica_with_volumes_does_not_block_other_slots() {
+    let mut test = Test::new(2);
+    test.run("apply # db replicas=2 volume=data drain=move; label # n1 wharf/reserved=other");
+    test.join(3);
+    test.run("drain # n2");
+    assert_eq!(test.placed("db"), "1@1:n1 2@1:n3");
+}
+
+#[test]
+fn a_replica_is_placed_once_another_service_stops_avoiding_it() {
+    let mut test = Test::new(1);
+    test.run("apply # app apart=db; apply # db");
+    assert_eq!(test.placed("db"), "");
+    test.run("apply # app");
+    assert_eq!(test.placed("db"), "1@1:n1");
+}
