@@ -32,6 +32,9 @@ pub fn read(global: &Global, paths: &[PathBuf], variables: &Variables) -> Result
 
 /// Like [`read`], with the subfolders and the new images that the command line names.
 pub fn read_named(global: &Global, args: ManifestFiles) -> Result<Manifests, Failure> {
+    if args.prune && !args.subfolders.recursive {
+        subfolders::refuse_unread(&args.files)?;
+    }
     let mut manifests = read(global, &subfolders::expand(args.files, args.subfolders)?, &args.variables)?;
     replace_images(global, &mut manifests, args.images)?;
     Ok(manifests)

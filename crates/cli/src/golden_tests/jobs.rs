@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     output::{describe, runs, tables, tables::Width},
-    wait::{WaitTarget, evaluate},
+    wait::{Verdict, WaitTarget, evaluate},
 };
 
 /// A run of revision 2. Its attempts start one second after each other, and `None` is an active one.
@@ -156,4 +156,14 @@ fn results_of_waiting_for_jobs_migrations_and_global_services() {
         format!("{what}\n  {}\n", told(&evaluate(&target, Some(&found), &[fixtures::node()])))
     };
     check("verdicts-jobs", &cases.map(tell).concat());
+}
+
+#[test]
+fn a_global_service_without_an_eligible_node_is_unplaceable() {
+    let mut found = ServiceView { wanted: 0, ..workload("agent", Mode::Global, completed(), Vec::new()) };
+    found.service.spec.placement.nodes.insert("dsik".to_owned(), "ssd".to_owned());
+    let target = WaitTarget::runs(found.service.key.clone(), 2, 2);
+    let verdict = evaluate(&target, Some(&found), &[fixtures::node()]);
+    let Verdict::Open { unplaceable: Some(reason), .. } = verdict else { panic!("{verdict:?}") };
+    assert!(reason.to_string().contains("label dsik=ssd"), "{reason}");
 }

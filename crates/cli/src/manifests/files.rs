@@ -70,6 +70,12 @@ pub fn has_manifests(folder: &Path) -> bool {
     files_of(folder).is_ok_and(|files| files.iter().any(is_manifest))
 }
 
+/// Whether a file of a folder names the API version of manifests. Other YAML files may contain the values of configs.
+pub(super) fn names_api_version(folder: &Path) -> bool {
+    let names_it = |file: &PathBuf| std::fs::read_to_string(file).is_ok_and(|text| text.contains("wharf/v1"));
+    files_of(folder).is_ok_and(|files| files.iter().any(names_it))
+}
+
 /// Whether a file of a folder is a manifest. Folders can also contain JSON files of other tools, and YAML files in which
 /// everything is commented out.
 fn is_manifest(path: &Path, text: &str) -> bool {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::{
     args::Subfolders,
     exit::{Failure, OrFail as _},
-    manifests::has_manifests,
+    manifests::{files::names_api_version, has_manifests},
 };
 
 /// Returns the paths, each folder followed by its subfolders in the order of their names. Folders without manifests and
@@ -29,6 +29,27 @@ pub fn expand(paths: Vec<PathBuf>, subfolders: Subfolders) -> Result<Vec<PathBuf
     Ok(all)
 }
 
+/// Returns an error if a subfolder has manifests and is not among the paths, because `--prune` would delete their
+/// objects.
+pub(super) fn refuse_unread(paths: &[PathBuf]) -> Result<(), Failure> {
+    let named: Vec<PathBuf> = paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
+    let is_named = |folder: &Path| folder.canonicalize().is_ok_and(|folder| named.contains(&folder));
+    for path in paths.iter().filter(|path| path.is_dir()) {
+        let mut folders = Vec::new();
+        add_folder(path, &mut folders).or_cannot("read", path)?;
+        if let Some(unread) = folders.iter().find(|folder| !is_named(folder) && names_api_version(folder)) {
+            let message = format!(
+                "the manifests in {} are not read, so --prune could delete their objects; nothing was changed",
+                unread.display()
+            );
+            return Err(Failure::new(message).help(
+                "add --recursive; if they are another application, name the files instead of the folder",
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn add_folder(folder: &Path, all: &mut Vec<PathBuf>) -> std::io::Result<()> {
     let entries = std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
     let mut entries = entries.collect::<std::io::Result<Vec<PathBuf>>>()?;
@@ -45,6 +66,19 @@ fn add_folder(folder: &Path, all: &mut Vec<PathBuf>) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refuses_to_prune_while_a_subfolder_with_manifests_is_not_read() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let at = |name: &str| folder.path().join(name);
+        for (inner, text) in [("db", "apiVersion: wharf/v1"), ("values", "scrape_interval: 5s")] {
+            std::fs::create_dir(at(inner)).expect("a folder");
+            std::fs::write(at(inner).join("a.yaml"), text).expect("a file");
+        }
+        let refused = refuse_unread(&[at("")]).expect_err("db is not read").render();
+        assert!(refused.contains("--recursive"), "{refused}");
+        assert!(refuse_unread(&[at(""), at("db")]).is_ok());
+    }
 
     #[test]
     fn adds_subfolders_that_contain_manifests() {

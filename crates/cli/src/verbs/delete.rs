@@ -13,6 +13,7 @@ use manifest::Manifests;
 use model::{Declaration, Kind, ObjectKey, ServiceKey};
 use proto::v1;
 
+pub(super) use self::only_copies::has_volumes;
 use crate::{
     args::{
         self, Global, leading_kind,

@@ -156,11 +156,13 @@ fn replicas_left(answer: &ClusterStatus, node: &NodeView) -> Step {
 fn without_a_node(found: &ServiceView) -> Option<String> {
     let key = &found.service.key;
     found.waiting_on.iter().find_map(|Waiting { on, text }| {
-        // If the volumes of the replica cannot move, the server sends the reason only as text.
-        if text.contains("excluded by onePer") {
-            let advice = "it stays until you add a node; `wharf node drain --deadline` stops it instead";
-            return Some(format!("{key}: {text}; {advice}"));
+        // If the volumes of the replica cannot move, the server sends the reason as the text of a decision.
+        if matches!(on, WaitingOn::Decision { .. }) && found.service.spec.placement.one_per.is_some() {
+            return Some(format!("{key}: {text}"));
         }
-        matches!(on, WaitingOn::Placement { .. }).then(|| format!("{key}: {text}"))
+        let WaitingOn::Placement { reason, .. } = on else { return None };
+        let advice = "; it stays until you add a node; `wharf node drain --deadline` stops it without a replacement, \
+                      which can cost a quorum";
+        Some(format!("{key}: {text}{}", if reason.excluded.is_empty() { "" } else { advice }))
     })
 }

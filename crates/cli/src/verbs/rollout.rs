@@ -37,7 +37,8 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             let service = lookup::key(client, global, &service.target()?).await;
             let request = v1::UndoRequest { service: Some(v1::ServiceKey::from(&service)), to_revision: to };
             let answer = query::answer_for(client.undo(request).await, client, &service).await?;
-            say(format_args!("rolling back service {service} to revision {}", answer.revision));
+            let noun = noun(client, &service).await;
+            say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
             let target = WaitTarget::runs(service, answer.generation, answer.revision);
             wait::if_requested(client, vec![target], &waiting).await
         }
@@ -56,6 +57,12 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             modify::resume(client, global, service.target()?, &waiting).await
         }
     }
+}
+
+/// Returns "job" or "service". The change has been made, so a failed query is no error.
+async fn noun(client: &mut Client, key: &ServiceKey) -> &'static str {
+    let is_job = query::service(client, key).await.is_ok_and(|found| found.service.spec.is_job());
+    if is_job { "job" } else { "service" }
 }
 
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {

@@ -6,7 +6,7 @@ use client::{
     status::{NodeView, ServiceView, Waiting},
     text::count,
 };
-use model::{Mode, RevisionNumber, RolloutPhase, RunResult, Unplaceable, WaitingOn};
+use model::{Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Unplaceable, WaitingOn};
 
 use super::{WaitTarget, leftovers, runs};
 use crate::{exit::Code, output::progress::Step};
@@ -59,6 +59,9 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
 
 /// After a completed rollout, the wait continues until all replicas are available and the outdated ones have stopped.
 fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> Verdict {
+    if found.service.spec.mode == Mode::Global && found.wanted == 0 {
+        return Verdict::Open { step: current_step(found), unplaceable: Some(without_nodes(found, nodes)) };
+    }
     // Replicas may be restarting, for example after a reboot of their host.
     let left_out = found.waiting_on.iter().filter(|waiting| waiting.is_skipped_node()).count() as u32;
     if found.available + left_out < found.wanted {
@@ -72,6 +75,21 @@ fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> 
         _ if found.service.spec.mode == Mode::Global => open(found),
         left => Verdict::Open { step: stopping(found, left), unplaceable: None },
     }
+}
+
+/// Explains why a global service wants no replica. Its rollout completes at once then, although nothing runs.
+fn without_nodes(found: &ServiceView, nodes: &[NodeView]) -> Unplaceable {
+    let mut reason = Unplaceable { nodes: nodes.len() as u32, ..Unplaceable::default() };
+    for node in nodes {
+        let counter = match found.service.spec.placement.lacking(&node.labels) {
+            Some((key, value)) => reason.lacking.entry(format!("{key}={value}")).or_default(),
+            None if !node.node.scheduling.is_open() => &mut reason.cordoned,
+            None if node.readiness != NodeReadiness::Ready => &mut reason.not_ready,
+            None => reason.excluded.entry("`reserved`, `with` or `apartFrom`".to_owned()).or_default(),
+        };
+        *counter += 1;
+    }
+    reason
 }
 
 /// A service that exists and is not being deleted was applied again.

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - Without options, an apply records an owner only for objects that it creates. So it never joins two applications,
-//!   and never writes an object that is otherwise unchanged.
+//!   and writes an object that is otherwise unchanged only to remove its owner.
+//! - A config or secret that is declared without values has no owner, because the cluster has the only copy of them.
 //! - The annotation in a manifest is never stored. Such a manifest is an export, which can contain several applications
 //!   or be the template of another one.
 
@@ -48,6 +49,8 @@ pub(super) struct Application {
     pub former: BTreeSet<String>,
     /// The declared objects that get this owner.
     joining: BTreeSet<ObjectKey>,
+    /// The declared objects that lose their owner.
+    leaving: BTreeSet<ObjectKey>,
 }
 
 impl Application {
@@ -81,11 +84,14 @@ impl Application {
         let taken = deciding.into_keys().filter(|owner| options.application.is_some() && *owner != name);
         let former: BTreeSet<String> = taken.map(str::to_owned).collect();
         let joins = |declaration: &&Declaration| match known.owner(&declaration.key()) {
+            _ if lacks_values(declaration) => false,
             Some(owner) => former.contains(owner),
             None => may_adopt(declaration, known, options),
         };
         let joining = declared.iter().filter(joins).map(Declaration::key).collect();
-        Ok(Application { name, is_new, former, joining })
+        let without_values = declared.iter().filter(|one| lacks_values(one)).map(Declaration::key);
+        let leaving = without_values.filter(|key| known.owner(key).is_some()).collect();
+        Ok(Application { name, is_new, former, joining, leaving })
     }
 
     /// Whether no other application can have this name, in any namespace.
@@ -93,14 +99,15 @@ impl Application {
         self.name.starts_with(GENERATED)
     }
 
-    pub fn adopts(&self, key: &ObjectKey) -> bool {
-        self.joining.contains(key)
+    pub fn changes_owner(&self, key: &ObjectKey) -> bool {
+        self.joining.contains(key) || self.leaving.contains(key)
     }
 
-    /// Sets the owner of the objects that join the application.
+    /// Sets the owner of the objects that join the application, and removes that of those that leave theirs.
     pub fn record(&self, declared: &mut [Declaration]) {
-        for declaration in declared.iter_mut().filter(|declaration| self.adopts(&declaration.key())) {
-            set_owner(declaration, Some(&self.name));
+        for declaration in declared.iter_mut().filter(|declaration| self.changes_owner(&declaration.key())) {
+            let joins = self.joining.contains(&declaration.key());
+            set_owner(declaration, joins.then_some(self.name.as_str()));
             // An object at the limit of its annotations remains valid, and is never pruned.
             if manifest::check_declaration(declaration).is_err() {
                 set_owner(declaration, None);
@@ -117,7 +124,11 @@ impl Application {
             let from = known.owner(key).map(|owner| format!(" instead of {owner}")).unwrap_or_default();
             format!("{} will belong to {to}{from}", known.name(key))
         };
-        lines(self.joining.iter().filter(|key| known.contains(key)).map(line))
+        let left = |key| {
+            format!("{} will belong to no application, because its manifest has no values", known.name(key))
+        };
+        let joining = self.joining.iter().filter(|key| known.contains(key)).map(line);
+        lines(joining.chain(self.leaving.iter().map(left)))
     }
 }
 
@@ -140,6 +151,10 @@ fn set_owner(declaration: &mut Declaration, owner: Option<&str>) {
     };
 }
 
+fn lacks_values(declaration: &Declaration) -> bool {
+    matches!(declaration, Declaration::ValueSet(set) if set.values.is_none())
+}
+
 /// Whether a declared object without an owner gets one.
 fn may_adopt(declaration: &Declaration, known: &Inventory, options: &Ownership) -> bool {
     let (exists, is_named) = (known.contains(&declaration.key()), options.application.is_some());
@@ -150,8 +165,6 @@ fn may_adopt(declaration: &Declaration, known: &Inventory, options: &Ownership) 
             }
             &service.annotations
         }
-        // The cluster has the only copy of the values.
-        Declaration::ValueSet(set) if set.values.is_none() => return false,
         // It may have been created with `wharf secret set`.
         Declaration::ValueSet(set) if set.key.kind == ValueSetKind::Secret && exists => return is_named,
         Declaration::ValueSet(set) => &set.annotations,

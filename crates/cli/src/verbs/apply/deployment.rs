@@ -105,7 +105,7 @@ impl Deployment {
         self.print_warnings()?;
         let mut declared = self.plan.declarations();
         self.application.record(&mut declared);
-        let adopted = |key: &_| self.application.adopts(key);
+        let adopted = |key: &_| self.application.changes_owner(key);
         declare(client, declared, Mode::Apply, &mut self.expected).await?.report_done(&self.plan, adopted)
     }
 

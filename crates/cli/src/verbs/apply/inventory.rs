@@ -12,13 +12,15 @@ use model::{Declaration, Name, ObjectKey, Service, ServiceKey, ValueSetKey, Valu
 use proto::v1;
 
 use super::application::ANNOTATION;
-use crate::exit::Failure;
+use crate::{exit::Failure, verbs::delete::has_volumes};
 
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     /// Without those that are being deleted.
     pub services: BTreeMap<ServiceKey, Service>,
     pub sets: BTreeMap<ValueSetKey, KnownSet>,
+    /// The namespaces that have both secrets and volumes. Only [`Inventory::all`] reads them.
+    pub with_volumes: BTreeSet<Name>,
 }
 
 #[derive(Debug)]
@@ -34,6 +36,12 @@ impl Inventory {
         inventory.add_services(client, StatusQuery::all()).await?;
         for kind in [ValueSetKind::Config, ValueSetKind::Secret] {
             inventory.add_sets(client, kind, None).await?;
+        }
+        let secrets = inventory.sets.keys().filter(|key| key.kind == ValueSetKind::Secret);
+        for namespace in secrets.map(|key| &key.namespace).collect::<BTreeSet<_>>() {
+            if has_volumes(client, namespace).await? {
+                inventory.with_volumes.insert(namespace.clone());
+            }
         }
         Ok(inventory)
     }

@@ -11,7 +11,7 @@ use client::{
     text::{lines, one_line},
     volumes::{self, VolumeView},
 };
-use model::{Declaration, Name, ObjectKey, ServiceKey, ServiceSpec};
+use model::{Declaration, Name, ObjectKey, ServiceKey, ServiceSpec, ValueSetKind};
 use owo_colors::OwoColorize;
 use proto::v1;
 use serde_json::{Value as Json, json};
@@ -31,16 +31,20 @@ pub(super) struct Pruning {
 impl Pruning {
     pub fn of(application: &Application, declared: &[Declaration], known: &Inventory) -> Pruning {
         let keys: BTreeSet<ObjectKey> = declared.iter().map(Declaration::key).collect();
-        let namespaces: BTreeSet<&Name> = keys.iter().map(namespace).collect();
+        let namespaces = namespaces_in_scope(&keys);
         let mut pruning = Pruning::default();
         for key in known.keys().filter(|key| !keys.contains(key)) {
             let Some(owner) = known.owner(&key) else { continue };
             // The same manifests can be applied to several namespaces, such as staging and production.
             let is_in_scope = namespaces.contains(namespace(&key));
             if owner == application.name && is_in_scope {
-                pruning.deleted.insert(key);
+                if let Some(why) = why_secret_stays(&key, known) {
+                    pruning.kept.insert(key, why);
+                } else {
+                    pruning.deleted.insert(key);
+                }
             } else if owner == application.name && application.is_unique() {
-                pruning.kept.insert(key, "the manifests contain nothing of its namespace".to_owned());
+                pruning.kept.insert(key, "the manifests have no service or job in its namespace".to_owned());
             } else if application.former.contains(owner) && is_in_scope {
                 pruning.kept.insert(key, format!("it belongs to application {owner}"));
             }
@@ -147,6 +151,27 @@ impl Pruning {
         }
         Ok(targets)
     }
+}
+
+/// Returns the namespaces of the declared services and jobs or, if there are none, of the configs and secrets. Other
+/// objects can be declared for all environments, while the services go to only one.
+fn namespaces_in_scope(declared: &BTreeSet<ObjectKey>) -> BTreeSet<&Name> {
+    let has_services = declared.iter().any(|key| key.as_service().is_some());
+    let counts = |key: &&ObjectKey| match key {
+        ObjectKey::Service(_) => true,
+        ObjectKey::ValueSet(_) => !has_services,
+        ObjectKey::Namespace(_) => false,
+    };
+    declared.iter().filter(counts).map(namespace).collect()
+}
+
+/// Returns the reason to keep a secret. The cluster may have its only copy, and volumes outlive their services.
+fn why_secret_stays(key: &ObjectKey, known: &Inventory) -> Option<String> {
+    let ObjectKey::ValueSet(set) = key else { return None };
+    (set.kind == ValueSetKind::Secret && known.with_volumes.contains(&set.namespace)).then(|| {
+        let name = set.qualified_name();
+        format!("the data in volumes of its namespace may need it; delete it with `wharf secret rm {name}`")
+    })
 }
 
 fn namespace(key: &ObjectKey) -> &Name {

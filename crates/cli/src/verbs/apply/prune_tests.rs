@@ -9,10 +9,13 @@ use super::{
 };
 
 /// Reads words such as `web`, `web>db` (dependsOn), `web+c` (uses a config), `prod/web`, `config:c` and `secret:s`.
-/// `exported:web` has the annotation, and `empty:s` is a secret without values.
+/// `exported:web` has the annotation, and `empty:s` is a secret without values. `namespace:n` declares a namespace.
 fn manifests(words: &str) -> Vec<Declaration> {
     let document = |word: &str| {
         let (kind, word) = word.split_once(':').unwrap_or(("", word));
+        if kind == "namespace" {
+            return format!("{{apiVersion: wharf/v1, kind: Namespace, metadata: {{name: {word}}}}}\n");
+        }
         let (namespace, word) = word.split_once('/').unwrap_or(("default", word));
         let (name, field) = match (word.split_once('>'), word.split_once('+')) {
             (Some((name, other)), _) => (name, format!(", dependsOn: [{other}]")),
@@ -76,7 +79,7 @@ fn store(known: &mut Inventory, declaration: Declaration) {
 }
 
 /// Runs commands such as `--prune @name web db`, and compares the names that the last one deletes. `--old` creates
-/// objects without an owner.
+/// objects without an owner, and `--volume` a volume in the namespace `default`.
 #[track_caller]
 fn check(commands: &[&str], expected: &str) {
     let (mut known, mut result) = (Inventory::default(), String::new());
@@ -85,6 +88,9 @@ fn check(commands: &[&str], expected: &str) {
             command.split(' ').partition(|word| word.starts_with(['-', '@']));
         let named = flags.iter().find_map(|flag| Name::new(flag.strip_prefix('@')?).ok());
         let options = Ownership { prune: flags.contains(&"--prune"), application: named };
+        if flags.contains(&"--volume") {
+            known.with_volumes.insert(Name::new("default").expect("a name"));
+        }
         let mut declared = manifests(&words.join(" "));
         let Ok(application) = Application::of(&declared, &known, &options) else {
             result = "refused".to_owned();
@@ -147,4 +153,19 @@ fn keeps_objects_that_remaining_services_need() {
     check(&["web>db db+c config:c config:d", "--prune web>db"], "d");
     check(&["web>db db+c config:c", "--prune web"], "db c");
     check(&["web db config:c", "other+c", "--prune web"], "db");
+}
+
+#[test]
+fn prunes_only_in_the_namespaces_of_the_declared_services() {
+    check(&["@shop prod/web db", "--prune @shop web namespace:prod"], "db");
+    check(&["@shop prod/web db", "--prune @shop web config:prod/c"], "db");
+    check(&["@shop prod/web config:d", "--prune @shop config:c namespace:prod"], "d");
+}
+
+#[test]
+fn keeps_secrets_of_which_the_cluster_may_have_the_only_copy() {
+    check(&["--volume web db secret:s config:c", "--prune web"], "db c");
+    check(&["--volume prod/web secret:prod/s", "--prune prod/web"], "prod/s");
+    check(&["web secret:s", "web empty:s", "--prune web"], "");
+    check(&["@a web secret:s", "@b web empty:s", "--prune web"], "");
 }

@@ -43,7 +43,7 @@ pub(super) async fn kept(
     Ok(is_kept.then_some(Kept { key, why }))
 }
 
-async fn has_volumes(client: &mut Client, namespace: &Name) -> Result<bool, Failure> {
+pub async fn has_volumes(client: &mut Client, namespace: &Name) -> Result<bool, Failure> {
     let request = v1::ListVolumesRequest { namespace: Some(namespace.to_string()) };
     match client.list_volumes(request).await {
         Ok(answer) => Ok(!answer.into_inner().volumes.is_empty()),

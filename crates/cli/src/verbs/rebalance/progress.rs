@@ -26,8 +26,8 @@ use crate::{
     signals::Signals,
 };
 
-/// How long a move may show no sign of life. Replicas and volumes are read at different times, so a move can seem to have
-/// ended between two of its steps.
+/// How long a move may be missing from the status. Replicas and volumes are read at different times, so a move can seem
+/// to have ended between two of its steps.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 
 enum State {
