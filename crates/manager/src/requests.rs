@@ -229,7 +229,8 @@ impl<C: Codec> Manager<C> {
             }
             let hash = self.hash(&spec.template);
             let key = service.clone();
-            let apply = Apply { service, labels, annotations, spec, hash, expects, at: now };
+            let schedule_from = spec.schedule().map(|_| self.clock.wall());
+            let apply = Apply { service, labels, annotations, spec, hash, expects, schedule_from, at: now };
             commands.push((key, Command::Apply(apply)));
         }
         match (unresolved.is_empty(), invalid_uses.is_empty()) {
@@ -244,6 +245,9 @@ impl<C: Codec> Manager<C> {
         let service = state.service(&key).ok_or_else(|| no_service(&key))?;
         if service.spec.is_job() {
             return Err(RunError::NoRollouts(key).into());
+        }
+        if service.rollout.awaited_run.is_some() && service.rollout.phase.is_over() {
+            return Err(RunError::NotMigrated(key).into());
         }
         let running = state.revision(&key, service.revision).map(|revision| &*revision.template);
         // Larger than the nonce of any kept revision, so that the restart is always a new revision.
@@ -281,6 +285,7 @@ impl<C: Codec> Manager<C> {
             spec: service.spec.with_template(template),
             hash,
             expects: None,
+            schedule_from: None,
             at: now,
         })
     }

@@ -29,6 +29,11 @@ pub enum RunError {
     #[error("{0} is a job, which has no replicas to replace; `wharf job run {0}` starts a run")]
     NoRollouts(ServiceKey),
     #[error(
+        "preDeploy of service {0} has not succeeded, and a restart does not run it: apply the manifest again, or go \
+         back with `wharf rollout undo {0}`"
+    )]
+    NotMigrated(ServiceKey),
+    #[error(
         "run {run} of job {job} is still active, and runs must not overlap: wait for it, end it with `wharf job cancel \
          {job}`, or set `overlap: allow`"
     )]
@@ -101,7 +106,10 @@ fn start(service: &Service, cause: RunCause) -> Result<Vec<RunStep>, RunError> {
             return Err(RunError::Active { job: key(), run: active.number });
         }
     }
-    Ok(vec![RunStep::Create { cause, revision: service.revision }])
+    // Until the migration has succeeded, the new code may not work with the data.
+    let is_migrating = service.rollout.awaited_run.is_some() && !service.spec.is_job();
+    let revision = service.rollout.from.filter(|_| is_migrating).unwrap_or(service.revision);
+    Ok(vec![RunStep::Create { cause, revision }])
 }
 
 fn cancel(service: &Service, number: Option<RunNumber>) -> Result<Vec<RunStep>, RunError> {

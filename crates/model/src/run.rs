@@ -28,10 +28,9 @@ pub struct Runs {
     pub kept: Vec<Arc<Run>>,
     /// The number of own runs that failed or ended with an unknown result, including those that are not kept.
     pub failures: u64,
-    /// Each scheduled time up to this time of day has started a run or was skipped.
+    /// Each scheduled time up to this time of day has started a run, was skipped, or is from before the schedule was
+    /// applied or resumed.
     pub scheduled_until: Timestamp,
-    /// Whether the schedule has changed or was resumed since `scheduled_until`, so that no time has been missed.
-    pub is_schedule_new: bool,
 }
 
 impl Runs {

@@ -62,8 +62,12 @@ impl Schedule {
         }
         // As in Vixie cron: a fixed time that summer time repeats runs once, and one that it skips runs after the gap.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard);
-        let parser = parser.seconds(Seconds::Optional).year(Year::Disallowed).sloppy_ranges(true).build();
-        let cron = parser.parse(&self.cron).map_err(|error| ScheduleError::Syntax(error.to_string()))?;
+        let parser = parser.seconds(Seconds::Optional).year(Year::Disallowed).sloppy_ranges(true);
+        // A date must match one of the two fields for days, or both if one starts with `*`. Source: crontab(5).
+        let mut days = self.cron.split_whitespace().rev().step_by(2).take(2);
+        let parser = parser.dom_and_dow(days.any(|field| field.starts_with('*'))).build();
+        let text = if self.cron == "@midnight" { "@daily" } else { &self.cron };
+        let cron = parser.parse(text).map_err(|error| ScheduleError::Syntax(error.to_string()))?;
         Ok(Timetable { cron, zone: time_zone(&self.time_zone)? })
     }
 
@@ -157,6 +161,8 @@ mod tests {
         check("5/20 * * * *", "UTC", start, &["2026-01-01T00:05:00+00:00", "2026-01-01T00:25:00+00:00"]);
         check("0 4 * * sun", "UTC", start, &["2026-01-04T04:00:00+00:00"]);
         check("0 4 3 * 7", "UTC", start, &["2026-01-03T04:00:00+00:00", "2026-01-04T04:00:00+00:00"]);
+        check("0 0 */2 * 1", "UTC", start, &["2026-01-05T00:00:00+00:00", "2026-01-19T00:00:00+00:00"]);
+        check("@midnight", "UTC", start, &["2026-01-02T00:00:00+00:00"]);
         check("*/2 * * * * *", "UTC", start, &["2026-01-01T00:00:02+00:00"]);
     }
 

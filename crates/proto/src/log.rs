@@ -195,6 +195,7 @@ table::conversions! {
         spec: required,
         hash: with(|hash| hash.0.to_vec().into(), |wire| field::hash(&wire)?),
         expects: optional_newtype(Version),
+        schedule_from as schedule_from_unix_ms: optional_newtype(Timestamp),
         at as at_unix_ms: newtype(Timestamp),
     }
 

@@ -72,7 +72,6 @@ table::conversions! {
         ),
         failures: same,
         scheduled_until as scheduled_until_unix_ms: newtype(Timestamp),
-        is_schedule_new as schedule_is_new: same,
     }
 
     Run as v1::Run {

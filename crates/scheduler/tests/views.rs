@@ -58,6 +58,7 @@ impl Cluster {
                 spec,
                 hash: RevisionHash([hash; 32]),
                 expects: None,
+                schedule_from: None,
                 at: NOW,
             }));
         }

@@ -58,7 +58,10 @@ pub(crate) fn request_error(error: RequestError) -> Status {
 
 fn run_error(error: &RunError) -> Reason {
     match error {
-        RunError::NotAJob(_) | RunError::NoRollouts(_) | RunError::NotActive(_) => Reason::Conflict,
+        RunError::NotAJob(_)
+        | RunError::NoRollouts(_)
+        | RunError::NotMigrated(_)
+        | RunError::NotActive(_) => Reason::Conflict,
         RunError::Active { .. } | RunError::TooMany(_) => Reason::RunActive,
         RunError::NoRun { .. } => Reason::NotFound,
     }

@@ -38,8 +38,10 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
         // The seeds whose workloads suit the bug are first, which saves time.
         let mut seeds: Vec<u64> = (0..SEEDS).collect();
         seeds.sort_by_key(|seed| has_further_workloads(*seed) != intended_rule(bug).is_some());
-        let mut found = seeds.into_iter().filter_map(|seed| Some((seed, run(seed, Some(bug), Detail::Hash).violation?)));
-        let caught = found.find(|(_, violation)| intended_rule(bug).is_none_or(|rule| rule == violation.rule));
+        let mut found =
+            seeds.into_iter().filter_map(|seed| Some((seed, run(seed, Some(bug), Detail::Hash).violation?)));
+        let caught =
+            found.find(|(_, violation)| intended_rule(bug).is_none_or(|rule| rule == violation.rule));
         match caught {
             Some((seed, violation)) => writeln!(told, "{bug:?}: seed {seed}, {violation}").unwrap(),
             None => missed.push(bug),

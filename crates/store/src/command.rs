@@ -268,6 +268,8 @@ pub struct Apply {
     pub hash: RevisionHash,
     /// Rejects the command if the service has another version. `Version(0)` means that it must not exist.
     pub expects: Option<Version>,
+    /// The time of day at which a new, changed or resumed schedule begins. `None` without a schedule.
+    pub schedule_from: Option<Timestamp>,
     pub at: Timestamp,
 }
 

@@ -172,10 +172,14 @@ impl State {
     }
 
     /// Returns the service whose replicas use this volume, or will use it. The volume of a slot beyond the number of
-    /// replicas has no user.
+    /// replicas, or of the completions of a job, has no user.
     pub fn slot_user(&self, key: &VolumeKey) -> Option<&ServiceKey> {
         let user = self.volume_user(&key.namespace, &key.name)?;
-        let is_wanted = self.service(user).is_some_and(|service| key.slot.get() <= service.wanted());
+        let slots =
+            |service: &Service| service.spec.mode.as_job().map_or(service.wanted(), |job| job.completions);
+        let is_wanted = self
+            .service(user)
+            .is_some_and(|service| service.deleting_since.is_none() && key.slot.get() <= slots(service));
         let is_there = is_wanted || self.replicas_of(user).any(|replica| replica.slot == key.slot);
         is_there.then_some(user)
     }

@@ -72,8 +72,6 @@ fn only_the_last_time_of_an_outage_runs(cluster: &mut ProcessCluster, jobs: &Job
     let strict = format!("  schedule: '{} * * * * *'\n  startDeadline: 10s\n", first % 60);
     let manifests = [jobs.manifest("late", SCRIPT, &schedule), jobs.manifest("punctual", SCRIPT, &strict)];
     expect(&jobs.apply(&manifests.join("---\n")), 0, &[]);
-    // A schedule begins with a write of the leader after the apply. This write follows it in the log.
-    cluster.ok(&["node", "label", "agent1", "outage=planned"]);
     cluster.kill("server1");
     assert!(now() < first, "the machine is too slow: the outage began after the first scheduled time");
     wait_until_after(first + 10);

@@ -44,15 +44,12 @@ pub fn plan_schedule(
             format!("the clock was set back from {} to {}; the schedule follows it", utc(handled), utc(wall));
         return steps(vec![RunStep::Schedule { until: wall, skipped: Some(event) }]);
     }
-    if job.runs.is_schedule_new {
-        return steps(vec![RunStep::Schedule { until: wall.max(handled), skipped: None }]);
-    }
     let next = timetable.after(handled).next();
     if next.is_none_or(|next| next > wall) {
         return SchedulePlan { steps: Vec::new(), next };
     }
     let oldest_in_time = Timestamp(wall.0.saturating_sub(schedule.deadline.0)).max(handled);
-    let Some(due) = timetable.after(oldest_in_time).take_while(|at| *at <= wall).last() else {
+    let Some(due) = last_time(&timetable, oldest_in_time, wall) else {
         let reason = format!("the deadline of {} has passed", schedule.deadline);
         return steps(vec![RunStep::Schedule {
             until: wall,
@@ -71,6 +68,13 @@ pub fn plan_schedule(
             steps(vec![RunStep::Schedule { until: due, skipped }, create])
         }
     }
+}
+
+/// Returns the last scheduled time after `start` and up to `end`. The search widens from the end, because a frequent
+/// schedule has many times in a long outage.
+fn last_time(timetable: &Timetable, start: Timestamp, end: Timestamp) -> Option<Timestamp> {
+    let starts = [60_000, 3_600_000, u64::MAX].map(|ms| Timestamp(end.0.saturating_sub(ms)).max(start));
+    starts.into_iter().find_map(|start| timetable.after(start).take_while(|at| *at <= end).last())
 }
 
 /// The reason not to start a run now.

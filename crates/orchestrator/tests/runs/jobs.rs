@@ -262,3 +262,33 @@ fn a_restored_state_creates_no_run_for_a_waiting_change() {
     work.exit(first, 0);
     assert_eq!((work.results(), work.phase().as_str()), (vec!["succeeded"], "paused"));
 }
+
+#[test]
+fn the_volume_of_a_job_is_in_use_between_its_runs() {
+    let mut spec = job(1, JobSpec::default());
+    let (name, target) = ("dumps".parse::<model::Name>().unwrap(), "/dumps".to_owned());
+    let volume = model::VolumeKey::of_slot(&support::key("work"), model::Slot::new(1).unwrap(), &name);
+    spec.template.main.mounts.push(model::Mount::Volume {
+        name,
+        target,
+        read_only: false,
+        size: None,
+        owner: None,
+    });
+    let mut work = Workload::new(spec);
+    work.finish(0);
+    let removal = Command::Volumes { change: store::VolumeChange::Remove { volume }, at: work.cluster.now };
+    assert!(matches!(work.cluster.commit(removal), Err(store::Rejected::VolumeInUse { .. })));
+}
+
+#[test]
+fn an_undo_runs_the_earlier_template_again() {
+    let mut work = Workload::new(job(1, JobSpec::default()));
+    work.finish(0);
+    work.apply(job(2, JobSpec::default()));
+    work.finish(0);
+    let (service, at) = (work.key.clone(), work.cluster.now);
+    work.cluster.commit(Command::Undo { service, to: model::RevisionNumber(1), at }).unwrap();
+    work.settle();
+    assert_eq!(work.runs().iter().map(|run| run.revision.0).collect::<Vec<_>>(), [1, 2, 1]);
+}

@@ -70,6 +70,7 @@ impl Cluster {
             spec,
             hash,
             expects,
+            schedule_from: Some(at),
             at,
         }))
     }

@@ -942,9 +942,6 @@ pub struct Runs {
     /// Each scheduled time up to this one has started a run or was skipped.
     #[prost(uint64, tag = "3")]
     pub scheduled_until_unix_ms: u64,
-    /// Whether the schedule has changed since then.
-    #[prost(bool, tag = "4")]
-    pub schedule_is_new: bool,
 }
 /// An execution of a job, of the `preDeploy` commands of a rollout, or of a command of `wharf run`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2861,6 +2858,9 @@ pub mod command {
         pub expects: ::core::option::Option<u64>,
         #[prost(uint64, tag = "7")]
         pub at_unix_ms: u64,
+        /// The time of day at which a new, changed or resumed schedule begins. Absent without a schedule.
+        #[prost(uint64, optional, tag = "8")]
+        pub schedule_from_unix_ms: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Delete {

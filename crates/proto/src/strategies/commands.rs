@@ -24,7 +24,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (key(), map(), map(), spec(), hash(), option::of(version()), time()).prop_map(
             |(service, labels, annotations, spec, hash, expects, at)| {
-                Command::Apply(Apply { service, labels, annotations, spec, hash, expects, at })
+                let schedule_from = expects.map(|_| at);
+                Command::Apply(Apply { service, labels, annotations, spec, hash, expects, schedule_from, at })
             }
         ),
         (key(), time()).prop_map(|(service, at)| Command::Delete { service, at }),

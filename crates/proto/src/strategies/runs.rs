@@ -17,14 +17,8 @@ pub(crate) fn awaited_run() -> impl Strategy<Value = Option<AwaitedRun>> {
 }
 
 pub(crate) fn runs() -> BoxedStrategy<Runs> {
-    let some = (vec(run().prop_map(Arc::new), 0..3), any::<u64>(), time(), any::<bool>()).prop_map(
-        |(kept, failures, scheduled_until, is_schedule_new)| Runs {
-            kept,
-            failures,
-            scheduled_until,
-            is_schedule_new,
-        },
-    );
+    let some = (vec(run().prop_map(Arc::new), 0..3), any::<u64>(), time())
+        .prop_map(|(kept, failures, scheduled_until)| Runs { kept, failures, scheduled_until });
     prop_oneof![Just(Runs::default()), some].boxed()
 }
 

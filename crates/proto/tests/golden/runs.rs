@@ -21,6 +21,7 @@ fn apply(service: ServiceKey, spec: ServiceSpec) -> Command {
         spec,
         hash: RevisionHash([1; 32]),
         expects: None,
+        schedule_from: Some(AT),
         at: AT,
     })
 }

@@ -134,6 +134,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         spec: spec(),
         hash: HASH,
         expects: Some(Version(0)),
+        schedule_from: None,
         at,
     };
     let apply_with_rules =

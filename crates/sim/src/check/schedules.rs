@@ -1,7 +1,7 @@
 //! No scheduled time runs twice, and none is dropped without an event.
 //!
 //! The times that ran are those that programs on the hosts received. The times that should have run are calculated here
-//! without the cron library. Times before a schedule was first planned, and while it is suspended, do not count.
+//! without the cron library. Times before a schedule was applied, and while it is suspended, do not count.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -28,7 +28,7 @@ const MAX_COUNTED: u64 = 1_000;
 pub(crate) struct Schedules {
     /// The run that has executed each scheduled time of a job.
     ran: BTreeMap<(ServiceKey, Timestamp), RunId>,
-    /// The time of day up to which each time has a run or an event, for the schedules that have been planned.
+    /// The time of day up to which each time has a run or an event.
     accounted: BTreeMap<ServiceKey, Timestamp>,
 }
 
@@ -71,17 +71,17 @@ impl World {
     pub(super) fn follow_schedule(&mut self, before: &State, after: &State, job: &Service) {
         let key = &job.key;
         let Some(old) = before.service(key) else {
-            self.schedules.accounted.remove(key);
+            self.schedules.accounted.insert(key.clone(), job.runs.scheduled_until);
             return self.schedules.ran.retain(|(of, _), _| of != key);
         };
         let Some(interval) = interval_ms(job).filter(|interval| interval_ms(old) == Some(*interval)) else {
-            self.schedules.accounted.remove(key);
+            self.schedules.accounted.insert(key.clone(), job.runs.scheduled_until);
             return;
         };
         let (handled, until) = (old.runs.scheduled_until, job.runs.scheduled_until);
         if until + CLOCK_CORRECTION < handled {
             self.schedules.ran.retain(|(of, at), _| of != key || *at <= until);
-        } else if until == handled && job.runs.is_schedule_new == old.runs.is_schedule_new {
+        } else if until == handled {
             return;
         }
         let Some(from) = self.schedules.accounted.insert(key.clone(), until) else { return };

@@ -46,7 +46,7 @@ impl State {
             RunStep::End { run, end } => self.end_run(key, run, end, at),
             RunStep::Schedule { until, skipped } => {
                 if let Some(service) = self.service_mut(key) {
-                    (service.runs.scheduled_until, service.runs.is_schedule_new) = (until, false);
+                    service.runs.scheduled_until = until;
                 }
                 if let Some(change) = skipped {
                     self.record_service_event(at, key, EventKind::Applied { change });

@@ -56,8 +56,11 @@ impl State {
         next.labels = apply.labels;
         next.annotations = apply.annotations;
         let schedules = service.spec.schedule().zip(apply.spec.schedule());
-        next.runs.is_schedule_new |=
-            apply.spec.schedule().is_some() && !schedules.is_some_and(|(old, new)| old.has_same_times(new));
+        if !schedules.is_some_and(|(old, new)| old.has_same_times(new)) {
+            // Never earlier than before, so that no time runs twice if the leader's clock is behind.
+            next.runs.scheduled_until =
+                next.runs.scheduled_until.max(apply.schedule_from.unwrap_or_default());
+        }
         next.rollout.awaited_run = self.awaited_run(&service, &apply.spec);
         next.spec = apply.spec;
         next.generation = generation;
@@ -120,7 +123,7 @@ impl State {
             true => None,
             false => self.take_virtual_address(&self.virtual_range(), &key),
         };
-        let runs = Runs { is_schedule_new: apply.spec.schedule().is_some(), ..Runs::default() };
+        let runs = Runs { scheduled_until: apply.schedule_from.unwrap_or_default(), ..Runs::default() };
         let mut service = Service {
             key: key.clone(),
             labels: apply.labels,
@@ -198,9 +201,10 @@ impl State {
             &key,
             EventKind::Applied { change: format!("undone to revision {to}") },
         );
-        // A revision that was rolled out has had its run.
-        let is_stable = revision.status == RevisionStatus::Stable && to != service.revision;
-        next.rollout.awaited_run = self.awaited_run(&service, &next.spec).filter(|_| !is_stable);
+        // A revision that was rolled out has had its migration. A job has no effect but its runs.
+        let is_migrated =
+            revision.status == RevisionStatus::Stable && to != service.revision && !service.spec.is_job();
+        next.rollout.awaited_run = self.awaited_run(&service, &next.spec).filter(|_| !is_migrated);
         self.start_rollout(next, to, at);
         Ok((Outcome::Changed { revision: to, rollout: service.revision != to }, Changes::of_service(&key)))
     }

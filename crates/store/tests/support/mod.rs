@@ -47,6 +47,7 @@ pub(crate) fn apply_of(name: &str, spec: ServiceSpec) -> Apply {
         spec,
         hash: RevisionHash(std::array::from_fn(|i| content.to_be_bytes()[i % 8])),
         expects: None,
+        schedule_from: None,
         at: Timestamp(0),
     }
 }
