@@ -1,5 +1,6 @@
 //! Jobs: their triggers, results, output and dependents. The checks run side by side in one cluster.
 
+mod output;
 mod pre_deploy;
 mod schedules;
 
@@ -45,7 +46,7 @@ fn each_change_runs_once_and_keeps_its_log(jobs: &Jobs) {
     expect(&jobs.apply(&manifest("one", "")), 0, &["said one", "warned one"]);
     expect(&jobs.apply(&manifest("one", "")), 0, &["unchanged"]);
     // Retries are not part of the template.
-    expect(&jobs.apply(&manifest("one", "  retries: 1\n")), 0, &[]);
+    expect(&jobs.apply(&manifest("one", "  retries: 1\n")), 0, &["needed no new run"]);
     expect(&jobs.apply(&manifest("two", "")), 0, &["said two"]);
     expect(&jobs.apply(&manifest("one", "")), 0, &["said one"]);
     assert_eq!(jobs.rows("change"), ["1 one", "2 two", "3 one"]);

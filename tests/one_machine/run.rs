@@ -176,6 +176,14 @@ fn run_from_a_service_has_its_settings_and_is_none_of_its_replicas() {
     signal(client.id() as i32, Signal::INT);
     assert_eq!(exit_code(&mut client), Some(130));
     jobs.wait_for_run("web", 4, "cancelled");
+    for (run, sent, code) in [(5, Signal::TERM, 143), (6, Signal::HUP, 129)] {
+        let mut client =
+            cluster.command(&["run", "--from", "web", "--", "id"]).spawn().expect("the program runs");
+        jobs.wait_for_run("web", run, "active");
+        signal(client.id() as i32, sent);
+        assert_eq!(exit_code(&mut client), Some(code));
+        jobs.wait_for_run("web", run, "cancelled");
+    }
     expect(&cluster.wharf(&["run", "--from", "web", "--", "id"]), NOT_RUN, &["did not start", "disk=ssd"]);
 
     jobs.submit(&web("  user: nobody-here\n"));
@@ -184,5 +192,13 @@ fn run_from_a_service_has_its_settings_and_is_none_of_its_replicas() {
     jobs.submit(&jobs.manifest("task", "echo up >/journal/task; exec sleep 1000", ""));
     jobs.wait_for_rows("task", 1);
     jobs.wait_for_text(&["exec", "task", "--", "sh", "-c", "echo run $WHARF_RUN"], "run 1");
+    std::thread::scope(|scope| {
+        let script = "echo up >/journal/attached; exec sleep 1000";
+        let client = scope.spawn(|| jobs.cli.run(&["run", "--from", "task", "--", "sh", "-c", script]));
+        jobs.wait_for_rows("attached", 1);
+        jobs.cli.ok(&["job", "cancel", "task", "--run", "2"]);
+        let ended = client.join().expect("the client ends");
+        assert!(ended.code != 0 && ended.stderr.contains("run 2 of task was cancelled"), "{ended:#?}");
+    });
     cluster.end();
 }

@@ -102,7 +102,12 @@ impl Bench {
         Ok(StartRequest {
             spec: serde_json::from_value::<Spec>(spec(args, false)?)?,
             rootfs: Rootfs::Overlay { lowers: vec![self.dir.join("rootfs")], upper, work, is_kept: false },
-            log: LogTarget { path: self.dir.join("logs").join(name), max_bytes: 1 << 20, max_files: 2 },
+            log: LogTarget {
+                path: self.dir.join("logs").join(name),
+                max_bytes: 1 << 20,
+                max_files: 2,
+                is_exact: false,
+            },
             deadline: None,
             init,
             id,

@@ -16,7 +16,7 @@ const MAX_DRAIN_BYTES: usize = 4 << 20;
 /// Runs the keeper. `crates/runtime/src/start/handover.rs` passes the arguments, by position: 1 container id (for
 /// `ps`), 2 first process, 3 its pidfd, 4 stdout, 5 stderr, 6 init's report or `-`, 7 run directory, 8 log directory, 9
 /// log name, 10 log bytes, 11 log files, 12 start in unix ms, 13 memory cgroup or `-`, 14 `v1` or `v2`, 15 deadline
-/// file or `-`, 16 the highest descriptor of mounts from NFS servers or `-`.
+/// file or `-`, 16 the highest descriptor of mounts from NFS servers or `-`, 17 `exact` for an exact log or `-`.
 pub fn run(args: &Args) -> ! {
     sys::block_signals(true);
     sys::set_name(b"wharf-keeper\0");
@@ -25,7 +25,8 @@ pub fn run(args: &Args) -> ! {
     let mut streams = Stream::pair(args.number(4) as i32, args.number(5) as i32);
     let report = args.descriptor(6);
     let name = args.get(9).unwrap_or(b"log");
-    let mut log = Log::open(args.number(8) as i32, name, args.number(10), args.number(11));
+    let is_exact = args.get(17) == Some(b"exact");
+    let mut log = Log::open(args.number(8) as i32, name, args.number(10), args.number(11), is_exact);
 
     let mut deadline = Deadline::of(args.descriptor(15));
     copy_until_exit(pid, pidfd, &mut streams, &mut log, &mut deadline);
@@ -33,7 +34,7 @@ pub fn run(args: &Args) -> ! {
     for stream in &mut streams {
         drain(stream, &mut log);
     }
-    log.write_dropped_notice();
+    log.finish();
 
     let files = if args.get(14) == Some(b"v2") { MemoryFiles::V2 } else { MemoryFiles::V1 };
     let record = Record {

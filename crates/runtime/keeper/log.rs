@@ -5,6 +5,9 @@
 //! [`PARTIAL_LINE_TIMEOUT_MS`], so that prompts and progress bars are visible. The file only contains complete entries:
 //! if the disk fills up while one is written, the file is truncated to the last complete entry. Lost entries are
 //! counted, and the count is written as an entry of its own as soon as writing works again.
+//!
+//! An exact log leaves an unterminated last line open, and has marks from which readers detect every gap. They are
+//! described in `src/logs/gaps.rs`.
 
 use crate::sys;
 use crate::text::Text;
@@ -34,17 +37,37 @@ pub struct Log {
     /// The number of entries lost since the last one that was written.
     dropped: u64,
     dropped_total: u64,
+    is_exact: bool,
+    /// The time of the last entry in `out`.
+    appended_at: sys::Time,
+    /// The time of the last entry that was written.
+    written_at: sys::Time,
 }
 
 static mut OUT_BUFFER: [u8; OUTPUT_BUFFER_BYTES] = [0; OUTPUT_BUFFER_BYTES];
 
 impl Log {
     /// Opens the log. May only be called once in this process, because there is one output buffer.
-    pub fn open(dir: i32, name: &'static [u8], max_bytes: u64, max_files: u64) -> Log {
+    pub fn open(dir: i32, name: &'static [u8], max_bytes: u64, max_files: u64, is_exact: bool) -> Log {
         // SAFETY: one thread, and this function is called once, so the reference is the only one.
         let out = unsafe { &mut *(&raw mut OUT_BUFFER) };
-        let mut log =
-            Log { dir, name, fd: -1, max_bytes, max_files, size: 0, out, out_len: 0, out_entries: 0, dropped: 0, dropped_total: 0 };
+        let now = sys::now();
+        let mut log = Log {
+            dir,
+            name,
+            fd: -1,
+            max_bytes,
+            max_files,
+            size: 0,
+            out,
+            out_len: 0,
+            out_entries: 0,
+            dropped: 0,
+            dropped_total: 0,
+            is_exact,
+            appended_at: now,
+            written_at: now,
+        };
         log.open_file();
         log
     }
@@ -64,6 +87,11 @@ impl Log {
         if ahead > 0 && ahead + len as u64 > self.max_bytes {
             self.flush();
             self.rotate();
+            if self.is_exact {
+                let mut mark = Text::<48>::new();
+                mark.time(self.written_at).push(b" stdout P \n");
+                self.put(mark.bytes());
+            }
         }
         if self.out_len + len > OUTPUT_BUFFER_BYTES {
             self.flush();
@@ -72,6 +100,7 @@ impl Log {
         self.put(line);
         self.put(b"\n");
         self.out_entries += 1;
+        self.appended_at = time;
     }
 
     fn put(&mut self, bytes: &[u8]) {
@@ -92,6 +121,7 @@ impl Log {
         let (size, dropped) = (self.size, self.dropped);
         if self.write_dropped_notice() {
             if write_whole(self.fd, &self.out[..len], &mut self.size) {
+                self.written_at = self.appended_at;
                 return;
             }
             // Removes the notice: the next one repeats its count, and would need the same space.
@@ -104,8 +134,21 @@ impl Log {
         self.dropped_total += entries;
     }
 
+    /// Records the entries that are missing at the end of the log.
+    pub fn finish(&mut self) {
+        if self.write_dropped_notice() || self.dropped == 0 || !self.is_exact {
+            return;
+        }
+        if self.fd < 0 {
+            // The last rotation could not create a file.
+            self.fd = sys::open_at(self.dir, file_name(self.name, 1).bytes(), sys::O_WRONLY | sys::O_CLOEXEC, 0) as i32;
+        }
+        // Appends a null byte as a hole, which needs no space on the disk.
+        sys::truncate(self.fd, sys::size(self.fd) + 1);
+    }
+
     /// Writes the number of entries that are missing here. Returns `false` if that is not possible either.
-    pub fn write_dropped_notice(&mut self) -> bool {
+    fn write_dropped_notice(&mut self) -> bool {
         if self.dropped == 0 {
             return self.fd >= 0;
         }
@@ -249,11 +292,11 @@ impl Stream {
         }
     }
 
-    /// Logs the last line even if it has no newline. Otherwise the first line of the next container in this log would
-    /// continue it.
+    /// Logs the last line even if it has no newline. It is terminated, because the first line of the next container in
+    /// this log would continue it. An exact log has no next container.
     pub fn end(&mut self, log: &mut Log) {
-        if self.len > 0 || self.is_open {
-            log.append(sys::now(), self.name, true, &self.line[..self.len]);
+        if self.len > 0 || self.is_open && !log.is_exact {
+            log.append(sys::now(), self.name, !log.is_exact, &self.line[..self.len]);
             (self.len, self.is_open) = (0, false);
         }
         log.flush();

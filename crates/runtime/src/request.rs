@@ -67,6 +67,10 @@ pub struct LogTarget {
     pub max_bytes: u64,
     /// The number of files, including the current one. At least 1.
     pub max_files: u32,
+    /// Whether readers need the exact output: they get a notice for every gap, also at the beginning and the end, and
+    /// an unterminated last line stays incomplete. Only for a log that no later container continues.
+    #[serde(default)]
+    pub is_exact: bool,
 }
 
 /// A request to run a process in a running container.

@@ -79,6 +79,7 @@ impl Host {
                 path: log_dir.join(format!("{}.log", id.container)),
                 max_bytes: LOG_BYTES,
                 max_files: LOG_FILES,
+                is_exact: assignment.attempt.is_some() && id.container == assignment.template.main.name,
             },
             deadline: needs_lease(assignment).then(|| self.config.lease_path()),
             init: startable.init,

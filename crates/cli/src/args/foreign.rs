@@ -87,6 +87,17 @@ fn equivalent(typed: &[String], invalid: Option<&str>) -> Option<String> {
     best.map(|(_, row)| row.filled_in(typed))
 }
 
+/// Returns the general command for one that users expect under `wharf job`.
+fn outside_job(typed: &[String]) -> Option<String> {
+    let words: Vec<&str> = typed.iter().map(String::as_str).collect();
+    match words[..] {
+        ["job", "ls" | "list", ..] => Some("wharf get jobs".to_owned()),
+        ["job", "logs"] => Some("wharf logs NAME".to_owned()),
+        ["job", "logs", ..] => Some(format!("wharf {}", words[1..].join(" "))),
+        _ => None,
+    }
+}
+
 fn text(error: &Error, kind: ContextKind) -> Option<String> {
     match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.clone()),
@@ -98,7 +109,9 @@ fn text(error: &Error, kind: ContextKind) -> Option<String> {
 fn advice(error: &Error, typed: &[String]) -> Option<String> {
     let use_instead = |command| format!("use '{command}'");
     match error.kind() {
-        ErrorKind::InvalidSubcommand => equivalent(typed, None).map(use_instead),
+        ErrorKind::InvalidSubcommand => {
+            equivalent(typed, None).or_else(|| outside_job(typed)).map(use_instead)
+        }
         ErrorKind::UnknownArgument => {
             let invalid = text(error, ContextKind::InvalidArg).unwrap_or_default();
             let option = invalid.split(['=', ' ']).next().unwrap_or_default();
@@ -240,6 +253,8 @@ mod tests {
             ("wharf apply -k .", "kustomize build FOLDER | wharf apply -f -"),
             ("wharf apply -f . --dry-run=client", "use '--dry-run' without a value"),
             ("wharf get pods --no-headers=false", "omit '--no-headers'"),
+            ("wharf job ls", "use 'wharf get jobs'"),
+            ("wharf job logs backup", "use 'wharf logs backup'"),
             ("wharf get svc,pods", "wharf get all"),
             ("wharf logs web --all-containers", "omit it"),
             ("wharf cp -r site web.1:/srv", "omit it"),

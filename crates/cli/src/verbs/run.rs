@@ -5,11 +5,15 @@
 //! connection. The cluster also ends a run to which nobody attaches, so nothing stays behind if this program is killed.
 
 mod start;
+mod termination;
 
 use std::{process::ExitCode, time::Duration};
 
-use client::{Client, exec_stream, query};
-use model::{Declaration, Mode, RunCause, RunNumber, ServiceKey, Trigger};
+use client::{
+    Client, exec_stream,
+    query::{self, StatusQuery},
+};
+use model::{Declaration, Halt, Mode, RunCause, RunNumber, ServiceKey, Trigger};
 use proto::v1::{self, replica_selector::Replica};
 use serde_json::json;
 use tokio::time::timeout;
@@ -20,7 +24,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure, OrFail as _},
     lookup,
-    output::be_quiet,
+    output::{be_quiet, report},
     signals::Signals,
 };
 
@@ -40,10 +44,12 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
     be_quiet();
     let client = &mut connect(global).await.map_err(exec::not_run)?;
     let mut interrupt = Signals::ctrl_c()?;
+    let terminated = termination::listen()?;
     let mut created = Created::Nothing;
     let ended = tokio::select! {
         ended = run_attached(client, global, &args, &mut created) => ended.map_err(exec::not_run),
         () = interrupt.next() => Ok(Code::Interrupted.into()),
+        code = terminated => Ok(code),
     };
     // After a failure the cluster removes the run by itself, only later.
     let _ = timeout(CLEANUP_TIMEOUT, remove(client, created)).await;
@@ -83,12 +89,33 @@ async fn run_attached(
         attach: true,
         ..exec_stream::start(&key, Some(v1::ReplicaSelector { replica: Some(Replica::Id(replica.0)) }))
     };
-    let code = exec::connect_streams(client, key, start, settings).await?;
+    let code = exec::connect_streams(client, key.clone(), start, settings).await?;
     // The run has ended with its command. A cancellation could replace its result.
     if let Created::Run(..) = created {
         *created = Created::Nothing;
     }
+    if code != ExitCode::SUCCESS
+        && let Ok(Some(reason)) = timeout(CLEANUP_TIMEOUT, stop_reason(client, &key, run, args)).await
+    {
+        report(&format!("the command was stopped: {reason}\n"));
+    }
     Ok(code)
+}
+
+/// Returns the reason why the cluster has stopped the run, if it has.
+async fn stop_reason(
+    client: &mut Client,
+    key: &ServiceKey,
+    run: RunNumber,
+    args: &args::Run,
+) -> Option<String> {
+    let answer = query::status(client, StatusQuery::named([key])).await.ok()?;
+    match answer.service(key).filter(|found| found.service.deleting_since.is_none()) {
+        Some(found) => (found.service.runs.get(run)?.halt == Some(Halt::Cancelled))
+            .then(|| format!("run {run} of {key} was cancelled")),
+        // The cluster deletes a temporary job after any end of its command.
+        None => args.from.is_some().then(|| format!("{key} was deleted")),
+    }
 }
 
 async fn start_run(client: &mut Client, key: &ServiceKey, random: u64) -> Result<RunNumber, Failure> {

@@ -6,6 +6,7 @@
 //! output of jobs and of `preDeploy` commands is printed before the result ([`runs`]).
 
 mod exits;
+pub mod gaps;
 mod hints;
 pub mod last_log_lines;
 mod leftovers;
@@ -18,7 +19,7 @@ use std::{
 };
 
 use client::{Client, query::StatusQuery, status::ClusterStatus, text::lines, watch::StatusWatch};
-use model::{Generation, RevisionNumber, ServiceKey, Unplaceable};
+use model::{Generation, RevisionNumber, ServiceKey, Unplaceable, WaitingOn};
 
 use self::{exits::ExitReporter, runs::RunOutputs};
 pub use self::{
@@ -121,6 +122,7 @@ pub async fn follow(
         deadline: Instant::now() + timeout,
     };
     waiting.watch(StatusWatch::after_change(client, &query)).await?;
+    waiting.outputs.warn_of_gaps();
     if waiting.worst == Code::Done {
         report(&waiting.last.as_ref().map(warnings).unwrap_or_default());
     } else {
@@ -142,6 +144,20 @@ fn warnings(answer: &ClusterStatus) -> String {
         messages.extend(left_out.map(|waiting| (&service.service.key, &waiting.text)));
     }
     lines(messages.into_iter().map(|(service, message)| format!("warning: {service}: {message}")))
+}
+
+/// Completes the result of a target: a job may have needed no run, and a migration may have an unknown result.
+fn with_runs(target: &WaitTarget, answer: &ClusterStatus, code: Code, text: String) -> String {
+    let (WaitTarget::Runs { revision, .. }, Some(found)) = (target, answer.service(target.service())) else {
+        return text;
+    };
+    if code == Code::Done {
+        return runs::earlier_success(found, *revision, answer.now).unwrap_or(text);
+    }
+    match runs::unknown_migration(found, *revision) {
+        Some(unknown) if !text.contains(&unknown) => format!("{text}; {unknown}"),
+        Some(_) | None => text,
+    }
 }
 
 struct Follower {
@@ -212,7 +228,7 @@ impl Follower {
                     if answer
                         .service(target.service())
                         .is_some_and(|found| self.outputs.is_behind(found)) => {}
-                Verdict::Ended(code, text) => self.end(&name, code, &text),
+                Verdict::Ended(code, text) => self.end(&name, code, &with_runs(&target, &answer, code, text)),
             }
         }
         self.last = Some(answer);
@@ -234,14 +250,18 @@ impl Follower {
     }
 
     fn time_out(&mut self) {
+        // Only the first reason is printed, and those of runs say what to do.
+        for found in self.last.iter_mut().flat_map(|answer| &mut answer.services) {
+            found.waiting_on.sort_by_key(|waiting| !matches!(waiting.on, WaitingOn::Run { .. }));
+        }
         for (name, target) in self.open.clone() {
             let found = self.last.as_ref().and_then(|answer| answer.service(target.service()));
             let summary = found.map_or_else(|| "no server answered".to_owned(), verdict::summary);
-            self.end(
-                &name,
-                Code::DeadlinePassed,
-                &format!("not finished within the timeout; the change continues: {summary}"),
-            );
+            let mut text = format!("not finished within the timeout; the change continues: {summary}");
+            if let Some(answer) = &self.last {
+                text = with_runs(&target, answer, Code::DeadlinePassed, text);
+            }
+            self.end(&name, Code::DeadlinePassed, &text);
         }
     }
 

@@ -8,12 +8,12 @@ use client::{
     text::printable,
 };
 use futures_util::future::select_all;
-use model::{Millis, RevisionNumber, Run, RunNumber, ServiceKey, Timestamp};
+use model::{RevisionNumber, Run, RunCause, RunNumber, RunResult, ServiceKey, Timestamp};
 
-use super::WaitTarget;
+use super::{WaitTarget, gaps};
 use crate::{
     log_stream::LogStream,
-    output::{clock::STARTED, is_quiet, runs::origin},
+    output::{clock::STARTED, is_quiet, report, runs::origin},
 };
 
 /// Returns the last run that a rollout to the revision has waited for, unless it is of an earlier rollout.
@@ -22,6 +22,36 @@ pub(super) fn of_rollout(found: &ServiceView, revision: RevisionNumber) -> Optio
     let is_meant = |run: &&Run| Some(run.cause) == service.spec.rollout_cause() && run.revision == revision;
     let run = service.runs.iter().rfind(is_meant)?;
     run.end.as_ref().is_none_or(|end| end.at.max(run.created_at) >= service.rollout.started_at).then_some(run)
+}
+
+/// Whether the run was active at any time since this command started.
+fn is_recent(run: &Run, now: Timestamp) -> bool {
+    let began = Timestamp(now.0.saturating_sub(STARTED.elapsed().as_millis() as u64));
+    run.end.as_ref().is_none_or(|end| end.at.max(run.created_at) >= began)
+}
+
+/// Returns the result for a job whose revision had succeeded before this command started.
+pub(super) fn earlier_success(
+    found: &ServiceView,
+    revision: RevisionNumber,
+    now: Timestamp,
+) -> Option<String> {
+    let job = &found.service;
+    let run =
+        job.runs.own().rfind(|run| run.revision == revision && run.result() == Some(RunResult::Succeeded))?;
+    (job.spec.rollout_cause() == Some(RunCause::Change) && !is_recent(run, now))
+        .then(|| format!("needed no new run: run {} has succeeded earlier", run.number))
+}
+
+/// Describes the last migration for the revision, if its result is unknown.
+pub(super) fn unknown_migration(found: &ServiceView, revision: RevisionNumber) -> Option<String> {
+    let run = found
+        .service
+        .runs
+        .iter()
+        .rfind(|run| run.cause == RunCause::PreDeploy && run.revision == revision)?;
+    let end = run.end.as_ref().filter(|end| end.result == RunResult::Unknown)?;
+    Some(format!("{} {end}", run.label()))
 }
 
 /// The last run of each service whose output is or was printed.
@@ -33,6 +63,7 @@ struct Followed {
     slots: u32,
     /// `None` after its end.
     stream: Option<LogStream>,
+    has_gaps: bool,
 }
 
 impl RunOutputs {
@@ -43,18 +74,26 @@ impl RunOutputs {
         targets: impl IntoIterator<Item = &'a WaitTarget>,
         answer: &ClusterStatus,
     ) {
-        let age = Millis(STARTED.elapsed().as_millis() as u64);
-        let began = Timestamp(answer.now.0.saturating_sub(age.0));
         for target in targets.into_iter().filter(|_| !is_quiet()) {
             let WaitTarget::Runs { service, revision, .. } = target else { continue };
             let Some(run) = answer.service(service).and_then(|found| of_rollout(found, *revision)) else {
                 continue;
             };
-            let is_recent = run.end.as_ref().is_none_or(|end| end.at.max(run.created_at) >= began);
-            if is_recent && self.0.get(service).is_none_or(|known| known.number != run.number) {
+            if is_recent(run, answer.now)
+                && self.0.get(service).is_none_or(|known| known.number != run.number)
+            {
                 let stream = Some(LogStream::of_run(client, service, run.number));
-                self.0.insert(service.clone(), Followed { number: run.number, slots: run.slots, stream });
+                let followed = Followed { number: run.number, slots: run.slots, stream, has_gaps: false };
+                self.0.insert(service.clone(), followed);
             }
+        }
+    }
+
+    /// Prints a warning for each run whose output is incomplete.
+    pub(super) fn warn_of_gaps(&self) {
+        for (service, Followed { number, .. }) in self.0.iter().filter(|(_, followed)| followed.has_gaps) {
+            let advice = gaps::advice(service);
+            report(&format!("warning: the output of run {number} of {service} is incomplete; {advice}\n"));
         }
     }
 
@@ -88,6 +127,7 @@ impl Followed {
     async fn next(&mut self, service: &ServiceKey) -> Option<String> {
         match self.stream.as_mut()?.next().await {
             Ok(Some(line)) => {
+                self.has_gaps |= gaps::is_notice(&line);
                 let text = printable(&String::from_utf8_lossy(&line.text));
                 Some(format!("  {} | {text}", origin(service, self.slots, &line)))
             }

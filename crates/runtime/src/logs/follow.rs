@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 
-use super::{LogError, LogFile, LogLine, Stream, entry, open_chain};
+use super::{LogError, LogFile, LogLine, entry, gaps, gaps::Gaps, open_chain};
 
 /// The position at which following starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +32,7 @@ pub struct LogFollower {
     /// The number of created files that were not read yet. Negative if a file was read before the event of its
     /// creation.
     unread_files: i64,
+    gaps: Gaps,
 }
 
 #[derive(Debug)]
@@ -52,7 +53,12 @@ impl LogFollower {
         // the creations apart.
         let events = WatchFlags::CREATE | WatchFlags::MOVED_FROM;
         inotify::add_watch(&notify, directory, events).map_err(|error| failed(error.into()))?;
-        let mut follower = LogFollower { path: path.to_owned(), notify, current: None, unread_files: 0 };
+        let gaps = match from {
+            From::Beginning => Gaps::from_beginning(),
+            From::End => Gaps::default(),
+        };
+        let mut follower =
+            LogFollower { path: path.to_owned(), notify, current: None, unread_files: 0, gaps };
         let mut chain = open_chain(path)?;
         // These files are counted below, so the events of their creation are ignored.
         follower.count_created_files().map_err(failed)?;
@@ -89,9 +95,12 @@ impl LogFollower {
         }
         if missed > 0 {
             self.unread_files = 0;
-            lines.insert(gap, notice(missed, lines.get(gap).or(lines.last())));
+            // A mark gets a notice of its own.
+            if !lines.get(gap).is_some_and(gaps::is_mark) {
+                lines.insert(gap, notice(missed, lines.get(gap).or(lines.last())));
+            }
         }
-        Ok(lines)
+        Ok(self.gaps.resolve(lines))
     }
 
     fn read(&mut self, lines: &mut Vec<LogLine>) -> Result<(), LogError> {
@@ -147,13 +156,8 @@ impl LogFollower {
 /// Returns the notice about missing files. Its form matches the keeper's notice about entries that it could not write.
 fn notice(files: i64, next: Option<&LogLine>) -> LogLine {
     let files = if files == 1 { "1 log file was".to_owned() } else { format!("{files} log files were") };
-    LogLine {
-        unix_ns: next.map_or(0, |next| next.unix_ns),
-        stream: Stream::Stderr,
-        complete: true,
-        text: format!("wharf: lines are missing here: {files} rotated away before they could be read")
-            .into_bytes(),
-    }
+    let reason = format!("{files} rotated away before they could be read");
+    gaps::notice(next.map_or(0, |next| next.unix_ns), &reason)
 }
 
 impl Current {

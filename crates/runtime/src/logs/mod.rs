@@ -5,6 +5,7 @@
 
 mod entry;
 mod follow;
+mod gaps;
 mod tail;
 
 pub use entry::{LogLine, Stream};
@@ -16,6 +17,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+use gaps::Gaps;
 
 /// A log file could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -32,26 +35,33 @@ impl LogError {
 }
 
 /// Returns the last `tail` lines, or all, that are not older than `since_unix_ms`; the oldest first. A missing log has
-/// no lines.
+/// no lines. An exact log has a notice for each gap among these lines.
 pub fn read(path: &Path, tail: Option<usize>, since_unix_ms: Option<u64>) -> Result<Vec<LogLine>, LogError> {
     let mut tail = tail::Tail::new(tail.unwrap_or(usize::MAX));
-    let mut newest_first = Vec::new();
+    let (mut newest_first, mut gaps) = (Vec::new(), Gaps::from_beginning());
+    let failed = |source| LogError::of(path, source);
     'files: for mut log in open_chain(path)? {
         let mut bytes = Vec::new();
-        log.file.read_to_end(&mut bytes).map_err(|source| LogError::of(path, source))?;
+        log.file.read_to_end(&mut bytes).map_err(failed)?;
+        let end = match bytes[..] {
+            [0] | [.., b'\n', 0] => Some(gaps::notice_at_end(&log.file.metadata().map_err(failed)?)),
+            _ => None,
+        };
         // A line without a newline is being written at the moment.
-        for line in bytes.split_inclusive(|byte| *byte == b'\n').rev().filter_map(entry::parse_whole) {
+        let entries = bytes.split_inclusive(|byte| *byte == b'\n').rev().filter_map(entry::parse_whole);
+        for line in end.into_iter().chain(entries) {
             let too_old = since_unix_ms.is_some_and(|since| line.unix_ns / 1_000_000 < since);
             if too_old || tail.is_full() {
+                gaps = Gaps::default();
                 break 'files;
             }
-            if tail.takes(&line) {
+            if gaps::is_mark(&line) || tail.takes(&line) {
                 newest_first.push(line);
             }
         }
     }
     newest_first.reverse();
-    Ok(newest_first)
+    Ok(gaps.resolve(newest_first))
 }
 
 /// The number of attempts to list the files without an interfering rotation. If files rotate faster than they can be

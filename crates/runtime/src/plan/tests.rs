@@ -33,7 +33,7 @@ fn plan(patch: &Value) -> Result<Plan, PlanError> {
         id: "web.1".parse().expect("an id"),
         spec: serde_json::from_value(changed).unwrap_or_else(|error| panic!("{patch}: {error}")),
         rootfs: Rootfs::Dir("/".into()),
-        log: LogTarget { path: "/log".into(), max_bytes: 1 << 20, max_files: 1 },
+        log: LogTarget { path: "/log".into(), max_bytes: 1 << 20, max_files: 1, is_exact: false },
         deadline: None,
         init: true,
     })

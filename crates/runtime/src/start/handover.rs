@@ -69,6 +69,7 @@ impl Handover {
             version.to_owned(),
             deadline.map_or("-".to_owned(), &mut give),
             highest.map_or("-".to_owned(), |number| number.to_string()),
+            if plan.log.is_exact { "exact" } else { "-" }.to_owned(),
         ];
         let argv: Result<Vec<CString>, _> = texts.into_iter().map(CString::new).collect();
         let argv = argv.map_err(|_| Failure::new(Step::Keeper, "arguments", "contain a null byte"))?;

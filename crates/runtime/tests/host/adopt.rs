@@ -46,7 +46,12 @@ pub(crate) fn run_owner(order: &str) -> ExitCode {
             id: id.parse().unwrap(),
             spec: serde_json::from_value(spec_with_volume(&scratch, script)).unwrap(),
             rootfs: Rootfs::Overlay { lowers: vec![dir.join("rootfs")], upper, work, is_kept: false },
-            log: LogTarget { path: dir.join("logs").join(id), max_bytes: 1 << 20, max_files: 2 },
+            log: LogTarget {
+                path: dir.join("logs").join(id),
+                max_bytes: 1 << 20,
+                max_files: 2,
+                is_exact: false,
+            },
             deadline: None,
             init: true,
         };

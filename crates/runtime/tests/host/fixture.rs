@@ -64,6 +64,7 @@ impl Host {
                 path: self.dir.path().join("logs").join(id.as_str()),
                 max_bytes: 64 << 20,
                 max_files: 3,
+                is_exact: false,
             },
             deadline: None,
             init: true,

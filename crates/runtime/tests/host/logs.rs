@@ -19,6 +19,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("logs::logs_are_rotated_by_size", logs_are_rotated_by_size),
     ("logs::followers_read_across_rotations", followers_read_across_rotations),
     ("logs::a_full_disk_does_not_block_the_application", a_full_disk_does_not_block_the_application),
+    ("logs::exact_logs_report_rotated_lines", exact_logs_report_rotated_lines),
+    ("logs::exact_logs_report_a_disk_that_stays_full", exact_logs_report_a_disk_that_stays_full),
     ("logs::exit_records_survive_a_full_run_directory", exit_records_survive_a_full_run_directory),
 ];
 
@@ -127,6 +129,38 @@ fn followers_read_across_rotations(host: &Host) {
     assert!(request.log.path.with_extension("1").exists(), "it was rotated meanwhile");
 }
 
+fn is_notice(line: &logs::LogLine) -> bool {
+    line.text.starts_with(b"wharf: lines are missing here")
+}
+
+fn exact_logs_report_rotated_lines(host: &Host) {
+    for (max_files, notices) in [(20, 0), (3, 1)] {
+        let mut request = host.request("seq 1 20000; printf open");
+        request.log = LogTarget { max_bytes: 64 * 1024, max_files, is_exact: true, ..request.log };
+        host.start(&request);
+        host.wait(&request.id);
+        let lines = logs::read(&request.log.path, None, None).unwrap();
+        assert_eq!(lines.iter().filter(|line| is_notice(line)).count(), notices);
+        assert_eq!(is_notice(&lines[0]), notices == 1);
+        assert_eq!(lines.iter().filter(|line| line.complete).count() == 20_000, notices == 0);
+        let mut follower = LogFollower::open(&request.log.path, From::Beginning).unwrap();
+        assert!(follower.poll_lines().unwrap() == lines, "a follower gets the same lines");
+        let last = logs::read(&request.log.path, Some(1), None).unwrap();
+        assert_eq!((last.len(), last[0].text.as_slice(), last[0].complete), (1, &b"open"[..], false));
+    }
+}
+
+fn exact_logs_report_a_disk_that_stays_full(host: &Host) {
+    let disk = SmallDisk::new(host.dir.path().join("disk"));
+    fs::write(disk.0.join("ballast"), vec![0; 1 << 20]).unwrap_err();
+    let mut request = host.request("echo lost");
+    request.log = LogTarget { path: disk.0.join("log"), is_exact: true, ..request.log };
+    host.start(&request);
+    assert_eq!(host.wait(&request.id).dropped_log_entries, 1);
+    let lines = logs::read(&request.log.path, None, None).unwrap();
+    assert!(lines.len() == 1 && is_notice(&lines[0]), "{lines:?}");
+}
+
 /// A small filesystem that is always unmounted.
 struct SmallDisk(std::path::PathBuf);
 
@@ -174,7 +208,7 @@ fn a_full_disk_does_not_block_the_application(host: &Host) {
     let disk = SmallDisk::new(host.dir.path().join("disk"));
     let script = "trap 'echo after; echo last; exit 0' USR1; seq 1 20000; echo > /tmp/full; while :; do sleep 0.01; done";
     let mut request = host.request(script);
-    request.log = LogTarget { path: disk.0.join("log"), max_bytes: 1 << 20, max_files: 2 };
+    request.log = LogTarget { path: disk.0.join("log"), max_bytes: 1 << 20, max_files: 2, is_exact: false };
     host.start(&request);
     let upper = host.dir.path().join("scratch").join(request.id.as_str()).join("upper");
     // The full disk does not block the application.

@@ -41,7 +41,7 @@ pub(crate) fn run(order: &str) -> ExitCode {
         id: "unified".parse().unwrap(),
         spec: serde_json::from_value(changed).unwrap(),
         rootfs: Rootfs::Overlay { lowers: vec![dir.join("rootfs")], upper, work, is_kept: false },
-        log: LogTarget { path: dir.join("logs/unified"), max_bytes: 1 << 20, max_files: 2 },
+        log: LogTarget { path: dir.join("logs/unified"), max_bytes: 1 << 20, max_files: 2, is_exact: false },
         deadline: None,
         init: true,
     };

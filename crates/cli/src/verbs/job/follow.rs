@@ -1,7 +1,7 @@
 //! `wharf job run --wait`: prints the output of a run, and then its result.
 //!
 //! The server ends the stream of the output with the run, so the result needs no watch. Standard output gets nothing but
-//! the output of the program.
+//! the output of the main container. If some of that is missing, the command fails even if the run has succeeded.
 
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
@@ -22,6 +22,7 @@ use crate::{
     log_stream::LogStream,
     output::{eprint, print_raw, report, runs, write_raw},
     signals::Signals,
+    wait::gaps,
 };
 
 /// The interval at which the reasons for waiting are read. Only those that last for a whole interval are shown.
@@ -45,8 +46,10 @@ pub(super) async fn until_end(
         }
     };
     tokio::select! {
-        found = print_output(client, job, number) => {
-            Ok(result(job, number, found.map_err(|failure| failure.help(&advice))?.as_ref()))
+        printed = print_output(client, job, number) => {
+            let Printed { found, has_gaps } = printed.map_err(|failure| failure.help(&advice))?;
+            let code = result(job, number, found.as_ref());
+            if has_gaps { Err(incomplete(job, number, code)) } else { Ok(code) }
         }
         failure = explain(client, job) => Err(failure.help(advice)),
         () = deadline => {
@@ -59,35 +62,49 @@ pub(super) async fn until_end(
     }
 }
 
-/// Returns the job after the end of the run; `None` if it was deleted.
-async fn print_output(
-    client: &Client,
-    job: &ServiceKey,
-    number: RunNumber,
-) -> Result<Option<ServiceView>, Failure> {
+fn incomplete(job: &ServiceKey, number: RunNumber, result: Code) -> Failure {
+    Failure::new(format!("the output of run {number} of job {job} is incomplete"))
+        .because("its log was rotated faster than it was read, its disk was full, or its node was lost")
+        .help(gaps::advice(job))
+        .code(result.max(Code::UsageOrConnection))
+}
+
+#[derive(Default)]
+struct Printed {
+    /// The job after the end of the run; `None` if it was deleted.
+    found: Option<ServiceView>,
+    has_gaps: bool,
+}
+
+async fn print_output(client: &Client, job: &ServiceKey, number: RunNumber) -> Result<Printed, Failure> {
     let mut output = LogStream::of_run(client, job, number);
-    let Some(found) = current(client, job).await? else { return Ok(None) };
+    let Some(found) = current(client, job).await? else { return Ok(Printed::default()) };
     let slots = found.service.runs.get(number).map_or(1, |run| run.slots);
+    let mut has_gaps = false;
     let ended = loop {
         match output.next().await {
-            Ok(Some(line)) => print_line(job, slots, &line)?,
+            Ok(Some(line)) => {
+                has_gaps |= gaps::is_notice(&line);
+                print_line(job, slots, &line)?;
+            }
             ended => break ended,
         }
     };
     match current(client, job).await? {
-        Some(found) => ended.map(|_| Some(found)),
-        None => Ok(None),
+        Some(found) => ended.map(|_| Printed { found: Some(found), has_gaps }),
+        None => Ok(Printed::default()),
     }
 }
 
 /// A closed pipe does not end the command, because its exit code has to be the result of the run.
 fn print_line(job: &ServiceKey, slots: u32, line: &v1::LogLine) -> Result<(), Failure> {
-    let prefix = match slots == 1 && line.container == "main" {
-        true => String::new(),
-        false => format!("{} | ", runs::origin(job, slots, line)),
+    let is_main = line.container == "main";
+    let (prefix, end) = match slots == 1 && is_main {
+        true => (String::new(), if line.partial { "" } else { "\n" }),
+        false => (format!("{} | ", runs::origin(job, slots, line)), "\n"),
     };
-    let bytes = [prefix.as_bytes(), &line.text, b"\n"].concat();
-    let written = match line.stream() == v1::OutputStream::Stderr {
+    let bytes = [prefix.as_bytes(), &line.text, end.as_bytes()].concat();
+    let written = match !is_main || line.stream() == v1::OutputStream::Stderr {
         true => write_raw(std::io::stderr().lock(), &bytes),
         false => print_raw(&bytes),
     };

@@ -1,7 +1,8 @@
 //! The logs of the attempts of one run, including attempts whose replicas are removed.
 //!
-//! An attempt is followed while it runs, and read once more from the last line after it has ended. So no line is lost,
-//! and the stream does not wait until a node notices the end. Start at [`RunLogs::read`].
+//! An attempt is followed while it runs, and read once more from the last line after it has ended. So the stream does
+//! not wait until a node notices the end. The node replaces lines that it no longer has by a notice. Start at
+//! [`RunLogs::read`].
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -172,8 +173,16 @@ impl RunLogs {
                     let _ = timeout(RETRY_INTERVAL, until(&mut views, is_back)).await;
                 }
             }
-            reader.resume_at(&position);
+            // A common start time could be after the unread lines of a container that lags behind the others.
+            if reader.request.tail.is_some() || self.has_one_container(&views.borrow()) {
+                reader.resume_at(&position);
+            }
         }
+    }
+
+    fn has_one_container(&self, view: &View) -> bool {
+        let revision = self.run(view).and_then(|run| view.state.revision(self.key(), run.revision));
+        revision.is_some_and(|revision| revision.template.containers().count() == 1)
     }
 }
 
