@@ -1,8 +1,6 @@
 //! Tests of the simulation itself: the checkers detect each deliberate bug within a number of seeds, and equal seeds
 //! give identical runs.
 
-use std::fmt::Write as _;
-
 use sim::{Bug, Detail, has_further_workloads, run, shrink};
 
 /// The number of seeds within which each bug must be detected.
@@ -43,7 +41,7 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
         let caught =
             found.find(|(_, violation)| intended_rule(bug).is_none_or(|rule| rule == violation.rule));
         match caught {
-            Some((seed, violation)) => writeln!(told, "{bug:?}: seed {seed}, {violation}").unwrap(),
+            Some((seed, violation)) => told += &format!("{bug:?}: seed {seed}, {violation}\n"),
             None => missed.push(bug),
         }
     }

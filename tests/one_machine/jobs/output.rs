@@ -12,7 +12,7 @@ fn output_is_exact_or_reported_as_incomplete() {
     let cluster = Cluster::start();
     let jobs = Jobs::prepare(&cluster.socket());
     let init = "  trigger: request\n  initContainers:\n    - {name: first, image: box:1, command: [echo, prepared]}\n";
-    expect(&jobs.apply(&jobs.manifest("exact", "echo one; echo -n two", init)), 0, &[]);
+    expect(&jobs.apply(&jobs.manifest("exact", "echo -n one; sleep 2; echo; echo -n two", init)), 0, &[]);
     let ran = jobs.cli.run(&["job", "run", "exact", "--wait"]);
     expect(&ran, 0, &["exact/first | prepared"]);
     assert_eq!(ran.stdout, "one\ntwo");

@@ -27,13 +27,21 @@ pub struct LogStream {
     _task: JoinSet<()>,
 }
 
+/// How the lines of main containers are returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MainOutput {
+    Lines,
+    /// In the pieces in which they arrive, which keeps every line break.
+    Pieces,
+}
+
 impl LogStream {
     /// Follows all attempts of a run from their first line. The stream ends after the run.
-    pub fn of_run(client: &Client, service: &ServiceKey, run: RunNumber) -> LogStream {
+    pub fn of_run(client: &Client, service: &ServiceKey, run: RunNumber, main: MainOutput) -> LogStream {
         let (namespace, service) = (service.namespace.to_string(), service.name.to_string());
         let request =
             v1::LogsRequest { namespace, service, run: Some(run.0), follow: true, ..Default::default() };
-        LogStream::start(client, request, None)
+        LogStream::spawn(client, request, None, main)
     }
 
     /// `opened` is the answer to the request, if it was sent already.
@@ -42,9 +50,18 @@ impl LogStream {
         request: v1::LogsRequest,
         opened: Option<Streaming<v1::LogLine>>,
     ) -> LogStream {
+        LogStream::spawn(client, request, opened, MainOutput::Lines)
+    }
+
+    fn spawn(
+        client: &Client,
+        request: v1::LogsRequest,
+        opened: Option<Streaming<v1::LogLine>>,
+        main: MainOutput,
+    ) -> LogStream {
         let (to, lines) = mpsc::channel(QUEUE);
         let (assembler, position) = Default::default();
-        let mut reader = Reader { client: client.clone(), request, assembler, position, to };
+        let mut reader = Reader { client: client.clone(), request, main, assembler, position, to };
         let mut task = JoinSet::new();
         task.spawn(async move {
             let ended = reader.forward(opened).await;
@@ -67,6 +84,7 @@ impl LogStream {
 struct Reader {
     client: Client,
     request: v1::LogsRequest,
+    main: MainOutput,
     assembler: LineAssembler,
     position: LogPosition,
     to: mpsc::Sender<Result<v1::LogLine, Status>>,
@@ -90,7 +108,10 @@ impl Reader {
                 Ok(Ok(Some(line))) if again.skips(&line) => Vec::new(),
                 Ok(Ok(Some(line))) => {
                     self.position.note(&line);
-                    Vec::from_iter(self.assembler.add(line, Instant::now()))
+                    match self.main == MainOutput::Pieces && line.container == "main" {
+                        true => vec![line],
+                        false => Vec::from_iter(self.assembler.add(line, Instant::now())),
+                    }
                 }
                 Ok(Ok(None)) => return Ok(()),
                 Ok(Err(status)) if is_transient(&status) => {

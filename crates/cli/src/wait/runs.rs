@@ -12,7 +12,7 @@ use model::{RevisionNumber, Run, RunCause, RunNumber, RunResult, ServiceKey, Tim
 
 use super::{WaitTarget, gaps};
 use crate::{
-    log_stream::LogStream,
+    log_stream::{LogStream, MainOutput},
     output::{clock::STARTED, is_quiet, report, runs::origin},
 };
 
@@ -82,7 +82,7 @@ impl RunOutputs {
             if is_recent(run, answer.now)
                 && self.0.get(service).is_none_or(|known| known.number != run.number)
             {
-                let stream = Some(LogStream::of_run(client, service, run.number));
+                let stream = Some(LogStream::of_run(client, service, run.number, MainOutput::Lines));
                 let followed = Followed { number: run.number, slots: run.slots, stream, has_gaps: false };
                 self.0.insert(service.clone(), followed);
             }

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::{
     exit::{Code, Failure},
-    log_stream::LogStream,
+    log_stream::{LogStream, MainOutput},
     output::{eprint, print_raw, report, runs, write_raw},
     signals::Signals,
     wait::gaps,
@@ -77,9 +77,10 @@ struct Printed {
 }
 
 async fn print_output(client: &Client, job: &ServiceKey, number: RunNumber) -> Result<Printed, Failure> {
-    let mut output = LogStream::of_run(client, job, number);
     let Some(found) = current(client, job).await? else { return Ok(Printed::default()) };
     let slots = found.service.runs.get(number).map_or(1, |run| run.slots);
+    let main = if slots == 1 { MainOutput::Pieces } else { MainOutput::Lines };
+    let mut output = LogStream::of_run(client, job, number, main);
     let mut has_gaps = false;
     let ended = loop {
         match output.next().await {
