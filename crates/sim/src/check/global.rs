@@ -64,6 +64,10 @@ fn expected(state: &State, node: &Node, service: &Service) -> RangeInclusive<usi
     if !fits_rules(node, stored, &service.spec.placement) {
         return 0..=0;
     }
+    // Either service may be the one that leaves the node.
+    if has_avoided_neighbour(state, node, service) {
+        return 0..=most;
+    }
     let is_global = |key| state.service(key).is_some_and(|other| other.spec.mode == Mode::Global);
     match stored.scheduling {
         Scheduling::Open => usize::from(has_started && has_room(state, node, service))..=most,
@@ -83,6 +87,13 @@ fn fits_rules(node: &Node, stored: &StoredNode, rules: &PlacementRules) -> bool 
     let is_allowed = rules.reserved.as_deref() == Some(PlacementRules::ANY_NODE)
         || rules.reserved.as_ref() == label(StoredNode::RESERVED_LABEL);
     is_allowed && rules.nodes.iter().all(|(name, value)| label(name) == Some(value))
+}
+
+/// Whether the host has a replica that `apartFrom` of either service separates from this one.
+fn has_avoided_neighbour(state: &State, node: &Node, service: &Service) -> bool {
+    let avoids = |one: &Service, other: &Service| one.spec.placement.apart_from.contains(&other.key.name);
+    let mut others = node.ledger.records().filter_map(|record| state.service(&record.assignment.service));
+    others.any(|other| avoids(service, other) || avoids(other, service))
 }
 
 /// Whether a replica fits beside those of other services.
