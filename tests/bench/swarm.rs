@@ -131,7 +131,11 @@ impl Orchestrator for Swarm {
 
     fn remove(&mut self) {
         self.docker(&["service", "rm", "bench"]);
-        self.exists = false;
+        // Swarm keeps the completed tasks of a removed job.
+        if !std::mem::take(&mut self.exists) {
+            self.docker(&["container", "prune", "--force"]);
+            return;
+        }
         wait_closely_for("the containers to go", PATIENCE, || {
             let left = [self.get("/v1.41/tasks")?, self.get("/v1.41/containers/json?all=true")?];
             let left: usize = left.iter().filter_map(Value::as_array).map(Vec::len).sum();
