@@ -126,7 +126,11 @@ impl<C: Codec> Manager<C> {
     pub(crate) fn record_time(&mut self) {
         let (now, state) = (self.clock.now(), self.proposed_state());
         let is_recent = difference(now, state.latest()) < RECORD_INTERVAL;
-        if !self.leader.leads() || is_recent || !state.counts_down(now) {
+        if !self.leader.leads() || is_recent || self.leader.without_deadlines == Some(state.version()) {
+            return;
+        }
+        if !state.counts_down(now) {
+            self.leader.without_deadlines = Some(state.version());
             return;
         }
         let command = Command::Place { placements: Vec::new(), at: now };

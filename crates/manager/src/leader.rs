@@ -14,7 +14,7 @@ use std::{
 
 use consensus::Role;
 use imbl::OrdMap;
-use model::{Millis, NodeId, ServiceKey, Timestamp, WaitingOn};
+use model::{Millis, NodeId, ServiceKey, Timestamp, Version, WaitingOn};
 use store::{Changes, Command, Observations, Step};
 
 use crate::{
@@ -47,6 +47,8 @@ pub(crate) struct Leader {
     /// Whether a transfer of volumes may have reached its next phase.
     pub(crate) are_volumes_dirty: bool,
     pub(crate) nodes: Nodes,
+    /// The last version of the state that had no running deadline. It saves a pass over all services in each tick.
+    pub(crate) without_deadlines: Option<Version>,
 }
 
 impl Leader {
