@@ -310,7 +310,7 @@ impl<C: Codec> Manager<C> {
 /// An object of a request with the command that changes it. Services always have one; other objects only if they change.
 pub(crate) type ObjectChange = (ObjectKey, Option<Command>);
 
-fn no_service(key: &ServiceKey) -> RequestError {
+pub(crate) fn no_service(key: &ServiceKey) -> RequestError {
     RequestError::Rejected(vec![Rejected::NoService(key.clone())])
 }
 

@@ -6,7 +6,7 @@ use model::{
 use orchestrator::Plan;
 use store::{Command, Rejected, RunStep, Step};
 
-use crate::{Codec, Manager, RequestError};
+use crate::{Codec, Manager, RequestError, requests::no_service};
 
 /// The longest time for which a schedule is not compared with the time of day, which can be set meanwhile.
 const MAX_SCHEDULE_SLEEP: Millis = Millis::from_secs(600);
@@ -55,11 +55,9 @@ impl<C: Codec> Manager<C> {
         key: ServiceKey,
         request: RunRequest,
     ) -> Result<Command, RequestError> {
-        let rejected = |reason| RequestError::Rejected(vec![reason]);
-        let service =
-            self.proposed_state().service(&key).ok_or_else(|| rejected(Rejected::NoService(key.clone())))?;
+        let service = self.proposed_state().service(&key).ok_or_else(|| no_service(&key))?;
         if service.deleting_since.is_some() {
-            return Err(rejected(Rejected::Deleting(key)));
+            return Err(RequestError::Rejected(vec![Rejected::Deleting(key)]));
         }
         let steps = match request {
             RunRequest::Start { cause } => start(service, cause)?,

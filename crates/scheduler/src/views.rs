@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     BoundVolume, Desired, FeatureLevel, Mode, Name, Node, NodeId, PlacementRules, Replica, ReplicaId,
-    ReplicaTemplate, RevisionNumber, RunCause, Service, ServiceKey, Slot, Subnet, VolumeCopy, VolumeKey,
+    ReplicaTemplate, RevisionNumber, Service, ServiceKey, Slot, Subnet, VolumeCopy, VolumeKey,
 };
 use store::{Observations, State};
 
@@ -212,8 +212,7 @@ fn entries<'a>(state: &'a State, service: &'a Service, occupants: Occupants) -> 
 
 /// See [`Pending::is_counted`].
 fn is_counted(state: &State, service: &Service, replica: &Replica) -> bool {
-    let is_attached =
-        || state.run_of(replica).is_some_and(|run| matches!(run.cause, RunCause::Attached { .. }));
+    let is_attached = || state.run_of(replica).is_some_and(|run| run.is_attached());
     replica.run.is_none() || service.spec.is_job() && !is_attached()
 }
 

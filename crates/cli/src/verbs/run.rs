@@ -31,7 +31,7 @@ use crate::{
 /// How long the removal of a run may delay the exit.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What this command has created in the cluster, and removes at its end.
+/// The job or run that this command has created in the cluster, and removes at its end.
 enum Created {
     Nothing,
     Job(ServiceKey),

@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use manager::View;
-use model::{Attempt, NodeId, ReplicaId, Run, RunCause, RunNumber, ServiceKey};
+use model::{Attempt, NodeId, ReplicaId, Run, RunNumber, ServiceKey};
 use proto::{position::LogPosition, v1};
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 use tonic::Status;
@@ -108,7 +108,7 @@ impl RunLogs {
     /// Returns how many logs are read at a time: as many as attempts run in parallel, so consecutive ones keep their order.
     fn concurrency(&self, view: &View) -> usize {
         let job = view.state.service(self.key()).and_then(|service| service.spec.mode.as_job());
-        let is_attached = self.run(view).is_some_and(|run| matches!(run.cause, RunCause::Attached { .. }));
+        let is_attached = self.run(view).is_some_and(|run| run.is_attached());
         match self.follow {
             true => job.filter(|_| !is_attached).map_or(1, |job| job.parallelism.max(1) as usize),
             false => CONCURRENT_READS,
