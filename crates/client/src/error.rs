@@ -16,11 +16,13 @@ pub struct Error {
     pub help: Option<String>,
     /// The reason of the server, if it refused the request.
     pub reason: Option<Reason>,
+    /// Whether the role of the caller lacks a permission.
+    pub is_denied: bool,
 }
 
 impl Error {
     pub fn new(message: impl Into<String>) -> Error {
-        Error { message: message.into(), causes: Vec::new(), help: None, reason: None }
+        Error { message: message.into(), causes: Vec::new(), help: None, reason: None, is_denied: false }
     }
 
     /// Adds an error and its sources as causes. A cause that repeats the previous one is omitted.
@@ -73,7 +75,10 @@ impl From<tonic::Status> for Error {
                 Error::new("the server is too old for this command")
                     .help("upgrade the servers; `wharf version` shows both versions")
             }
-            None => Error::new(status.message()),
+            None => {
+                let is_denied = status.code() == tonic::Code::PermissionDenied;
+                Error { is_denied, ..Error::new(status.message()) }
+            }
         }
     }
 }

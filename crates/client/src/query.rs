@@ -18,31 +18,45 @@ pub struct StatusQuery {
     pub services: Option<Services>,
     /// The maximum number of events; `None` for no events.
     pub events: Option<u32>,
+    /// The name of a node. Limits the answer to the services with replicas on it, and to these replicas.
+    pub node: Option<String>,
+    /// Whether `services` only selects events.
+    pub only_events: bool,
 }
 
 impl StatusQuery {
     pub fn all() -> StatusQuery {
-        StatusQuery { services: Some(Services::All(v1::status_request::All {})), events: None }
+        StatusQuery { services: Some(Services::All(v1::status_request::All {})), ..StatusQuery::nodes() }
     }
 
     pub fn namespace(namespace: &Name) -> StatusQuery {
-        StatusQuery { services: Some(Services::Namespace(namespace.to_string())), events: None }
+        StatusQuery { services: Some(Services::Namespace(namespace.to_string())), ..StatusQuery::nodes() }
     }
 
     pub fn named<'a>(keys: impl IntoIterator<Item = &'a ServiceKey>) -> StatusQuery {
         let keys = keys.into_iter().map(v1::ServiceKey::from).collect();
         StatusQuery {
             services: Some(Services::Named(v1::status_request::ServiceKeys { keys })),
-            events: None,
+            ..StatusQuery::nodes()
         }
     }
 
     pub fn nodes() -> StatusQuery {
-        StatusQuery { services: None, events: None }
+        StatusQuery { services: None, events: None, node: None, only_events: false }
+    }
+
+    /// Selects the services with replicas on a node, and only these replicas. The counts are those of whole services.
+    pub fn on_node(name: &str) -> StatusQuery {
+        StatusQuery { node: Some(name.to_owned()), ..StatusQuery::all() }
     }
 
     pub fn with_events(self, at_most: u32) -> StatusQuery {
         StatusQuery { events: Some(at_most), ..self }
+    }
+
+    /// Selects the events of the services instead of the services.
+    pub fn only_events(self, at_most: u32) -> StatusQuery {
+        StatusQuery { only_events: true, ..self.with_events(at_most) }
     }
 
     pub fn request(&self) -> v1::StatusRequest {
@@ -51,6 +65,8 @@ impl StatusQuery {
             nodes: true,
             events: self.events.is_some(),
             event_limit: self.events.unwrap_or_default(),
+            on_node: self.node.clone(),
+            only_events: self.only_events,
         }
     }
 }

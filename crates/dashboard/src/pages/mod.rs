@@ -1,0 +1,41 @@
+//! The table of all pages.
+
+mod overview;
+pub mod problems;
+mod workloads;
+
+mod configs;
+pub mod events;
+mod images;
+mod nodes;
+pub mod routes;
+pub mod volumes;
+
+use axum::Router;
+use client::Error;
+
+use crate::{
+    page::{Page, page},
+    visit::{Visit, not_found},
+};
+
+/// All pages. Each request needs a [`crate::session::Session`] as an extension.
+pub fn router() -> Router {
+    Router::new()
+        .route("/", page(overview::show))
+        .route("/services", page(workloads::services))
+        .route("/jobs", page(workloads::jobs))
+        .route("/routes", page(routes::show))
+        .route("/volumes", page(volumes::show))
+        .route("/configs", page(configs::list))
+        .route("/configs/{namespace}/{name}", page(configs::show))
+        .route("/images", page(images::show))
+        .route("/nodes", page(nodes::list))
+        .route("/nodes/{name}", page(nodes::show))
+        .route("/events", page(events::show))
+        .fallback_service(page(missing))
+}
+
+async fn missing(visit: Visit) -> Result<Page, Error> {
+    Err(not_found(Error::new(format!("there is no page {}", visit.path))))
+}

@@ -1,0 +1,80 @@
+//! Problems as the first page and the pages of their subjects list them.
+
+use maud::{Markup, html};
+use model::{Problem, ProblemLogs, ServiceKey, Severity, Subject, Timestamp};
+
+use crate::{
+    assets, urls,
+    widgets::{self, Tone, text},
+};
+
+pub fn tone(severity: Severity) -> Tone {
+    match severity {
+        Severity::Critical => Tone::Bad,
+        Severity::Warning => Tone::Warning,
+    }
+}
+
+/// Each problem with its reason, its links and the command that shows more. It fills the width of a card.
+pub fn list<'a>(problems: impl IntoIterator<Item = &'a Problem>, now: Timestamp) -> Markup {
+    html! { ul.problems.flush { @for problem in problems { (item(problem, now)) } } }
+}
+
+fn item(problem: &Problem, now: Timestamp) -> Markup {
+    let (subject, page) = (text(&problem.subject.to_string()), page(&problem.subject));
+    let logs = page.as_ref().zip(problem.logs).filter(|_| has_logs(&problem.subject));
+    html! {
+        // With the id, a link stays with its problem when others begin or end.
+        li.(tone(problem.severity).class()) id={ "problem-" (assets::hash(&problem.id())) } {
+            div {
+                p.title {
+                    (widgets::badge(tone(problem.severity), problem.kind.title()))
+                    span.unseen { " (" (problem.severity.as_str()) ") " }
+                    @if let Some(url) = &page { a.name href=(url) { (subject) } } @else { strong { (subject) } }
+                    @if let Some(since) = problem.since { span.muted { (widgets::age(since, now)) } }
+                }
+                p.long { (widgets::message(&problem.reason)) }
+                @if !problem.affected.is_empty() {
+                    p { "Affects " (widgets::service_links(problem.affected.iter().cloned())) }
+                }
+                p { (widgets::command(&problem.command)) }
+            }
+            @if let Some((page, logs)) = logs {
+                a.button href=(logs_url(page, logs)) { "Logs" span.unseen { " of " (subject) } }
+            }
+        }
+    }
+}
+
+/// Returns the service or job that has a problem, or that of its route.
+pub fn workload(subject: &Subject) -> Option<&ServiceKey> {
+    match subject {
+        Subject::Service(key) | Subject::Job(key) | Subject::Route { service: key, .. } => Some(key),
+        _ => None,
+    }
+}
+
+fn has_logs(subject: &Subject) -> bool {
+    matches!(subject, Subject::Service(_) | Subject::Job(_))
+}
+
+/// Returns the URL of the page about a subject. Tokens and the like have none.
+fn page(subject: &Subject) -> Option<String> {
+    Some(match subject {
+        Subject::Service(key) => urls::service(key),
+        Subject::Job(key) => urls::job(key),
+        Subject::Node(name) => urls::node(name.as_str()),
+        Subject::Cluster | Subject::Server(_) => "/nodes".to_owned(),
+        Subject::Proxy(_) => "/routes".to_owned(),
+        Subject::Route { name, .. } => urls::with_query("/routes", [("search", name.split('/').next()?)]),
+        Subject::Volume(key) => urls::with_query("/volumes", [("search", key)]),
+        _ => return None,
+    })
+}
+
+/// The replica is left out, because that of a crash loop can be replaced at any moment.
+fn logs_url(page: &str, logs: ProblemLogs) -> String {
+    let run = logs.run.map(|run| ("run", run.to_string()));
+    let revision = logs.revision.map(|revision| ("revision", revision.to_string()));
+    urls::with_query(&format!("{page}/logs"), run.or(revision))
+}
