@@ -2,21 +2,26 @@
 //!
 //! - The last changes of a group are copied only when all its replicas have ended. Each service prepares successors on the
 //!   new node, and all stop once all successors are prepared. So a successor that cannot be prepared ends the move
-//!   without an interruption. Rollouts stand still meanwhile.
+//!   without an interruption. A service stops after those that depend on it, which may still be passing requests to it.
+//!   Rollouts stand still meanwhile.
 //! - A volume becomes shared, or ceases to be. The node runs the old and the new kind of use one after the other, so a
 //!   replica that waited for the availability, the dependencies or the `preDeploy` of its successor would wait for ever.
 
 use std::sync::Arc;
 
 use model::{
-    Desired, IdSource, Replica, ReplicaTemplate, RolloutPhase, Service, Slot, StopReason, Transfer,
-    TransferPurpose, VolumeUse,
+    Desired, IdSource, Millis, Replica, ReplicaTemplate, RolloutPhase, Service, Slot, StopReason, Timestamp,
+    Transfer, TransferPhase, TransferPurpose, VolumeUse,
 };
 use store::ReportedCopies;
 
 use crate::{
-    draft::Draft, eviction::Eviction, holding, rollout, scale, slot_replica::SlotReplica, waiting::Outlook,
+    draft::Draft, eviction::Eviction, holding, rollout, scale, slot_replica::SlotReplica, startup,
+    waiting::Outlook,
 };
+
+/// The part of a switch in which services wait for their dependents. Slow stops must leave time for the last pass.
+const ORDERED_FOR: Millis = Millis(Transfer::MAX_SWITCH.0 / 4);
 
 /// Plans a service while the last changes of its group are copied. `None` at all other times.
 pub(crate) fn plan_switch(draft: &mut Draft<'_>, ids: &mut IdSource) -> Option<Outlook> {
@@ -30,7 +35,8 @@ pub(crate) fn plan_switch(draft: &mut Draft<'_>, ids: &mut IdSource) -> Option<O
         .filter(|one| one.is_kept() && one.eviction == Eviction::VolumesCopied)
         .copied()
         .collect();
-    let may_stop = transfers.iter().all(|transfer| may_all_stop(draft, transfer));
+    let wake_at = transfers.iter().filter_map(|transfer| awaits_dependents(draft, transfer)).min();
+    let may_stop = wake_at.is_none() && transfers.iter().all(|transfer| may_all_stop(draft, transfer));
     scale::stop_failed(draft);
     for old in leaving {
         let prepares = prepares_successor(draft.service, old.slot);
@@ -46,7 +52,20 @@ pub(crate) fn plan_switch(draft: &mut Draft<'_>, ids: &mut IdSource) -> Option<O
         }
     }
     rollout::record_progress(draft);
-    Some(Outlook::of(draft))
+    Some(Outlook::of(draft).and(Outlook { waiting_on: Vec::new(), wake_at }))
+}
+
+/// Returns the time until which the service keeps running at most, if a service in the same transfer depends on it and
+/// has not ended. A restore does not wait, because it discards their writes, and their node may be lost.
+fn awaits_dependents(draft: &Draft<'_>, transfer: &Transfer) -> Option<Timestamp> {
+    let TransferPhase::Switching { since } = transfer.phase else { return None };
+    let (state, key, until) = (draft.state, &draft.service.key, since + ORDERED_FOR);
+    let writers = ReportedCopies { state, observed: draft.observations }.writers(transfer.copies.keys());
+    let mut services = writers.into_iter().filter_map(|replica| state.service(&replica.service));
+    let waits = transfer.purpose != TransferPurpose::Restore
+        && draft.now < until
+        && services.any(|other| startup::depends_on(draft, other, key));
+    waits.then_some(until)
 }
 
 /// Returns the switching transfers of a service that can concern more than one slot.

@@ -197,7 +197,7 @@ fn starts(draft: &Draft<'_>, service: &Service) -> bool {
 }
 
 /// Whether a service depends on another one, directly or indirectly.
-fn depends_on(draft: &Draft<'_>, service: &Service, other: &ServiceKey) -> bool {
+pub(crate) fn depends_on(draft: &Draft<'_>, service: &Service, other: &ServiceKey) -> bool {
     let mut known = BTreeSet::new();
     let mut next: Vec<ServiceKey> = service.dependencies().collect();
     while let Some(key) = next.pop() {

@@ -21,6 +21,8 @@ pub(crate) struct Agent {
     pub(crate) session: Option<(u64, SessionId)>,
     /// The agent sends no heartbeats.
     pub(crate) hangs: bool,
+    /// Its replicas do not end when they are told to stop.
+    pub(crate) stops_slowly: bool,
     pub(crate) memory: Bytes,
     pub(crate) images: Vec<NodeImage>,
     pub(crate) subnet: Option<Subnet>,
@@ -54,6 +56,7 @@ impl Agent {
             ahead_ms: 0,
             session: None,
             hangs: false,
+            stops_slowly: false,
             memory: Bytes(8 << 30),
             images: vec![NodeImage::named("hello:latest", digest(1))],
             subnet: None,
@@ -173,6 +176,7 @@ impl Agent {
                 Desired::Prepared => self.apply_event(id, ReplicaEvent::Prepared, now),
                 Desired::Running if is_over => continue,
                 Desired::Running => self.apply_event(id, ReplicaEvent::Ready, now),
+                Desired::Stopped if self.stops_slowly => continue,
                 Desired::Stopped => self.apply_event(id, ReplicaEvent::Removed, now),
             };
             if before.as_ref() != Some(&report) {

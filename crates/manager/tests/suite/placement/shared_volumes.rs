@@ -139,6 +139,36 @@ fn stops_all_users_once_all_successors_are_prepared_and_moves_the_whole_group() 
     assert_eq!(test.volumes(), "own.1:n2 own.2:n2 x.1:n2 y.1:n2");
 }
 
+/// Begins a move of `front`, which depends on `app` through a service outside of the group, and of `other`. The old node
+/// has not obeyed any stop yet.
+fn switching_with_dependents() -> Test {
+    let mut test =
+        Test::on_first_node("app shared=x + via after=app + front shared=x after=via + other shared=x");
+    test.run("advance 60s; advance 60s; advance 60s");
+    test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().stops_slowly = true;
+    test.move_volume("x", Some(2));
+    test
+}
+
+#[test]
+fn a_service_of_a_moving_group_stops_after_its_dependents_have_ended() {
+    let mut test = switching_with_dependents();
+    test.run("advance 20s");
+    assert_eq!(test.all_placed(), "app 1@1:n1, front , other , via 1@1:n1");
+    test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().stops_slowly = false;
+    test.run("tick; tick");
+    assert_eq!(test.all_placed(), "app 1@1:n2, front 1@1:n2, other 1@1:n2, via 1@1:n1");
+}
+
+#[test]
+fn a_dependent_that_does_not_end_delays_the_stop_of_a_service_only_for_a_while() {
+    let mut test = switching_with_dependents();
+    test.run("advance 140s");
+    assert_eq!(test.placed("app"), "1@1:n1");
+    test.run("advance 20s");
+    assert_eq!(test.placed("app"), "");
+}
+
 #[test]
 fn a_drain_moves_the_group_which_returns_after_a_failure() {
     let mut test = Test::on_first_node(CHAIN);
