@@ -14,14 +14,17 @@ pub fn create_deployer(cluster: &ProcessCluster) -> String {
         .to_owned()
 }
 
-/// Checks that no server accepts a protection while one is old. An old server would silently drop it.
+/// Checks that no server accepts a protection or a receiver while one is old. An old server would silently drop it.
 pub fn check_refusals(cluster: &ProcessCluster, servers: &[&str]) {
     let path = cluster.folder().join("limited.yaml").display().to_string();
     let limited =
         "{apiVersion: wharf/v1, kind: Namespace, metadata: {name: team}, spec: {limits: {replicas: 1}}}";
     std::fs::write(&path, limited).expect("the manifest");
+    let address = cluster.folder().join("address").display().to_string();
+    std::fs::write(&address, "https://chat.test/hook").expect("the address");
+    let notify = ["notify", "add", "ops", "--address-file", &address];
     for server in servers {
-        for args in [&CREATE_CI[..], &["apply", "-f", &path]] {
+        for args in [&CREATE_CI[..], &["apply", "-f", &path], &notify] {
             expect(&cluster.ask_by(&program(), server, args), 1, &["upgrade"]);
         }
     }

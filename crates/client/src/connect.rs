@@ -20,7 +20,7 @@ use proto::{
     v1::{
         cluster_client, control_client::ControlClient, image_registry_client::ImageRegistryClient,
         join_client::JoinClient, login_client::LoginClient, metrics_client::MetricsClient,
-        oidc_client::OidcClient,
+        notifications_client::NotificationsClient, oidc_client::OidcClient,
     },
 };
 use rustls::time_provider::DefaultTimeProvider;
@@ -112,7 +112,7 @@ impl Client {
         let pool = match target {
             ConnectionTarget::Socket(socket) => ServerPool::new(vec![ServerEndpoint::Socket(socket.clone())]),
             ConnectionTarget::Remote(cluster) => {
-                headers.insert(AUTHORIZATION, authorization(cluster)?);
+                headers.insert(AUTHORIZATION, authorization(&cluster.token)?);
                 tls_pool(cluster.token.token.cluster, cluster.pin, &cluster.addresses)?
             }
         };
@@ -126,9 +126,12 @@ impl Client {
             ConnectionTarget::Socket(socket) => explain_unreachable(socket, unreachable),
             ConnectionTarget::Remote(cluster) => unreachable.into_error(&cluster.selected_by),
         })?;
-        let channel = RetryChannel { pool, headers, on_wait: options.on_wait };
+        Ok(Client::over(RetryChannel { pool, headers, on_wait: options.on_wait }))
+    }
+
+    pub(crate) fn over(channel: RetryChannel) -> Client {
         let control = ControlClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        Ok(Client { control: control.max_encoding_message_size(MAX_MESSAGE_BYTES), channel })
+        Client { control: control.max_encoding_message_size(MAX_MESSAGE_BYTES), channel }
     }
 
     pub fn cluster(&self) -> ClusterClient {
@@ -143,6 +146,11 @@ impl Client {
     /// Returns a client for the rules by which CI jobs log in.
     pub fn oidc(&self) -> OidcClient<RetryChannel> {
         OidcClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    /// Returns a client for the receivers of notifications.
+    pub fn notifications(&self) -> NotificationsClient<RetryChannel> {
+        NotificationsClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Returns a client for Prometheus metrics.
@@ -228,15 +236,15 @@ fn startup_timeout(error: &DialError, socket: Option<&Path>) -> Duration {
     }
 }
 
-fn authorization(cluster: &RemoteCluster) -> Result<HeaderValue, Error> {
-    let text = Zeroizing::new(format!("Bearer {}", *cluster.token.bearer()));
+pub(crate) fn authorization(token: &AccessTokenText) -> Result<HeaderValue, Error> {
+    let text = Zeroizing::new(format!("Bearer {}", *token.bearer()));
     let value = HeaderValue::try_from(text.as_str());
     let mut value = value.map_err(|error| Error::new("the access token cannot be sent").caused_by(error))?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-fn tls_pool(cluster: ClusterId, pin: Pin, addresses: &[String]) -> Result<ServerPool, Error> {
+pub(crate) fn tls_pool(cluster: ClusterId, pin: Pin, addresses: &[String]) -> Result<ServerPool, Error> {
     let trust = ServerTrust::Pin(cluster, pin);
     let config = client_config(ClientAuth::NoCertificate, trust, Arc::new(DefaultTimeProvider));
     let config = Arc::new(config.map_err(|error| Error::new("TLS cannot be set up").caused_by(error))?);

@@ -5,7 +5,7 @@
 
 use std::{error::Error, fs, path::Path};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 23] = [
     "wharf/v1/spec.proto",
     "wharf/v1/state.proto",
     "wharf/v1/values.proto",
@@ -14,8 +14,11 @@ const FILES: [&str; 19] = [
     "wharf/v1/placement.proto",
     "wharf/v1/routing.proto",
     "wharf/v1/routes.proto",
+    "wharf/v1/history.proto",
+    "wharf/v1/notifications.proto",
     "wharf/v1/log.proto",
     "wharf/v1/stream.proto",
+    "wharf/v1/overview.proto",
     "wharf/v1/control.proto",
     "wharf/v1/agents.proto",
     "wharf/v1/copies.proto",
@@ -24,6 +27,7 @@ const FILES: [&str; 19] = [
     "wharf/v1/cluster.proto",
     "wharf/v1/join.proto",
     "wharf/v1/oidc.proto",
+    "wharf/v1/outbox.proto",
     "wharf/v1/metrics.proto",
 ];
 
@@ -43,6 +47,9 @@ pub fn wire_types(root: &Path) -> Result<String, Box<dyn Error>> {
             ".wharf.v1.LogInResponse",
             ".wharf.v1.ValueSetContent",
             ".wharf.v1.IssuerAccount",
+            ".wharf.v1.Receiver",
+            ".wharf.v1.ReceiverFormat.Webhook",
+            ".wharf.v1.ReceiverFormat.Ntfy",
             ".wharf.v1.RouteCertificate.Issued",
             ".wharf.v1.RouteCertificate.Order",
             ".wharf.v1.ValueSetDeclaration.Values",

@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 20] = [
+    pub const FEATURES: [&str; 21] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -40,6 +40,7 @@ impl FeatureLevel {
         "routes, certificates, canary and blue-green rollouts",
         "shared volumes, `aliases`, options of containers and ports, access to the host, folders in configs",
         "the role ci, grants, limits and previews of namespaces, logins of CI jobs, images for several platforms",
+        "notifications and their receivers",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -113,6 +114,10 @@ impl FeatureLevel {
     /// Nodes and images of other platforms than `linux/amd64`. Agents of lower levels run their own platform of an
     /// image, but keep no others.
     pub const PLATFORMS: FeatureLevel = FeatureLevel(20);
+    /// Receivers, and the messages for them. Only servers need this level.
+    pub const NOTIFICATIONS: FeatureLevel = FeatureLevel(21);
+    /// Agents of lower levels keep no history of usage and traffic.
+    pub const HISTORY: FeatureLevel = FeatureLevel(21);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -29,13 +29,16 @@ pub mod node;
 pub mod object;
 pub mod observed;
 mod oidc;
+mod outbox;
 pub mod placement;
 pub mod platform;
 pub mod probe;
+mod problem;
 pub mod proxy;
 pub mod pushed_image;
 pub mod quantity;
 pub mod ranges;
+mod receiver;
 pub mod replica;
 pub mod reserved_ports;
 mod restriction;
@@ -46,6 +49,7 @@ pub mod run;
 pub mod schedule;
 pub mod service;
 pub mod settings;
+mod severity;
 pub mod stage;
 pub mod template;
 pub mod token;
@@ -82,7 +86,7 @@ pub use namespace::{Allowance, Namespace, Preview, Previews};
 pub use namespace_limits::{NamespaceLimits, Quantity};
 pub use namespace_set::{NamespacePattern, NamespacePatternError, NamespaceSet};
 pub use network_policy::{AllowRule, Caller, ListedRule, ListedSource, Source, port_runs};
-pub use node::{Node, NodeImage, NodeInfo, NodeReadiness, Scheduling, UnreachableReason, Usage};
+pub use node::{Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Scheduling, UnreachableReason, Usage};
 pub use object::{
     Amendment, Declaration, Kind, NamespaceDeclaration, ObjectKey, ServiceDeclaration, ValueSetDeclaration,
 };
@@ -90,15 +94,18 @@ pub use observed::{
     ContainerObserved, ContainerState, Exit, ExitCause, Observed, ObservedIpv6, Phase, Stop, Timeline,
 };
 pub use oidc::{OidcIssuer, OidcKeys, OidcRule};
+pub use outbox::{DeliveryFailure, DeployCursor, Notice, NoticeEvent, Notification, Outbox};
 pub use placement::{NodeLoss, OnPartition, PlacementRules};
 pub use platform::{Platform, PlatformError, Platforms};
 pub use probe::{Health, Probe, ProbeAction};
+pub use problem::{Problem, ProblemKind, ProblemLogs, Subject};
 pub use proxy::{
     ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings, Responses,
 };
 pub use pushed_image::{CLUSTER_REGISTRY, PushedImage, PushedName, PushedNameError, PushedReference};
 pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
+pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
 pub use replica::{Desired, Replica, StopReason};
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
@@ -108,6 +115,7 @@ pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, Run
 pub use schedule::{Schedule, ScheduleError, Timetable};
 pub use service::{ImagePolicy, OnFailure, Service, ServiceSpec, SessionAffinity, UpdateOrder, UpdatePolicy};
 pub use settings::{HeartbeatReply, Settings};
+pub use severity::Severity;
 pub use stage::{BlueGreen, CanaryStep, Split, Stage, StageProgress, Strategy};
 pub use subnet::{AddressRange, Ipv6Subnet, Subnet, SubnetError, ipv4_address, ipv6_address, is_link_local};
 pub use template::{

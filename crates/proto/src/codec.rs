@@ -105,6 +105,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::RegistryLogin(login) => Record::RegistryLogin(login.into()),
         Stored::OidcRule(rule) => Record::OidcRule(rule.into()),
         Stored::OidcIssuer(issuer) => Record::OidcIssuer(issuer.into()),
+        Stored::Receiver(receiver) => Record::Receiver(receiver.into()),
         Stored::Level(level) => Record::Level(record::LevelInUse { level: level.0 }),
         Stored::ImageName(name, digests) => Record::ImageName((name, digests).into()),
         Stored::PushedImage(image) => Record::PushedImage(image.into()),
@@ -120,6 +121,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::ProxySettings(settings) => Record::ProxySettings(settings.into()),
         Stored::Certificate(certificate) => Record::Certificate(certificate.into()),
         Stored::IssuerAccount(account) => Record::IssuerAccount(account.into()),
+        Stored::Outbox(outbox) => Record::Outbox(outbox.into()),
     }
 }
 
@@ -167,6 +169,8 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
         Record::IssuerAccount(one) => objects.issuer_accounts.push(one.try_into().within("issuer_account")?),
         Record::OidcRule(rule) => objects.oidc_rules.push(rule.try_into().within("oidc_rule")?),
         Record::OidcIssuer(one) => objects.oidc_issuers.push(one.try_into().within("oidc_issuer")?),
+        Record::Receiver(one) => objects.receivers.push(one.try_into().within("receiver")?),
+        Record::Outbox(outbox) => objects.outboxes.push(outbox.try_into().within("outbox")?),
         Record::Level(in_use) => objects.level = field::level(in_use.level)?,
         Record::Begin(_) | Record::End(_) => return Err(Problem::Repeated).within("begin"),
     }

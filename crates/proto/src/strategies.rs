@@ -4,6 +4,7 @@ mod allowance;
 mod commands;
 mod observed;
 mod oidc;
+mod receiver;
 mod routing;
 mod runs;
 mod spec;

@@ -151,6 +151,8 @@ impl From<&TrustChange> for v1::TrustChange {
                 service: service.as_ref().map(ToString::to_string),
             }),
             TrustChange::Oidc(change) => Kind::Oidc(change.into()),
+            TrustChange::PutReceiver { receiver } => Kind::PutReceiver((&**receiver).into()),
+            TrustChange::RemoveReceiver { key } => Kind::RemoveReceiver(key.into()),
             TrustChange::PutRegistryLogin { login } => Kind::PutRegistryLogin(login.into()),
             TrustChange::RemoveRegistryLogin { namespace, registry } => {
                 let (namespace, registry) = (namespace.to_string(), registry.clone());
@@ -188,6 +190,12 @@ impl TryFrom<v1::TrustChange> for TrustChange {
                 TrustChange::ReportHost { host, trust: belief }
             }
             Kind::Oidc(change) => TrustChange::Oidc(change.try_into().within("oidc")?),
+            Kind::PutReceiver(receiver) => {
+                TrustChange::PutReceiver { receiver: Box::new(receiver.try_into().within("put_receiver")?) }
+            }
+            Kind::RemoveReceiver(key) => {
+                TrustChange::RemoveReceiver { key: key.try_into().within("remove_receiver")? }
+            }
             Kind::PutRegistryLogin(login) => {
                 TrustChange::PutRegistryLogin { login: login.try_into().within("put_registry_login")? }
             }

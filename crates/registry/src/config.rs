@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Proxies, Timeouts};
+use crate::{AddressFilter, Proxies, Timeouts};
 
 #[derive(Clone, Debug, Default)]
 pub struct Config {
@@ -13,6 +13,8 @@ pub struct Config {
     /// Certificates in PEM of authorities to trust beside those of the system.
     pub extra_authorities: Vec<u8>,
     pub proxies: Proxies,
+    /// `None` allows all addresses.
+    pub address_filter: Option<AddressFilter>,
     pub timeouts: Timeouts,
 }
 

@@ -31,7 +31,7 @@ use tokio_rustls::TlsConnector;
 use tower::Service;
 
 use crate::{
-    Config,
+    AddressFilter, Config,
     authorities::Authorities,
     origin,
     proxies::{Proxies, Proxy},
@@ -60,6 +60,8 @@ pub enum ConnectError {
         "{0} has a link-local address, where clouds offer the credentials of the host; use HTTPS, or allow plain HTTP for this registry"
     )]
     LinkLocal(String),
+    #[error("{0} has no address to which connections are allowed")]
+    Forbidden(String),
     #[error("the TLS handshake failed")]
     Handshake(#[source] io::Error),
 }
@@ -70,6 +72,7 @@ impl ConnectError {
         match self {
             ConnectError::ProxyRefused { is_temporary, .. } => !is_temporary,
             ConnectError::LinkLocal(_)
+            | ConnectError::Forbidden(_)
             | ConnectError::HostName(_)
             | ConnectError::Certificate(_)
             | ConnectError::NotTls => true,
@@ -89,6 +92,7 @@ pub(crate) struct Connector {
     proxies: Arc<Proxies>,
     /// The hosts that the configuration names as registries without TLS, or as mirrors.
     configured_hosts: Arc<BTreeSet<String>>,
+    filter: Option<AddressFilter>,
     limit: Duration,
 }
 
@@ -109,7 +113,14 @@ impl Connector {
         // The connector divides this time between the addresses of a host, so one unreachable address does not use all
         // of it.
         tcp.set_connect_timeout(Some(limit));
-        Connector { tcp, authorities, proxies, configured_hosts, limit }
+        Connector {
+            tcp,
+            authorities,
+            proxies,
+            configured_hosts,
+            filter: config.address_filter.clone(),
+            limit,
+        }
     }
 
     /// Whether a server on this host supports TLS. Only starts a handshake.
@@ -162,6 +173,9 @@ impl Connector {
     }
 
     async fn tcp(&self, uri: &Uri) -> Result<tokio::net::TcpStream, ConnectError> {
+        if let Some(filter) = &self.filter {
+            return filter.connect(uri, self.limit).await;
+        }
         let connected = self.tcp.clone().call(uri.clone()).await;
         let failed = |error| ConnectError::Tcp { server: origin::name(uri), source: Box::new(error) };
         Ok(connected.map_err(failed)?.into_inner())

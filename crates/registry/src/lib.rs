@@ -16,6 +16,7 @@
 //! Start at [`Client`], then read `access.rs` for one request, and `blob.rs` for resumed downloads.
 
 mod access;
+mod address_filter;
 mod attempts;
 mod authorities;
 mod blob;
@@ -40,6 +41,7 @@ use std::{sync::Arc, time::Duration};
 
 use reference::{Digest, Reference};
 
+pub use address_filter::AddressFilter;
 pub use blob::Blob;
 pub use config::{Config, ConfigError};
 pub use connect::ConnectError;
@@ -48,6 +50,7 @@ pub use document::Document;
 pub use error::{Error, Problem};
 pub use helper::{Helper, HelperError};
 pub use http::Http;
+pub use origin::parse as parse_url;
 pub use proxies::{Proxies, ProxyError};
 pub use reason::Reason;
 pub use retry::{Timeouts, parse_retry_after};

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 const FORBIDDEN: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`');
 
 /// Parses an absolute HTTP or HTTPS URI.
-pub(crate) fn parse(text: &str) -> Option<Uri> {
+pub fn parse(text: &str) -> Option<Uri> {
     let uri: Uri = text.parse().ok()?;
     // `Uri` accepts any digits as a port, and then reports no port.
     let server = uri.authority()?.as_str().rsplit('@').next()?;

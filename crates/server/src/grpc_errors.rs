@@ -89,7 +89,9 @@ fn rejection(rejected: &Rejected) -> Reason {
         Rejected::NotExpired(_) => Reason::Invalid,
         Rejected::NoRevision { .. } => Reason::NoRevision,
         Rejected::PortTaken { .. } => Reason::PortTaken,
-        Rejected::TooManyPushedImages | Rejected::TooManyNamespaces => Reason::Invalid,
+        Rejected::TooManyPushedImages | Rejected::TooManyNamespaces | Rejected::TooManyReceivers => {
+            Reason::Invalid
+        }
         Rejected::OtherMode { .. } => Reason::Invalid,
         Rejected::NoValueSet(_) | Rejected::NoNamespace(_) => Reason::NotFound,
         Rejected::NamespaceInUse { .. } | Rejected::HasPreviews { .. } => Reason::NamespaceInUse,

@@ -10,6 +10,7 @@
 //! - `login`: the exchange of the ID tokens of CI jobs for access tokens.
 //! - `images`: images that users push into the cluster.
 //! - `certificates`: gets and renews the certificates of routes, with ACME or from the local CA.
+//! - `problems`: the list of what needs attention, for users and notifications.
 //! - `preview_expiry`: deletes previews after their time.
 //! - [`peers`]: Raft messages between servers.
 //! - [`cluster`]: how this server creates or joins a cluster, and keeps its certificate valid.
@@ -39,8 +40,11 @@ mod images;
 pub mod log;
 mod login;
 mod monitoring;
+mod notifications;
 pub mod peers;
 mod preview_expiry;
+mod problems;
+mod receivers;
 pub mod recovery;
 mod web;
 

@@ -39,7 +39,7 @@ pub enum Command {
     SetReplicaRange { range: ReplicaRange, at: Timestamp },
     /// Adds a member, changes its part, or marks it as removed.
     PutMember { member: Member },
-    /// Changes the CA, tokens or registry logins.
+    /// Changes the CA, tokens, registry logins or receivers.
     Trust(TrustChange),
     /// Raises the feature level in use. The leader proposes it when all members support the level.
     Raise { to: FeatureLevel },
@@ -62,6 +62,8 @@ pub enum Command {
     Volumes { change: VolumeChange, at: Timestamp },
     /// A user configures the proxies, or the leader changes a certificate.
     Routing { change: RoutingChange, at: Timestamp },
+    /// The leader replaces the outbox of a receiver.
+    PutOutbox(model::Outbox),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -143,6 +145,7 @@ impl Command {
             Command::DeleteNamespace { .. } => FeatureLevel::NETWORK_POLICY,
             Command::ClearNamespace { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             Command::Volumes { change, .. } => change.needs(),
+            Command::PutOutbox(_) => FeatureLevel::NOTIFICATIONS,
         }
     }
 }
@@ -173,12 +176,13 @@ impl Command {
             | Command::Raise { .. }
             | Command::NameImages { .. }
             | Command::PushImage(_)
+            | Command::PutOutbox(_)
             | Command::Trust(_) => None,
         }
     }
 }
 
-/// A change of the CA, a token or a registry login.
+/// A change of the CA, a token, a registry login or a receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TrustChange {
     /// The first server stores its CA and the first join tokens. Ignored if the cluster already has a CA.
@@ -229,6 +233,13 @@ pub enum TrustChange {
         registry: String,
     },
     Oidc(crate::OidcChange),
+    /// Adds a receiver of notifications, or replaces the one with the same key.
+    PutReceiver {
+        receiver: Box<model::Receiver>,
+    },
+    RemoveReceiver {
+        key: model::ReceiverKey,
+    },
 }
 
 impl TrustChange {
@@ -243,6 +254,9 @@ impl TrustChange {
             TrustChange::PutAccessToken { token } => token.needs(),
             TrustChange::Restrict { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             TrustChange::Oidc(_) => FeatureLevel::OIDC,
+            TrustChange::PutReceiver { .. } | TrustChange::RemoveReceiver { .. } => {
+                FeatureLevel::NOTIFICATIONS
+            }
             TrustChange::PutRegistryLogin { .. } | TrustChange::RemoveRegistryLogin { .. } => {
                 FeatureLevel::REGISTRY_IMAGES
             }

@@ -30,6 +30,7 @@ pub enum Stored<'a> {
     RegistryLogin(&'a RegistryLogin),
     OidcRule(&'a model::OidcRule),
     OidcIssuer(&'a model::OidcIssuer),
+    Receiver(&'a model::Receiver),
     Level(FeatureLevel),
     ImageName(&'a String, &'a BTreeSet<Digest>),
     PushedImage(&'a PushedImage),
@@ -45,6 +46,7 @@ pub enum Stored<'a> {
     ProxySettings(&'a ProxySettings),
     Certificate(&'a Certificate),
     IssuerAccount(&'a IssuerAccount),
+    Outbox(&'a model::Outbox),
 }
 
 /// The content of a state without its indexes, as in a snapshot.
@@ -65,6 +67,7 @@ pub struct Objects {
     pub registry_logins: Vec<RegistryLogin>,
     pub oidc_rules: Vec<model::OidcRule>,
     pub oidc_issuers: Vec<model::OidcIssuer>,
+    pub receivers: Vec<model::Receiver>,
     pub level: FeatureLevel,
     pub image_names: Vec<(String, BTreeSet<Digest>)>,
     pub pushed_images: Vec<PushedImage>,
@@ -80,6 +83,7 @@ pub struct Objects {
     pub proxy_settings: ProxySettings,
     pub certificates: Vec<Certificate>,
     pub issuer_accounts: Vec<IssuerAccount>,
+    pub outboxes: Vec<model::Outbox>,
     pub decided_at: Option<Timestamp>,
 }
 
@@ -100,6 +104,7 @@ impl State {
             access_tokens,
             registry_logins,
             oidc: crate::Oidc { rules, issuers },
+            receivers,
             level,
             image_names,
             pushed_images,
@@ -110,6 +115,7 @@ impl State {
             clearing,
             volumes,
             routing: Routing { settings: proxy, certificates, accounts },
+            outboxes,
             // The header of a snapshot contains these.
             version: _,
             decided_at: _,
@@ -136,6 +142,7 @@ impl State {
             .chain(registry_logins.values().map(|login| Stored::RegistryLogin(login)))
             .chain(rules.values().map(|rule| Stored::OidcRule(rule)))
             .chain(issuers.values().map(|issuer| Stored::OidcIssuer(issuer)))
+            .chain(receivers.values().map(|receiver| Stored::Receiver(receiver)))
             .chain((*level != FeatureLevel::FIRST).then_some(Stored::Level(*level)))
             .chain(image_names.iter().map(|(name, digests)| Stored::ImageName(name, digests)))
             .chain(pushed_images.iter().map(|image| Stored::PushedImage(image)))
@@ -151,6 +158,7 @@ impl State {
             .chain((**proxy != ProxySettings::default()).then_some(Stored::ProxySettings(proxy)))
             .chain(certificates.values().map(|certificate| Stored::Certificate(certificate)))
             .chain(accounts.values().map(|account| Stored::IssuerAccount(account)))
+            .chain(outboxes.values().map(|outbox| Stored::Outbox(outbox)))
     }
 
     /// Restores a state from the objects of a snapshot and builds the indexes.
@@ -170,6 +178,7 @@ impl State {
             registry_logins,
             oidc_rules,
             oidc_issuers,
+            receivers,
             level,
             image_names,
             pushed_images,
@@ -185,6 +194,7 @@ impl State {
             proxy_settings,
             certificates,
             issuer_accounts,
+            outboxes,
             decided_at,
         } = objects;
         let mut state = State { version, settings, level, decided_at, ..State::default() };
@@ -227,6 +237,8 @@ impl State {
             rules: oidc_rules.into_iter().map(|rule| (rule.name.clone(), Arc::new(rule))).collect(),
             issuers: oidc_issuers.into_iter().map(|one| (one.url.clone(), Arc::new(one))).collect(),
         };
+        state.receivers = receivers.into_iter().map(|one| (one.key.clone(), Arc::new(one))).collect();
+        state.outboxes = outboxes.into_iter().map(|one| (one.receiver.clone(), Arc::new(one))).collect();
         state.trust = trust.map(Arc::new);
         registry_logins.into_iter().for_each(|login| state.put_registry_login(login));
         state.join_tokens = join_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();

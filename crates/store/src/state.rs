@@ -29,6 +29,7 @@ pub struct State {
     pub(crate) join_tokens: OrdMap<TokenId, Arc<JoinToken>>,
     pub(crate) access_tokens: OrdMap<TokenId, Arc<AccessToken>>,
     pub(crate) oidc: crate::Oidc,
+    pub(crate) receivers: OrdMap<model::ReceiverKey, Arc<model::Receiver>>,
     /// By namespace and registry.
     pub(crate) registry_logins: OrdMap<(Name, String), Arc<RegistryLogin>>,
     pub(crate) level: FeatureLevel,
@@ -43,6 +44,7 @@ pub struct State {
     pub(crate) clearing: OrdSet<Name>,
     pub(crate) volumes: Volumes,
     pub(crate) routing: Routing,
+    pub(crate) outboxes: OrdMap<model::ReceiverKey, Arc<model::Outbox>>,
     pub(crate) decided_at: Option<Timestamp>,
     // Indexes, derived from the fields above. Only the functions that write replicas and services update them.
     pub(crate) by_service: OrdSet<(ServiceKey, Slot, ReplicaId)>,

@@ -6,8 +6,9 @@ mod support;
 use std::collections::BTreeMap;
 
 use model::{
-    AllowRule, Allowance, ContentId, Millis, Name, Previews, RegistryLogin, SecretText, ServiceKey, Source,
-    Timestamp, ValueSetKey, ValueSetKind, Values,
+    AllowRule, Allowance, ContentId, FeatureLevel, Millis, Name, Previews, Reach, Receiver, ReceiverFormat,
+    ReceiverKey, RegistryLogin, SecretText, ServiceKey, Severity, Source, Timestamp, ValueSetKey,
+    ValueSetKind, Values,
 };
 use store::{
     Apply, Command, Objects, PutNamespace, PutValueSet, Rejected, State, Step, Stored, TrustChange,
@@ -175,4 +176,52 @@ fn clearing_blocks_new_objects_and_ends_with_the_last_service() {
     assert!(state.is_empty(&name("pr-1")) && state.preview(&name("pr-1")).is_none());
     assert_eq!(state.contents_of(&name("pr-10")), other);
     deploy(&mut state, "pr-1", 0).unwrap();
+}
+
+fn put_receiver(state: &mut State, namespace: &str, receiver: &str) -> Result<Receiver, Rejected> {
+    let receiver = Receiver {
+        key: ReceiverKey { namespace: Some(name(namespace)), name: name(receiver) },
+        format: ReceiverFormat::Slack,
+        address: SecretText("https://chat.test".to_owned()),
+        includes_previews: false,
+        announces_deploys: false,
+        least_severity: Severity::Warning,
+        ca: None,
+        dashboard: None,
+        reach: Reach::Public,
+        declared_at: Timestamp(0),
+    };
+    let command = Command::Trust(TrustChange::PutReceiver { receiver: Box::new(receiver.clone()) });
+    assert_eq!(command.needs(), FeatureLevel(21));
+    state.say(command).map(|_| receiver)
+}
+
+#[test]
+fn receivers_cover_previews_only_if_asked_and_those_of_a_preview_are_deleted_with_it() {
+    let mut state = State::default();
+    declare(&mut state, "pr", previews(2, 100), 0).unwrap();
+    let parent = put_receiver(&mut state, "pr", "team").unwrap();
+    put_receiver(&mut state, "pr-1", "team").unwrap();
+    for namespace in ["pr", "pr-1"] {
+        put_secret(&mut state, namespace).unwrap();
+    }
+    let namespaces = [Some(name("pr")), Some(name("pr-1")), Some(name("pr-unknown")), None];
+    let covered = |receiver| namespaces.each_ref().map(|one| state.is_covered_by(&receiver, one.as_ref()));
+    assert_eq!(covered(parent.clone()), [true, false, false, false]);
+    assert_eq!(covered(Receiver { includes_previews: true, ..parent.clone() }), [true, true, false, false]);
+    for namespace in ["pr", "pr-1"] {
+        clear(&mut state, namespace, false, 0).unwrap();
+    }
+    assert_eq!(state.receivers().map(|one| &one.key).collect::<Vec<_>>(), [&parent.key]);
+}
+
+#[test]
+fn a_namespace_with_the_most_receivers_can_only_replace_them() {
+    let mut state = State::default();
+    for number in 0..State::MAX_RECEIVERS_PER_SCOPE {
+        put_receiver(&mut state, "shop", &format!("r{number}")).unwrap();
+    }
+    assert_eq!(put_receiver(&mut state, "shop", "further"), Err(Rejected::TooManyReceivers));
+    put_receiver(&mut state, "shop", "r0").unwrap();
+    put_receiver(&mut state, "bank", "further").unwrap();
 }

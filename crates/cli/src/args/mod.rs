@@ -4,6 +4,7 @@
 //! Doc comments in these modules are the help texts that users see. Start at [`Verb`].
 
 mod access;
+mod audit;
 mod change;
 mod cluster;
 mod cluster_selection;
@@ -18,12 +19,14 @@ mod inspect;
 mod job;
 mod kind;
 mod node;
+mod notify;
 mod oidc;
 mod proxy;
 mod rebalance;
 mod recovery;
 mod registry;
 pub mod target;
+mod ui;
 mod value;
 mod value_set;
 mod volume;
@@ -42,6 +45,7 @@ use model::Name;
 use self::target::read_name;
 pub use self::{
     access::{AccessToken, AddContext, Context, NewAccess},
+    audit::Audit,
     change::{
         Apply, Delete, Diff, Images, ManifestFiles, Restart, Rm, Rollout, Scale, Subfolders, Variables,
         Waiting,
@@ -60,11 +64,13 @@ pub use self::{
     job::Job,
     kind::{Kind, KindName, OneService, Selector, SeveralServices, leading_kind, with_kind},
     node::{Cordon, Drain, Node, Uncordon},
+    notify::{Format as NotifyFormat, NewReceiver, Notify},
     oidc::{NewRule, Oidc},
     proxy::{ConfigureProxy, Maintenance, Proxy, ProxySetting},
     rebalance::Rebalance,
     recovery::{Backup, BackupKey, DataKeys, LockKeys, Recover, Restore},
     registry::{Registry, RegistryLogin},
+    ui::{Publish, Ui, UiVerb},
     value::Tail,
     value_set::{SetValues, ValueSet},
     volume::Volume,
@@ -255,11 +261,16 @@ pub enum Verb {
     Compose(Compose),
     /// List services, jobs, runs, replicas, routes, nodes, revisions, configs or secrets
     Get(Get),
-    /// List the nodes, services, routes and proxies that need attention
+    /// List the problems of the cluster and of all namespaces, or of the one in -n
+    ///
+    /// Exits with 0 if there are none, with 12 if all are warnings, and with 13 if one is critical.
     Status(OutputFormat),
+    /// Open the dashboard in a browser, or publish it under a route
+    #[command(alias = "dashboard")]
+    Ui(Ui),
     /// List replicas
     Ps(Ps),
-    /// Show the CPU and memory usage of nodes or replicas
+    /// Show the usage of CPU and memory, and the requests, now or over time
     Top(Top),
     /// Show details of a service, job, replica, node, config or secret
     Describe(Describe),
@@ -310,6 +321,8 @@ pub enum Verb {
     Proxy(Proxy),
     /// List events
     Events(Events),
+    /// List who has changed what, and which requests were refused
+    Audit(Audit),
     /// Manage configs: named values that services use as variables or files
     #[command(subcommand, after_help = "The equivalent of `docker compose config` is `wharf convert`.")]
     Config(ValueSet),
@@ -340,12 +353,17 @@ pub enum Verb {
     /// Manage access tokens for people and CI jobs
     #[command(subcommand)]
     Token(AccessToken),
+    /// Manage the receivers of messages about problems and deploys
+    #[command(subcommand, long_about = notify::NOTIFY)]
+    Notify(Notify),
     /// Manage the rules by which CI jobs log in without a stored secret
     #[command(subcommand)]
     Oidc(Oidc),
     /// Log in with the ID token of this CI job, and print an access token
     #[command(long_about = oidc::LOGIN)]
     Login,
+    /// Print the name and the role with which commands reach the cluster
+    Whoami(OutputFormat),
     /// Manage contexts, the clusters that this user works with
     #[command(subcommand, long_about = access::CONTEXT)]
     Context(Context),

@@ -2,6 +2,7 @@
 
 pub mod agent;
 pub mod apply;
+mod audit;
 mod authority;
 mod cluster;
 pub mod completion;
@@ -28,6 +29,7 @@ mod man;
 mod members;
 mod modify;
 mod node;
+mod notify;
 mod oidc;
 mod port_forward;
 mod previews;
@@ -44,9 +46,11 @@ pub mod status;
 mod support;
 mod token;
 mod top;
+mod ui;
 mod value_set;
 mod version;
 mod volume;
+mod whoami;
 
 use std::process::ExitCode;
 
@@ -78,7 +82,10 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
             objects.names.splice(0..0, name);
             list(global, kind, objects).await?
         }
-        Verb::Status(format) => status::run(&mut connect(global).await?, &format.output).await?,
+        Verb::Status(format) => {
+            status::run(&mut connect(global).await?, global.named_namespace(), &format.output).await?
+        }
+        Verb::Ui(args) => ui::run(global, args).await?,
         Verb::Ps(args) => ps(global, args.objects).await?,
         Verb::Top(args) => top::run(&mut connect(global).await?, global, args).await?,
         Verb::Describe(args) => {
@@ -117,6 +124,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Events(args) => {
             events::run(&mut connect_for(global, args.stale.consistency()).await?, global, args).await?
         }
+        Verb::Audit(args) => audit::run(&connect(global).await?, global, args).await?,
         Verb::Config(verb) => value_set::run(global, ValueSetKind::Config, verb).await?,
         Verb::Secret(verb) => value_set::run(global, ValueSetKind::Secret, verb).await?,
         Verb::Volume(verb) => volume::run(global, verb).await?,
@@ -130,8 +138,10 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Cordon(args) => node::run(&mut connect(global).await?, args::Node::Cordon(args)).await?,
         Verb::Uncordon(args) => node::run(&mut connect(global).await?, args::Node::Uncordon(args)).await?,
         Verb::Token(verb) => token::run(global, verb).await?,
+        Verb::Notify(verb) => notify::run(global, verb).await?,
         Verb::Oidc(verb) => oidc::run(global, verb).await?,
         Verb::Login => oidc::login(global).await?,
+        Verb::Whoami(format) => whoami::run(&mut connect(global).await?, &format.output).await?,
         Verb::Context(verb) => context::run(verb)?,
         Verb::Cluster(verb) => cluster::run(global, verb).await?,
         Verb::Join(args) => join::join(args).await?,

@@ -8,6 +8,8 @@ mod cluster;
 mod declared;
 mod job;
 mod node;
+mod problem;
+mod receiver;
 mod replica;
 mod route;
 mod service;
@@ -20,8 +22,8 @@ use serde::{Serialize, Serializer};
 use serde_json::Value as Json;
 
 pub use self::{
-    access::*, cluster::*, declared::*, job::*, node::*, replica::*, route::*, service::*, traffic::*,
-    usage::*, volume::*,
+    access::*, cluster::*, declared::*, job::*, node::*, problem::*, receiver::*, replica::*, route::*,
+    service::*, traffic::*, usage::*, volume::*,
 };
 use crate::display::utc;
 pub use crate::metadata::Metadata;

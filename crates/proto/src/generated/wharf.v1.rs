@@ -1704,6 +1704,15 @@ pub struct Usage {
     /// The reason why clients or other hosts cannot reach the node's replicas, and its remedy, as text.
     #[prost(string, optional, tag = "4")]
     pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
+    /// The free space of the file system that contains the volumes, if that is another one.
+    #[prost(uint64, optional, tag = "5")]
+    pub free_volume_disk_bytes: ::core::option::Option<u64>,
+    /// The copies of volumes that have nearly reached their size limit.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub full_volumes: ::prost::alloc::vec::Vec<u64>,
+    /// The end of the agent's certificate, while its renewal is overdue.
+    #[prost(uint64, optional, tag = "7")]
+    pub overdue_certificate_unix_ms: ::core::option::Option<u64>,
 }
 /// The resource usage of all containers of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2438,6 +2447,36 @@ impl Phase {
             "PHASE_COMPLETED" => Some(Self::Completed),
             "PHASE_FAILED" => Some(Self::Failed),
             "PHASE_REMOVED" => Some(Self::Removed),
+            _ => None,
+        }
+    }
+}
+/// The severity of a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Severity {
+    Unspecified = 0,
+    Warning = 1,
+    Critical = 2,
+}
+impl Severity {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SEVERITY_UNSPECIFIED",
+            Self::Warning => "SEVERITY_WARNING",
+            Self::Critical => "SEVERITY_CRITICAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SEVERITY_UNSPECIFIED" => Some(Self::Unspecified),
+            "SEVERITY_WARNING" => Some(Self::Warning),
+            "SEVERITY_CRITICAL" => Some(Self::Critical),
             _ => None,
         }
     }
@@ -3660,12 +3699,944 @@ pub struct ConfigureProxyRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureProxyResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetHistoryRequest {
+    /// How far to look back, from one minute to 24 hours.
+    #[prost(uint64, tag = "3")]
+    pub range_ms: u64,
+    #[prost(oneof = "get_history_request::Subject", tags = "1, 2")]
+    pub subject: ::core::option::Option<get_history_request::Subject>,
+}
+/// Nested message and enum types in `GetHistoryRequest`.
+pub mod get_history_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Subject {
+        #[prost(message, tag = "1")]
+        Service(super::ServiceKey),
+        /// The name of a node: the usage of its whole host, and all requests to its proxy.
+        #[prost(string, tag = "2")]
+        Node(::prost::alloc::string::String),
+    }
+}
+/// All times are the cluster's.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetHistoryResponse {
+    /// The start of the first point, which is a multiple of the step.
+    #[prost(uint64, tag = "1")]
+    pub start_unix_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub step_ms: u64,
+    /// One for each step, without omissions.
+    #[prost(message, repeated, tag = "3")]
+    pub points: ::prost::alloc::vec::Vec<HistoryPoint>,
+    /// The sum of the latest measurements of all nodes.
+    #[prost(message, optional, tag = "4")]
+    pub current: ::core::option::Option<HistorySample>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "5")]
+    pub deploys: ::prost::alloc::vec::Vec<HistoryDeploy>,
+    /// The names of the nodes that did not answer.
+    #[prost(string, repeated, tag = "6")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The names of the nodes whose version keeps no history.
+    #[prost(string, repeated, tag = "7")]
+    pub outdated_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the service has routes, or the node is meant to serve some.
+    #[prost(bool, tag = "8")]
+    pub has_routes: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistoryPoint {
+    /// Absent if nothing was recorded.
+    #[prost(message, optional, tag = "1")]
+    pub sample: ::core::option::Option<HistorySample>,
+    /// The part of the step for which there are records.
+    #[prost(uint64, tag = "2")]
+    pub recorded_ms: u64,
+    /// A node has no records for this point, although it had replicas or requests when its records ended.
+    #[prost(bool, tag = "3")]
+    pub is_partial: bool,
+}
+/// Averages over some time. Nodes store this message.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HistorySample {
+    /// Absent if no container ran.
+    #[prost(message, optional, tag = "1")]
+    pub usage: ::core::option::Option<history_sample::Usage>,
+    /// Absent if no proxy ran.
+    #[prost(message, optional, tag = "2")]
+    pub traffic: ::core::option::Option<history_sample::Traffic>,
+}
+/// Nested message and enum types in `HistorySample`.
+pub mod history_sample {
+    #[derive(Clone, Copy, PartialEq, ::prost::Message)]
+    pub struct Usage {
+        #[prost(float, tag = "1")]
+        pub cpu_millicores: f32,
+        #[prost(float, tag = "2")]
+        pub memory_bytes: f32,
+        /// The sums of the limits of the running containers, or the size of the host. 0 if there is no limit.
+        #[prost(float, tag = "3")]
+        pub cpu_limit_millicores: f32,
+        #[prost(float, tag = "4")]
+        pub memory_limit_bytes: f32,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Traffic {
+        /// Responses with a status of 500 to 599.
+        #[prost(float, tag = "1")]
+        pub errors_per_second: f32,
+        /// All responses, by the time to their head: in the buckets of `proto::history::LATENCY_BOUNDS_US`, and then those
+        /// beyond the last bound. Zeros at the end are omitted.
+        #[prost(float, repeated, tag = "2")]
+        pub responses_per_second: ::prost::alloc::vec::Vec<f32>,
+    }
+}
+/// The start of a rollout or rollback.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryDeploy {
+    #[prost(uint64, tag = "1")]
+    pub at_unix_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(bool, tag = "3")]
+    pub is_rollback: bool,
+}
+/// The request of a server to a node. Times are ages, because the clocks of hosts are never compared.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadHistory {
+    /// Absent: the whole host.
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<ServiceKey>,
+    #[prost(uint64, tag = "2")]
+    pub start_age_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub step_ms: u64,
+    /// Later times are left out, so that all nodes answer for the same time.
+    #[prost(uint64, tag = "4")]
+    pub end_age_ms: u64,
+    /// Records that began earlier are left out. They belong to a deleted service with the same name.
+    #[prost(uint64, optional, tag = "5")]
+    pub max_age_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeHistory {
+    #[prost(message, repeated, tag = "1")]
+    pub points: ::prost::alloc::vec::Vec<HistoryPoint>,
+    /// Absent if the latest measurement is old.
+    #[prost(message, optional, tag = "2")]
+    pub current: ::core::option::Option<HistorySample>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReceiverKey {
+    /// Absent: all namespaces and the cluster itself.
+    #[prost(string, optional, tag = "1")]
+    pub namespace: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct Receiver {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<ReceiverKey>,
+    #[prost(message, optional, tag = "2")]
+    pub format: ::core::option::Option<ReceiverFormat>,
+    /// An HTTP or HTTPS URL, which is a secret.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub includes_previews: bool,
+    #[prost(bool, tag = "5")]
+    pub announces_deploys: bool,
+    #[prost(enumeration = "Severity", tag = "6")]
+    pub least_severity: i32,
+    /// CA certificates in PEM, beside those of the system.
+    #[prost(string, optional, tag = "7")]
+    pub ca: ::core::option::Option<::prost::alloc::string::String>,
+    /// The URL of the published dashboard.
+    #[prost(string, optional, tag = "8")]
+    pub dashboard: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(enumeration = "Reach", tag = "9")]
+    pub reach: i32,
+    #[prost(uint64, tag = "10")]
+    pub declared_at_unix_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReceiverFormat {
+    #[prost(oneof = "receiver_format::Kind", tags = "1, 2, 3, 4, 5")]
+    pub kind: ::core::option::Option<receiver_format::Kind>,
+}
+/// Nested message and enum types in `ReceiverFormat`.
+pub mod receiver_format {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Plain {}
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Webhook {
+        #[prost(string, tag = "1")]
+        pub signing_secret: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Ntfy {
+        #[prost(string, optional, tag = "1")]
+        pub token: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Webhook(Webhook),
+        #[prost(message, tag = "2")]
+        Slack(Plain),
+        #[prost(message, tag = "3")]
+        Discord(Plain),
+        #[prost(message, tag = "4")]
+        Ntfy(Ntfy),
+        #[prost(uint64, tag = "5")]
+        PingEveryMs(u64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutReceiverRequest {
+    /// The server sets the time, and lowers the reach to that of the caller.
+    #[prost(message, optional, tag = "1")]
+    pub receiver: ::core::option::Option<Receiver>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PutReceiverResponse {
+    #[prost(bool, tag = "1")]
+    pub replaced: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListReceiversRequest {
+    /// Absent: all receivers that the caller may manage.
+    #[prost(string, optional, tag = "1")]
+    pub namespace: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListReceiversResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub receivers: ::prost::alloc::vec::Vec<list_receivers_response::Listed>,
+}
+/// Nested message and enum types in `ListReceiversResponse`.
+pub mod list_receivers_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Listed {
+        /// Its secrets are empty.
+        #[prost(message, optional, tag = "1")]
+        pub receiver: ::core::option::Option<super::Receiver>,
+        #[prost(uint64, optional, tag = "2")]
+        pub last_success_at_unix_ms: ::core::option::Option<u64>,
+        #[prost(string, optional, tag = "3")]
+        pub last_error: ::core::option::Option<::prost::alloc::string::String>,
+        #[prost(uint64, optional, tag = "4")]
+        pub last_error_at_unix_ms: ::core::option::Option<u64>,
+        /// The number of messages that it has not accepted yet.
+        #[prost(uint32, tag = "5")]
+        pub pending: u32,
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveReceiverRequest {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<ReceiverKey>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveReceiverResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestReceiverRequest {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<ReceiverKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TestReceiverResponse {
+    /// The HTTP status with its reason, and for administrators of the cluster the beginning of the body.
+    #[prost(string, tag = "1")]
+    pub answer: ::prost::alloc::string::String,
+}
+/// The IP addresses to which the leader connects for a receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Reach {
+    Unspecified = 0,
+    Anywhere = 1,
+    Public = 2,
+}
+impl Reach {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "REACH_UNSPECIFIED",
+            Self::Anywhere => "REACH_ANYWHERE",
+            Self::Public => "REACH_PUBLIC",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "REACH_UNSPECIFIED" => Some(Self::Unspecified),
+            "REACH_ANYWHERE" => Some(Self::Anywhere),
+            "REACH_PUBLIC" => Some(Self::Public),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod notifications_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// For administrators. No answer contains an address or another secret.
+    #[derive(Debug, Clone)]
+    pub struct NotificationsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl NotificationsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> NotificationsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NotificationsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            NotificationsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Adds a receiver, or replaces the one with the same key.
+        pub async fn put_receiver(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PutReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutReceiverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Notifications/PutReceiver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Notifications", "PutReceiver"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_receivers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListReceiversRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListReceiversResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Notifications/ListReceivers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Notifications", "ListReceivers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a receiver with its pending messages.
+        pub async fn remove_receiver(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveReceiverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Notifications/RemoveReceiver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Notifications", "RemoveReceiver"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes the leader send a test message, once. The call fails unless the receiver accepts it.
+        pub async fn test_receiver(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TestReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestReceiverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Notifications/TestReceiver",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Notifications", "TestReceiver"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod notifications_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with NotificationsServer.
+    #[async_trait]
+    pub trait Notifications: std::marker::Send + std::marker::Sync + 'static {
+        /// Adds a receiver, or replaces the one with the same key.
+        async fn put_receiver(
+            &self,
+            request: tonic::Request<super::PutReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PutReceiverResponse>,
+            tonic::Status,
+        >;
+        async fn list_receivers(
+            &self,
+            request: tonic::Request<super::ListReceiversRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListReceiversResponse>,
+            tonic::Status,
+        >;
+        /// Removes a receiver with its pending messages.
+        async fn remove_receiver(
+            &self,
+            request: tonic::Request<super::RemoveReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RemoveReceiverResponse>,
+            tonic::Status,
+        >;
+        /// Makes the leader send a test message, once. The call fails unless the receiver accepts it.
+        async fn test_receiver(
+            &self,
+            request: tonic::Request<super::TestReceiverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TestReceiverResponse>,
+            tonic::Status,
+        >;
+    }
+    /// For administrators. No answer contains an address or another secret.
+    #[derive(Debug)]
+    pub struct NotificationsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> NotificationsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for NotificationsServer<T>
+    where
+        T: Notifications,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/wharf.v1.Notifications/PutReceiver" => {
+                    #[allow(non_camel_case_types)]
+                    struct PutReceiverSvc<T: Notifications>(pub Arc<T>);
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::PutReceiverRequest>
+                    for PutReceiverSvc<T> {
+                        type Response = super::PutReceiverResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PutReceiverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notifications>::put_receiver(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PutReceiverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Notifications/ListReceivers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListReceiversSvc<T: Notifications>(pub Arc<T>);
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::ListReceiversRequest>
+                    for ListReceiversSvc<T> {
+                        type Response = super::ListReceiversResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListReceiversRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notifications>::list_receivers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListReceiversSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Notifications/RemoveReceiver" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveReceiverSvc<T: Notifications>(pub Arc<T>);
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::RemoveReceiverRequest>
+                    for RemoveReceiverSvc<T> {
+                        type Response = super::RemoveReceiverResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveReceiverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notifications>::remove_receiver(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveReceiverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Notifications/TestReceiver" => {
+                    #[allow(non_camel_case_types)]
+                    struct TestReceiverSvc<T: Notifications>(pub Arc<T>);
+                    impl<
+                        T: Notifications,
+                    > tonic::server::UnaryService<super::TestReceiverRequest>
+                    for TestReceiverSvc<T> {
+                        type Response = super::TestReceiverResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TestReceiverRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Notifications>::test_receiver(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TestReceiverSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for NotificationsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "wharf.v1.Notifications";
+    impl<T> tonic::server::NamedService for NotificationsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// What a receiver was told, and what it still has to get.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Outbox {
+    #[prost(message, optional, tag = "1")]
+    pub receiver: ::core::option::Option<ReceiverKey>,
+    /// The problems whose beginning was announced and whose end was not.
+    #[prost(message, repeated, tag = "2")]
+    pub open: ::prost::alloc::vec::Vec<Notice>,
+    /// Absent if the receiver does not want deploys.
+    #[prost(message, optional, tag = "3")]
+    pub deploys: ::core::option::Option<outbox::DeployCursor>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub queue: ::prost::alloc::vec::Vec<Notification>,
+    #[prost(uint64, optional, tag = "5")]
+    pub delivered_at_unix_ms: ::core::option::Option<u64>,
+    /// Absent unless the latest attempt failed.
+    #[prost(message, optional, tag = "6")]
+    pub failure: ::core::option::Option<outbox::Failure>,
+}
+/// Nested message and enum types in `Outbox`.
+pub mod outbox {
+    /// The latest completed rollout that was announced.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DeployCursor {
+        #[prost(uint64, tag = "1")]
+        pub at_unix_ms: u64,
+        #[prost(message, optional, tag = "2")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Failure {
+        #[prost(uint64, tag = "1")]
+        pub since_unix_ms: u64,
+        #[prost(string, tag = "2")]
+        pub reason: ::prost::alloc::string::String,
+        #[prost(bool, tag = "3")]
+        pub is_refusal: bool,
+    }
+}
+/// One message to a receiver.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Notification {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub at_unix_ms: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub notices: ::prost::alloc::vec::Vec<Notice>,
+    /// The number of further notices, for which the message has no room.
+    #[prost(uint32, tag = "4")]
+    pub omitted: u32,
+}
+/// One fact in a message.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notice {
+    #[prost(enumeration = "NoticeEvent", tag = "1")]
+    pub event: i32,
+    /// The identity of the problem, its kind and its severity. Absent if the notice is about no problem.
+    #[prost(string, tag = "2")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(enumeration = "Severity", optional, tag = "4")]
+    pub severity: ::core::option::Option<i32>,
+    #[prost(string, tag = "5")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "6")]
+    pub service: ::core::option::Option<ServiceKey>,
+    #[prost(string, tag = "7")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub command: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "9")]
+    pub author: ::core::option::Option<Author>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum NoticeEvent {
+    Unspecified = 0,
+    Began = 1,
+    Ended = 2,
+    Deployed = 3,
+    Test = 4,
+}
+impl NoticeEvent {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "NOTICE_EVENT_UNSPECIFIED",
+            Self::Began => "NOTICE_EVENT_BEGAN",
+            Self::Ended => "NOTICE_EVENT_ENDED",
+            Self::Deployed => "NOTICE_EVENT_DEPLOYED",
+            Self::Test => "NOTICE_EVENT_TEST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NOTICE_EVENT_UNSPECIFIED" => Some(Self::Unspecified),
+            "NOTICE_EVENT_BEGAN" => Some(Self::Began),
+            "NOTICE_EVENT_ENDED" => Some(Self::Ended),
+            "NOTICE_EVENT_DEPLOYED" => Some(Self::Deployed),
+            "NOTICE_EVENT_TEST" => Some(Self::Test),
+            _ => None,
+        }
+    }
+}
 /// A log entry.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -3937,6 +4908,8 @@ pub mod command {
         ClearNamespace(ClearNamespace),
         #[prost(message, tag = "35")]
         ChangeRouting(super::RoutingChange),
+        #[prost(message, tag = "37")]
+        PutOutbox(super::Outbox),
     }
 }
 /// A normalized image name, and the images that nodes have under this name.
@@ -4267,7 +5240,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 45"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -4373,8 +5346,12 @@ pub mod snapshot_record {
         OidcRule(super::OidcRule),
         #[prost(message, tag = "47")]
         OidcIssuer(super::OidcIssuer),
+        #[prost(message, tag = "50")]
+        Receiver(super::Receiver),
         #[prost(message, tag = "45")]
         RestrictedNamespace(super::RestrictedNamespace),
+        #[prost(message, tag = "51")]
+        Outbox(super::Outbox),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -4564,7 +5541,10 @@ pub struct RegistryLogin {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TrustChange {
-    #[prost(oneof = "trust_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 16, 15")]
+    #[prost(
+        oneof = "trust_change::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 16, 15, 17, 18"
+    )]
     pub kind: ::core::option::Option<trust_change::Kind>,
 }
 /// Nested message and enum types in `TrustChange`.
@@ -4647,6 +5627,10 @@ pub mod trust_change {
         Oidc(super::OidcChange),
         #[prost(message, tag = "15")]
         Restrict(Restrict),
+        #[prost(message, tag = "17")]
+        PutReceiver(super::Receiver),
+        #[prost(message, tag = "18")]
+        RemoveReceiver(super::ReceiverKey),
     }
 }
 /// The desired state of a server as a member of consensus.
@@ -4886,7 +5870,7 @@ pub struct LogsRequest {
     /// the replica that ended last in its slot.
     #[prost(bool, tag = "8")]
     pub previous: bool,
-    /// Only replicas of this revision. Without `follow`, this includes removed replicas whose logs a node still has.
+    /// Only replicas of this revision, including removed replicas whose logs a node still has.
     #[prost(uint64, optional, tag = "9")]
     pub revision: ::core::option::Option<u64>,
     /// Further services or replicas.
@@ -4904,6 +5888,16 @@ pub struct LogsRequest {
     /// Returns the access log of the routes from all proxies, instead of the output of containers.
     #[prost(bool, tag = "21")]
     pub access: bool,
+    /// Only lines that contain this text, ignoring case and terminal escapes. `tail` counts these lines. Older servers and
+    /// agents ignore the field, so clients check the lines again.
+    #[prost(string, tag = "22")]
+    pub search: ::prost::alloc::string::String,
+    /// With `follow` and `since_unix_ms`: continues a broken stream, so it includes replicas that were removed since then.
+    #[prost(bool, tag = "23")]
+    pub resumes: bool,
+    /// Whether the stream may contain messages with `silent`.
+    #[prost(bool, tag = "24")]
+    pub report_silent: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LogsTarget {
@@ -4935,6 +5929,18 @@ pub struct LogLine {
     /// Only present if the request can select several services.
     #[prost(message, optional, tag = "8")]
     pub service: ::core::option::Option<ServiceKey>,
+    /// The revision of the replica; 0 if it is unknown.
+    #[prost(uint64, tag = "9")]
+    pub revision: u64,
+    /// If present, the message is no line and has no other fields. It replaces the previous one of its kind.
+    #[prost(message, optional, tag = "10")]
+    pub silent: ::core::option::Option<SilentNodes>,
+}
+/// The nodes that may have selected lines, but do not answer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SilentNodes {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The input of a command in a container, or of a connection to a port of a replica. The first message of a stream must be
 /// `start`, `start_with` or `connect`, and no other may be.
@@ -5185,6 +6191,127 @@ impl OutputStream {
             _ => None,
         }
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetOverviewRequest {
+    /// Absent: the cluster, and all namespaces that the caller may read.
+    #[prost(string, optional, tag = "1")]
+    pub namespace: ::core::option::Option<::prost::alloc::string::String>,
+    /// Omits the summaries of services and jobs.
+    #[prost(bool, tag = "2")]
+    pub only_problems: bool,
+}
+/// A condition that needs the attention of a person. `deploy/problems.md` lists the kinds.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Problem {
+    /// Such as `crash-loop`. Newer servers may have further kinds.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(enumeration = "Severity", tag = "2")]
+    pub severity: i32,
+    #[prost(string, tag = "11")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "12")]
+    pub since_unix_ms: ::core::option::Option<u64>,
+    /// The command that shows more.
+    #[prost(string, tag = "13")]
+    pub command: ::prost::alloc::string::String,
+    /// The logs that explain the problem of a service or job.
+    #[prost(message, optional, tag = "14")]
+    pub logs: ::core::option::Option<problem::Logs>,
+    /// The services and jobs that suffer from the problem of a node, proxy or volume.
+    #[prost(message, repeated, tag = "15")]
+    pub affected: ::prost::alloc::vec::Vec<ServiceKey>,
+    /// Absent: the cluster.
+    #[prost(oneof = "problem::Subject", tags = "3, 4, 5, 6, 7, 8, 9, 10, 16")]
+    pub subject: ::core::option::Option<problem::Subject>,
+}
+/// Nested message and enum types in `Problem`.
+pub mod problem {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct NamedRoute {
+        #[prost(message, optional, tag = "1")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+        /// The host with the path.
+        #[prost(string, tag = "2")]
+        pub name: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Logs {
+        #[prost(uint64, optional, tag = "1")]
+        pub revision: ::core::option::Option<u64>,
+        #[prost(fixed64, optional, tag = "2")]
+        pub replica: ::core::option::Option<u64>,
+        #[prost(uint64, optional, tag = "3")]
+        pub run: ::core::option::Option<u64>,
+    }
+    /// Absent: the cluster.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Subject {
+        #[prost(string, tag = "3")]
+        Server(::prost::alloc::string::String),
+        #[prost(string, tag = "4")]
+        Node(::prost::alloc::string::String),
+        /// The name of its node. Empty: the proxies of all nodes.
+        #[prost(string, tag = "5")]
+        Proxy(::prost::alloc::string::String),
+        #[prost(message, tag = "6")]
+        Service(super::ServiceKey),
+        #[prost(message, tag = "7")]
+        Job(super::ServiceKey),
+        #[prost(message, tag = "8")]
+        Route(NamedRoute),
+        #[prost(message, tag = "9")]
+        Volume(super::VolumeKey),
+        #[prost(string, tag = "10")]
+        Token(::prost::alloc::string::String),
+        #[prost(message, tag = "16")]
+        Receiver(super::ReceiverKey),
+    }
+}
+/// A service or job as lists show it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WorkloadSummary {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<ServiceKey>,
+    #[prost(bool, tag = "2")]
+    pub is_global: bool,
+    /// Only present for jobs.
+    #[prost(message, optional, tag = "3")]
+    pub job: ::core::option::Option<JobSpec>,
+    #[prost(uint32, tag = "4")]
+    pub ready: u32,
+    #[prost(uint32, tag = "5")]
+    pub wanted: u32,
+    /// The revision that the replicas are to run, and the image of its main container.
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    #[prost(string, tag = "7")]
+    pub image: ::prost::alloc::string::String,
+    /// `progressing`, `completed`, `rolling-back`, `rolled-back`, `paused` or `deleting`.
+    #[prost(string, tag = "8")]
+    pub rollout: ::prost::alloc::string::String,
+    /// The start of the last rollout.
+    #[prost(uint64, tag = "9")]
+    pub deployed_at_unix_ms: u64,
+    /// The hosts of the routes.
+    #[prost(string, repeated, tag = "10")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "11")]
+    pub active_runs: u32,
+    /// The newest run of a job that has ended, with its end.
+    #[prost(uint64, tag = "12")]
+    pub last_run: u64,
+    #[prost(message, optional, tag = "13")]
+    pub last_run_end: ::core::option::Option<Ending>,
+}
+/// The number of nodes or servers, and of those that the leader reaches.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostCount {
+    #[prost(uint32, tag = "1")]
+    pub ready: u32,
+    #[prost(uint32, tag = "2")]
+    pub total: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceDeclaration {
@@ -5520,6 +6647,11 @@ pub struct ClearNamespaceResponse {
     pub registry_logins: u32,
     #[prost(enumeration = "clear_namespace_response::Settings", tag = "6")]
     pub settings: i32,
+    /// The receivers of notifications that are deleted, and those that stay because the caller is no administrator.
+    #[prost(uint32, tag = "7")]
+    pub receivers: u32,
+    #[prost(uint32, tag = "8")]
+    pub kept_receivers: u32,
 }
 /// Nested message and enum types in `ClearNamespaceResponse`.
 pub mod clear_namespace_response {
@@ -5870,6 +7002,14 @@ pub struct StatusRequest {
     /// The number of newest events to return. 0: the server's maximum.
     #[prost(uint32, tag = "6")]
     pub event_limit: u32,
+    /// The name of a node. Limits the answer to the services with replicas on it, and to these replicas. Servers below
+    /// feature level 21 ignore it.
+    #[prost(string, optional, tag = "7")]
+    pub on_node: ::core::option::Option<::prost::alloc::string::String>,
+    /// The selection of services applies to events only, and the response has no services. Servers below feature level 21
+    /// ignore it.
+    #[prost(bool, tag = "8")]
+    pub only_events: bool,
     #[prost(oneof = "status_request::Services", tags = "1, 2, 3")]
     pub services: ::core::option::Option<status_request::Services>,
 }
@@ -5918,6 +7058,29 @@ pub struct StatusResponse {
     #[prost(string, repeated, tag = "7")]
     pub narrowed_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only present in stale responses.
+    #[prost(message, optional, tag = "8")]
+    pub stale: ::core::option::Option<Staleness>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetOverviewResponse {
+    /// The most urgent first.
+    #[prost(message, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+    /// False if problems may be missing: the leader is new and lacks reports, or the server does not lead.
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+    /// Sorted by namespace and name.
+    #[prost(message, repeated, tag = "3")]
+    pub workloads: ::prost::alloc::vec::Vec<WorkloadSummary>,
+    #[prost(message, optional, tag = "4")]
+    pub nodes: ::core::option::Option<HostCount>,
+    #[prost(message, optional, tag = "5")]
+    pub servers: ::core::option::Option<HostCount>,
+    /// As in `StatusResponse`.
+    #[prost(uint64, tag = "6")]
+    pub now_unix_ms: u64,
+    #[prost(string, repeated, tag = "7")]
+    pub narrowed_to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "8")]
     pub stale: ::core::option::Option<Staleness>,
 }
@@ -6159,6 +7322,22 @@ pub struct MeasureResponse {
     /// The replicas sorted by id. Replicas of nodes that do not answer in time are missing.
     #[prost(message, repeated, tag = "1")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaUse>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetCallerRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetCallerResponse {
+    /// The name of the access token, or `root` on the socket of a server.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(enumeration = "AccessRole", tag = "2")]
+    pub role: i32,
+    /// The namespaces in which the role applies. Absent: all namespaces and the cluster itself.
+    #[prost(message, optional, tag = "3")]
+    pub namespaces: ::core::option::Option<access_token::Namespaces>,
+    /// Absent if the access never expires.
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_at_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetVersionRequest {}
@@ -6942,6 +8121,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("wharf.v1.Control", "ChangeNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the problems that the caller may see, and a summary of each service and job. It never waits for a node.
+        pub async fn get_overview(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetOverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOverviewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/GetOverview",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "GetOverview"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
@@ -7145,6 +8349,31 @@ pub mod control_client {
             req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Control", "Measure"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the past usage and traffic of a service or node, from the records of all nodes.
+        pub async fn get_history(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetHistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/GetHistory",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "GetHistory"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get_version(
             &mut self,
             request: impl tonic::IntoRequest<super::GetVersionRequest>,
@@ -7167,6 +8396,31 @@ pub mod control_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("wharf.v1.Control", "GetVersion"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the name and the role of the caller. Every server answers it, also without a leader.
+        pub async fn get_caller(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetCallerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetCallerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/GetCaller",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "GetCaller"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -7356,6 +8610,14 @@ pub mod control_server {
             tonic::Response<super::ChangeNodeResponse>,
             tonic::Status,
         >;
+        /// Returns the problems that the caller may see, and a summary of each service and job. It never waits for a node.
+        async fn get_overview(
+            &self,
+            request: tonic::Request<super::GetOverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOverviewResponse>,
+            tonic::Status,
+        >;
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,
@@ -7427,11 +8689,27 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::MeasureRequest>,
         ) -> std::result::Result<tonic::Response<super::MeasureResponse>, tonic::Status>;
+        /// Returns the past usage and traffic of a service or node, from the records of all nodes.
+        async fn get_history(
+            &self,
+            request: tonic::Request<super::GetHistoryRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetHistoryResponse>,
+            tonic::Status,
+        >;
         async fn get_version(
             &self,
             request: tonic::Request<super::GetVersionRequest>,
         ) -> std::result::Result<
             tonic::Response<super::GetVersionResponse>,
+            tonic::Status,
+        >;
+        /// Returns the name and the role of the caller. Every server answers it, also without a leader.
+        async fn get_caller(
+            &self,
+            request: tonic::Request<super::GetCallerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetCallerResponse>,
             tonic::Status,
         >;
     }
@@ -8617,6 +9895,51 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/wharf.v1.Control/GetOverview" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetOverviewSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::GetOverviewRequest>
+                    for GetOverviewSvc<T> {
+                        type Response = super::GetOverviewResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetOverviewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::get_overview(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetOverviewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/wharf.v1.Control/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Control>(pub Arc<T>);
@@ -9019,6 +10342,51 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/wharf.v1.Control/GetHistory" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetHistorySvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::GetHistoryRequest>
+                    for GetHistorySvc<T> {
+                        type Response = super::GetHistoryResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetHistoryRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::get_history(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetHistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/wharf.v1.Control/GetVersion" => {
                     #[allow(non_camel_case_types)]
                     struct GetVersionSvc<T: Control>(pub Arc<T>);
@@ -9049,6 +10417,49 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetVersionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/GetCaller" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetCallerSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::GetCallerRequest>
+                    for GetCallerSvc<T> {
+                        type Response = super::GetCallerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetCallerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::get_caller(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetCallerSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -9642,7 +11053,7 @@ pub struct Open {
     pub stream: u64,
     #[prost(
         oneof = "open::Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23, 24, 25"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23, 24, 25, 26"
     )]
     pub request: ::core::option::Option<open::Request>,
 }
@@ -9888,6 +11299,9 @@ pub mod open {
         GetProxyStatus(GetProxyStatus),
         #[prost(message, tag = "25")]
         AccessLog(AccessLog),
+        /// The agent sends one `history` frame.
+        #[prost(message, tag = "26")]
+        ReadHistory(super::ReadHistory),
     }
 }
 /// A port of a host.
@@ -9902,7 +11316,7 @@ pub struct HostPort {
 pub struct RelayFrame {
     #[prost(
         oneof = "relay_frame::Frame",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub frame: ::core::option::Option<relay_frame::Frame>,
 }
@@ -10084,6 +11498,8 @@ pub mod relay_frame {
         Metrics(::prost::alloc::string::String),
         #[prost(message, tag = "16")]
         ProxyStatus(super::ProxyStatus),
+        #[prost(message, tag = "17")]
+        History(super::NodeHistory),
     }
 }
 /// The configuration that an agent gives to its proxy. The two can have different versions.
@@ -12777,6 +14193,68 @@ pub mod peers_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+/// Empty filters select everything. An administrator of namespaces gets only entries that are entirely about those.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListAuditRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The name or id of a token, or `root`.
+    #[prost(string, tag = "2")]
+    pub who: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub verb: ::prost::alloc::string::String,
+    /// `done`, `failed`, `refused` or `unknown`.
+    #[prost(string, tag = "4")]
+    pub outcome: ::prost::alloc::string::String,
+    /// The most entries, up to 1,000. 0 means 100.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+    /// The value of `older` in the previous response. Empty: begin with the newest entry.
+    #[prost(string, tag = "6")]
+    pub before: ::prost::alloc::string::String,
+    /// Only the log of the server that receives the request.
+    #[prost(bool, tag = "7")]
+    pub local: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListAuditResponse {
+    /// The newest first. The work for one response is limited, so there can be fewer than `limit` although more exist.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<AuditEntry>,
+    /// The cursor for the next response. Empty if there are no older entries.
+    #[prost(string, tag = "2")]
+    pub older: ::prost::alloc::string::String,
+    /// With `older`: the time down to which the logs were searched.
+    #[prost(uint64, tag = "3")]
+    pub searched_to_unix_ms: u64,
+    /// The servers whose entries are missing.
+    #[prost(message, repeated, tag = "4")]
+    pub unread: ::prost::alloc::vec::Vec<list_audit_response::Unread>,
+}
+/// Nested message and enum types in `ListAuditResponse`.
+pub mod list_audit_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Unread {
+        #[prost(string, tag = "1")]
+        pub server: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub reason: ::prost::alloc::string::String,
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuditEntry {
+    /// The name of the server that wrote the entry; empty if the cluster has only one host.
+    #[prost(string, tag = "1")]
+    pub server: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub unix_ms: u64,
+    /// The line of the file: a JSON object.
+    #[prost(string, tag = "3")]
+    pub json: ::prost::alloc::string::String,
+    /// Only with `local`: the cursor for the entries before this one.
+    #[prost(string, tag = "4")]
+    pub older: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PutRegistryLoginRequest {
     #[prost(message, optional, tag = "1")]
@@ -13700,6 +15178,31 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Cluster", "Backup"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns the newest entries of the audit logs of all servers. Any server answers, also without a leader.
+        pub async fn list_audit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListAuditRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListAuditResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Cluster/ListAudit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Cluster", "ListAudit"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -13890,6 +15393,14 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::BackupRequest>,
         ) -> std::result::Result<tonic::Response<Self::BackupStream>, tonic::Status>;
+        /// Returns the newest entries of the audit logs of all servers. Any server answers, also without a leader.
+        async fn list_audit(
+            &self,
+            request: tonic::Request<super::ListAuditRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListAuditResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct ClusterServer<T> {
@@ -14950,6 +16461,49 @@ pub mod cluster_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Cluster/ListAudit" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListAuditSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::ListAuditRequest>
+                    for ListAuditSvc<T> {
+                        type Response = super::ListAuditResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListAuditRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::list_audit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListAuditSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -105,6 +105,7 @@ fn trust_change() -> impl Strategy<Value = TrustChange> {
         any::<u64>().prop_map(|id| TrustChange::RemoveAccessToken { id: TokenId(id) }),
         (trust(), text()).prop_map(|(trust, replaces)| TrustChange::Rotate { trust, replaces }),
         super::oidc::change().prop_map(TrustChange::Oidc).boxed(),
+        super::receiver::change().boxed(),
         registry_login().prop_map(|login| TrustChange::PutRegistryLogin { login }),
         (name(), text())
             .prop_map(|(namespace, registry)| TrustChange::RemoveRegistryLogin { namespace, registry }),

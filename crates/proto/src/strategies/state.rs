@@ -497,6 +497,7 @@ pub(crate) fn state() -> impl Strategy<Value = State> {
                 vec(registry_login(), 0..3),
                 vec(super::oidc::rule(), 0..3).boxed(),
                 vec(super::oidc::issuer(), 0..3).boxed(),
+                vec(super::receiver::receiver(), 0..3).boxed(),
             ),
             level(),
             option::of(time()),
@@ -515,7 +516,7 @@ pub(crate) fn state() -> impl Strategy<Value = State> {
                 let (members, trust, join_tokens, users, level, decided_at, images, volumes) = hosts;
                 let (volumes, transfers, unwanted_copies) = volumes;
                 let (image_names, pushed_images, value_sets, contents, namespaces) = images;
-                let (access_tokens, registry_logins, oidc_rules, oidc_issuers) = users;
+                let (access_tokens, registry_logins, oidc_rules, oidc_issuers, receivers) = users;
                 let image_names = image_names.into_iter().collect();
                 let services: BTreeMap<_, _> = services.into_iter().map(|s| (s.key.clone(), s)).collect();
                 let replicas: BTreeMap<_, _> = replicas.into_iter().map(|r| (r.id, r)).collect();
@@ -536,6 +537,7 @@ pub(crate) fn state() -> impl Strategy<Value = State> {
                     registry_logins,
                     oidc_rules,
                     oidc_issuers,
+                    receivers,
                     level,
                     image_names,
                     pushed_images,

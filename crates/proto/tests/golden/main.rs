@@ -10,6 +10,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod oidc;
+mod outbox;
+mod receivers;
 mod routes;
 mod runs;
 mod templates;
@@ -61,6 +63,8 @@ fn encoding_of_commands_is_stable() {
         .chain(runs::commands())
         .chain(routes::commands())
         .chain(oidc::commands())
+        .chain(receivers::commands())
+        .chain(outbox::commands())
     {
         check(name, command, codec::encode_command, codec::decode_command);
     }
@@ -77,6 +81,8 @@ fn encoding_of_snapshots_is_stable() {
     let with_pushed = values::state_with_pushed_images();
     check("snapshot-pushed-images", with_pushed, codec::encode_snapshot, codec::decode_snapshot);
     check("snapshot-oidc", oidc::state(), codec::encode_snapshot, codec::decode_snapshot);
+    check("snapshot-outbox", outbox::state(), codec::encode_snapshot, codec::decode_snapshot);
+    check("snapshot-receivers", receivers::state(), codec::encode_snapshot, codec::decode_snapshot);
     check("snapshot-routes", routes::state(), codec::encode_snapshot, codec::decode_snapshot);
     check("snapshot-runs", runs::state(), codec::encode_snapshot, codec::decode_snapshot);
     check("snapshot-time", values::state_with_time(), codec::encode_snapshot, codec::decode_snapshot);

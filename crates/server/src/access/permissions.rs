@@ -14,6 +14,7 @@ use crate::grpc_errors::invalid;
 mod images;
 mod objects;
 mod oidc;
+mod receivers;
 mod replicas;
 mod routes;
 mod volumes;
@@ -142,6 +143,16 @@ impl RequiresPermissions for v1::StatusRequest {
     }
 }
 
+impl RequiresPermissions for v1::GetOverviewRequest {
+    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
+        match &self.namespace {
+            // The handler returns only the namespaces that the caller may read, and the answer says so.
+            None => cluster_wide(Permission::ReadCluster),
+            Some(namespace) => in_namespaces(Permission::Read, [namespace.as_str()]),
+        }
+    }
+}
+
 impl RequiresPermissions for v1::LogsRequest {
     fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
         let others = self.others.iter().map(|other| namespace(&other.service));
@@ -152,6 +163,16 @@ impl RequiresPermissions for v1::LogsRequest {
 impl RequiresPermissions for v1::MeasureRequest {
     fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
         in_namespaces(Permission::Read, self.namespaces.iter().map(String::as_str))
+    }
+}
+
+impl RequiresPermissions for v1::GetHistoryRequest {
+    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
+        use v1::get_history_request::Subject;
+        match &self.subject {
+            Some(Subject::Service(key)) => in_namespaces(Permission::Read, [key.namespace.as_str()]),
+            Some(Subject::Node(_)) | None => cluster_wide(Permission::ReadCluster),
+        }
     }
 }
 
@@ -243,6 +264,7 @@ of_the_cluster! {
     ChangeNodeRequest: ManageNodes, "change node", changed_node;
     ListImagesRequest: ReadCluster;
     GetVersionRequest: ReadCluster;
+    GetCallerRequest: ReadCluster;
     GetClusterRequest: ReadCluster;
     AddMemberRequest: ManageCluster, "add server", |asked| user_text(&asked.name);
     SetMemberPartRequest: ManageCluster, "change server", |asked| {
@@ -316,10 +338,24 @@ impl RequiresPermissions for v1::ListRegistryLoginsRequest {
     }
 }
 
+impl RequiresPermissions for v1::ListAuditRequest {
+    /// The handler returns only the entries within the namespaces of the caller.
+    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
+        let mut required = cluster_wide(Permission::ReadAudit)?;
+        if !self.namespace.is_empty() {
+            required.extend(in_namespaces(Permission::Read, [self.namespace.as_str()])?);
+        }
+        Ok(required)
+    }
+}
+
+impl ReadCall for v1::ListAuditRequest {}
 impl ReadCall for v1::ListRegistryLoginsRequest {}
+impl ReadCall for v1::GetOverviewRequest {}
 impl ReadCall for v1::StatusRequest {}
 impl ReadCall for v1::LogsRequest {}
 impl ReadCall for v1::MeasureRequest {}
+impl ReadCall for v1::GetHistoryRequest {}
 
 macro_rules! audit_result {
     ($($message:ident { $($field:ident),* };)*) => {$(

@@ -14,7 +14,8 @@ use model::{ClusterId, MemberId};
 use proto::v1::{
     agents_server::AgentsServer, cluster_server::ClusterServer, control_server::ControlServer,
     image_registry_server::ImageRegistryServer, join_server::JoinServer, login_server::LoginServer,
-    metrics_server::MetricsServer, oidc_server::OidcServer, peers_server::PeersServer,
+    metrics_server::MetricsServer, notifications_server::NotificationsServer, oidc_server::OidcServer,
+    peers_server::PeersServer,
 };
 use tokio::sync::mpsc;
 use tonic::{
@@ -29,7 +30,7 @@ use tower::util::MapRequestLayer;
 use crate::{
     MAX_MESSAGE_BYTES,
     access::{Authenticator, Authorizer, audit::AuditLog},
-    administration::ClusterService,
+    administration::{ClusterService, audit::AuditReader},
     agents::{AgentService, relay::Relays},
     cluster::{join::JoinService, local_member::LocalMember},
     connections::{
@@ -44,7 +45,10 @@ use crate::{
     log::data_keys::DataKeys,
     login::{self, Issuers, LoginService, rules::RuleService},
     monitoring::{Monitoring, Requests},
+    notifications::Notifier,
     peers::Incoming,
+    problems::Finder,
+    receivers::ReceiverService,
     web::Web,
 };
 
@@ -135,7 +139,10 @@ impl Services<'_> {
         let host_authorizer = HostAuthorizer::new();
         let authenticator = Authenticator::new(event_loop.clone(), cluster, own, audit.clone());
         let authorizer = Authorizer::new(audit.clone());
+        let audit_reader = AuditReader::new(audit.path(), member.map(LocalMember::find_endpoint));
         let (logins, rules) = login_services(event_loop, cluster, own, audit, authorizer.clone());
+        let finder = Finder::new(event_loop.clone(), relays.clone(), member);
+        let receivers = receiver_service(event_loop, authorizer.clone(), finder.clone());
         let requests = Requests::new();
         let name = member.map(|member| member.config.name.clone());
         let monitoring = Monitoring::new(
@@ -148,7 +155,7 @@ impl Services<'_> {
         );
         let monitoring = MetricsServer::new(monitoring).max_encoding_message_size(MAX_MESSAGE_BYTES);
 
-        let control = Control::new(event_loop.clone(), relays.clone(), authorizer.clone(), own);
+        let control = Control::new(event_loop.clone(), relays.clone(), authorizer.clone(), own, finder);
         let control = ControlServer::new(control);
         let control =
             control.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -164,6 +171,7 @@ impl Services<'_> {
             own,
             keys,
             authorizer,
+            audit_reader,
         ));
         let agents = AgentsServer::new(AgentService::new(event_loop.clone(), relays, cluster, own));
         let agents =
@@ -173,6 +181,7 @@ impl Services<'_> {
             .add_service(requests.wrap(authenticator.wrap(users_to_leader.wrap(members))))
             .add_service(authenticator.wrap(users_to_leader.wrap(monitoring)))
             .add_service(requests.wrap(authenticator.wrap(users_to_leader.wrap(rules))))
+            .add_service(requests.wrap(authenticator.wrap(users_to_leader.wrap(receivers))))
             .add_service(HostAuthorizer::new().wrap(to_leader().wrap(logins)))
             .add_service(host_authorizer.wrap(agents));
         if let Some(member) = member {
@@ -219,4 +228,14 @@ fn fail_reset_streams(request: http::Request<Body>) -> http::Request<Body> {
     let reset =
         |status: Status| Status::aborted(format!("the client reset the stream: {}", status.message()));
     request.map(|body| Body::new(body.map_err(reset)))
+}
+
+/// Returns the service for the receivers of notifications, and starts sending their messages.
+fn receiver_service(
+    event_loop: &EventLoopHandle,
+    authorizer: Authorizer,
+    finder: Finder,
+) -> NotificationsServer<ReceiverService> {
+    let notifier = Notifier::start(event_loop.clone(), finder);
+    NotificationsServer::new(ReceiverService { event_loop: event_loop.clone(), notifier, authorizer })
 }

@@ -3,7 +3,7 @@
 use manager::Request;
 use model::{Name, ObjectKey, RoleBinding};
 use proto::v1::{self, clear_namespace_response::Settings};
-use store::{NamespaceContents, State};
+use store::{NamespaceContents, State, TrustChange};
 use tonic::{Code, Status};
 use trust::permissions::{Permission, RequestScope, authorize};
 
@@ -35,6 +35,16 @@ impl Control {
                 }
             }
         }
+        let receivers = state.receivers_of(Some(&name)).count() as u32;
+        let is_admin =
+            authorize(asked.binding(), Permission::ManageNamespaces, RequestScope::Namespace(&name)).is_ok();
+        if is_admin && !asked.dry_run {
+            for receiver in state.receivers_of(Some(&name)) {
+                let key = receiver.key.clone();
+                self.request(Request::Trust(TrustChange::RemoveReceiver { key })).await?;
+            }
+        }
+        let kept_receivers = if is_admin || state.preview(&name).is_some() { 0 } else { receivers };
         let NamespaceContents { services, value_sets, volumes, images, registry_logins } =
             state.contents_of(&name);
         Ok(v1::ClearNamespaceResponse {
@@ -44,6 +54,8 @@ impl Control {
             images: images.len() as u32,
             registry_logins: registry_logins.len() as u32,
             settings: settings.into(),
+            receivers: receivers - kept_receivers,
+            kept_receivers,
         })
     }
 }

@@ -82,7 +82,7 @@ async fn every_call_refuses_callers_without_permission() {
         let words: Vec<&str> = row.iter().map(word).collect();
         let [nobody, agent, server, viewer, deployer, scoped] = words[..] else { unreachable!() };
         let path = format!("{service}/{call}");
-        writeln!(table, "{path:28}{nobody:8}{agent:8}{server:8}{viewer:8}{deployer:10}{scoped}").unwrap();
+        writeln!(table, "{path:27} {nobody:8}{agent:8}{server:8}{viewer:8}{deployer:10}{scoped}").unwrap();
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/access.txt");
     if std::env::var_os("UPDATE_GOLDENS").is_some() {

@@ -19,7 +19,7 @@ use crate::{
     restarts::refuses,
 };
 
-const SECRET: &str = "hunter2-and-what-follows";
+pub(crate) const SECRET: &str = "hunter2-and-what-follows";
 
 const NOWHERE: [&str; 0] = [];
 
@@ -39,12 +39,12 @@ async fn rotate(server: &Server) -> u32 {
     members.rotate_data_key(v1::RotateDataKeyRequest {}).await.unwrap().into_inner().key
 }
 
-fn shows_secret(folder: &Path) -> Vec<String> {
+pub(crate) fn shows_secret(folder: &Path) -> Vec<String> {
     let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let shows = |name: &String| {
         fs::read(folder.join(name)).unwrap().windows(SECRET.len()).any(|window| window == SECRET.as_bytes())
     };
-    names.filter(shows).collect()
+    names.filter(|name| folder.join(name).is_file()).filter(shows).collect()
 }
 
 fn passphrase(text: &str) -> UnlockSource {

@@ -11,6 +11,7 @@ mod founded;
 mod access;
 mod apply;
 mod namespaces;
+mod problems;
 mod refusals;
 mod routes;
 mod sizes;
@@ -25,6 +26,7 @@ mod images;
 mod login;
 mod logs;
 mod peers;
+mod receivers;
 mod runs;
 mod sessions;
 

@@ -98,6 +98,13 @@ pub enum Rejected {
         PushedImages::MAX_NAMES_PER_NAMESPACE
     )]
     TooManyPushedImages,
+    #[error(
+        "there are too many receivers: the cluster and each namespace take {}, and all namespaces together {}; remove \
+         one with `wharf notify rm`",
+        State::MAX_RECEIVERS_PER_SCOPE,
+        State::MAX_NAMESPACE_RECEIVERS
+    )]
+    TooManyReceivers,
     #[error("there is no {0}")]
     NoValueSet(ValueSetKey),
     #[error(
@@ -226,6 +233,7 @@ impl State {
             Command::ClearNamespace { name, is_expired, at } => self.clear_namespace(name, is_expired, at),
             Command::Volumes { change, at } => self.change_volumes(change, at),
             Command::Routing { change, at } => Ok(self.change_routing(change, at)),
+            Command::PutOutbox(outbox) => Ok(self.put_outbox(outbox)),
         }
     }
 

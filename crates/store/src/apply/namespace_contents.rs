@@ -118,6 +118,9 @@ impl State {
             for login in registry_logins {
                 self.registry_logins.remove(&(login.namespace.clone(), login.registry.clone()));
             }
+            if self.preview(name).is_some() {
+                self.remove_receivers_of(name);
+            }
             self.clearing.remove(name);
         }
         if self.preview(name).is_some() && self.is_empty(name) {

@@ -1,4 +1,4 @@
-//! Commands that change the CA, tokens and registry logins.
+//! Commands that change the CA, tokens, registry logins and receivers.
 
 use std::sync::Arc;
 
@@ -43,6 +43,8 @@ impl State {
                 self.registry_logins.remove(&(namespace, registry));
             }
             TrustChange::Oidc(change) => self.change_oidc(change)?,
+            TrustChange::PutReceiver { receiver } => self.put_receiver(*receiver)?,
+            TrustChange::RemoveReceiver { key } => self.remove_receiver(&key),
             TrustChange::Rotate { trust, replaces } => self.rotate(trust, &replaces)?,
             TrustChange::ReportHost { host, trust } => {
                 if let Some(cluster) = &mut self.trust {

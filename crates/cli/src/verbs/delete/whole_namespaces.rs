@@ -83,6 +83,7 @@ fn report(name: &Name, answer: &v1::ClearNamespaceResponse, is_dry_run: bool) ->
         (answer.volumes.into(), "volume with its data", "volumes with their data"),
         (answer.images.into(), "pushed image", "pushed images"),
         (answer.registry_logins.into(), "registry login", "registry logins"),
+        (answer.receivers.into(), "receiver", "receivers"),
     ];
     let present = kinds.into_iter().filter(|(number, ..)| *number > 0);
     let mut parts: Vec<String> = present
@@ -106,5 +107,8 @@ fn report(name: &Name, answer: &v1::ClearNamespaceResponse, is_dry_run: bool) ->
     [first]
         .into_iter()
         .chain(kept.map(|why| format!("namespace {name}: its settings stay, because {why}")))
+        .chain((answer.kept_receivers > 0).then(|| {
+            format!("namespace {name}: its receivers of notifications stay, because this token may not delete them")
+        }))
         .collect()
 }
