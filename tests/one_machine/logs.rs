@@ -43,6 +43,13 @@ fn last_log_lines_of_a_failed_deploy_are_reported_and_kept() {
     let of_revision = cluster.ok(&["logs", "web", "--revision", "2"]);
     assert!(of_revision.starts_with("web.1 | FATAL-42\n"), "{of_revision}");
     assert_eq!(cluster.ok(&["logs", "web"]), "web.1 | good\n");
+    assert_eq!(cluster.ok(&["logs", "web", "--search", "GOO", "--tail", "1"]), "web.1 | good\n");
+    assert_eq!(cluster.ok(&["logs", "web", "--search", "fatal"]), "");
+    let mut following =
+        Following::start(&cluster, &["logs", "-f", "web", "--revision", "2", "--search", "fatal"]);
+    following.wait_for("web.1 | FATAL-42");
+    signal(following.child.id() as i32, rustix::process::Signal::TERM);
+    following.child.wait().expect("it ends");
     let previous = cluster.ok(&["logs", "web.1", "--previous"]);
     assert!(previous.starts_with("FATAL-42\n"), "{previous}");
     let events = cluster.ok(&["events", "web"]);

@@ -134,11 +134,24 @@ fn tokens_grant_the_permissions_of_their_roles_and_contexts_find_the_servers() {
         lines.iter().all(|line| line["from"].as_str().is_some_and(|from| from.starts_with("127.0.0.1:")))
     );
     assert_eq!(lines[0]["became"][0]["service"], "default/web", "{}", lines[0]);
+    check_audit_command(&cluster, &deployer, &expected);
     for server in SERVERS {
         let text = cluster.file(server, "audit.log") + &cluster.log(server);
         assert!(!text.contains(&deployer[60..120]) && !text.contains(&viewer[60..120]), "{server}: {text}");
     }
     cluster.end();
+}
+
+/// Checks that `wharf audit` lists the entries of the token `ci`, and to an admin of a namespace only those about it.
+fn check_audit_command(cluster: &ProcessCluster, deployer: &str, expected: &[&str]) {
+    let columns = ["audit", "--who", "ci", "-o", "jsonpath={range [*]}{.verb} {.outcome},{end}"];
+    let listed = |token: &str| ok(with(cluster, token, &columns)).trim().trim_end_matches(',').to_owned();
+    assert_eq!(listed(&token(cluster, &["all", "--role", "admin"])), expected.join(","));
+    assert_eq!(
+        listed(&token(cluster, &["one", "--role", "admin", "-n", "default"])),
+        expected[..3].join(",")
+    );
+    refused(with(cluster, deployer, &columns), "you may not read the audit log");
 }
 
 #[test]
@@ -179,6 +192,10 @@ fn context_survives_the_loss_of_servers_and_stale_reads_need_no_quorum() {
     println!("a stale answer without a quorum took {took:?}: {}", seen["stale"]);
     let now = output_of(&mut cluster.from_afar(&[], &["get", "services", "web"]));
     refused(now, "no leader");
+    let audit = cluster.ask(others[1], &["audit"]);
+    for lost in [leader.as_str(), others[0]] {
+        refused(audit.clone(), &format!("the entries of server {lost} are missing"));
+    }
 
     cluster.start(&leader);
     cluster.start(others[0]);

@@ -23,7 +23,6 @@ mod exit;
 #[cfg(test)]
 mod golden_tests;
 mod host;
-mod log_stream;
 mod lookup;
 mod manifests;
 mod output;

@@ -5,14 +5,21 @@
 
 mod connect;
 mod error;
+mod long_lived;
 mod metadata;
 mod methods;
 mod retry;
 mod server_pool;
 
+pub mod audit;
+pub mod caller;
+pub mod amend;
 pub mod exec_stream;
+pub mod log_stream;
+pub mod history;
 pub mod namespaces;
 pub mod nodes;
+pub mod overview;
 pub mod query;
 pub mod routes;
 pub mod status;

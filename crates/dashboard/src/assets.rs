@@ -16,6 +16,9 @@ const STYLES: &str = concat!(
     include_str!("../assets/layout.css"),
     include_str!("../assets/widgets.css"),
     include_str!("../assets/overview.css"),
+    include_str!("../assets/charts.css"),
+    include_str!("../assets/service.css"),
+    include_str!("../assets/logs.css"),
 );
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -24,7 +27,9 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const FILES: &[(&str, &str, &str)] = &[
     ("style.css", "text/css; charset=utf-8", STYLES),
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
+    ("charts.js", SCRIPT, include_str!("../assets/charts.js")),
     ("live.js", SCRIPT, include_str!("../assets/live.js")),
+    ("logs.js", SCRIPT, include_str!("../assets/logs.js")),
 ];
 
 /// Changes with any file.

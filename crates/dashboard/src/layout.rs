@@ -51,7 +51,7 @@ impl Section {
     }
 
     fn is_shown(self, session: &Session) -> bool {
-        self != Section::Audit || session.may_somewhere(Permission::ManageNamespaces)
+        self != Section::Audit || session.may_somewhere(Permission::ReadAudit)
     }
 }
 

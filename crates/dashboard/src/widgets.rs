@@ -9,7 +9,7 @@ mod times;
 use std::{collections::BTreeMap, time::Duration};
 
 use client::{Error, text::one_line};
-pub use lists::{filter, nothing, pager, search, table};
+pub use lists::{choice, filter, nothing, pager, search, table};
 use maud::{Markup, Render, html};
 use model::ServiceKey;
 pub use times::{age, time};
@@ -41,7 +41,7 @@ impl Tone {
         }
     }
 
-    /// The class that sets the variables `--tone` and `--tone-soft`.
+    /// The class that sets the variables `--tone` for text, `--tone-soft` and `--tone-fill`.
     pub fn class(self) -> &'static str {
         match self {
             Tone::Good => "good",

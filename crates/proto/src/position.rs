@@ -43,6 +43,29 @@ impl LogPosition {
         let (oldest, newest) = (times().min()?, times().max()?);
         Some(oldest.max(newest.saturating_sub(MAX_CLOCK_SKEW_MS)).saturating_sub(MAX_DELAY_MS))
     }
+
+    /// Returns the position as text that is safe in a URL.
+    pub fn to_text(&self) -> String {
+        let one = |((replica, container), (unix_ns, lines)): ((u64, String), (u64, u32))| {
+            format!("{replica:x}.{container}.{unix_ns:x}.{lines:x}")
+        };
+        self.0.clone().into_iter().map(one).collect::<Vec<_>>().join("_")
+    }
+
+    /// Reads the result of [`LogPosition::to_text`].
+    pub fn parse(text: &str) -> Option<LogPosition> {
+        let one = |part: &str| {
+            let [replica, container, unix_ns, lines] = part.split('.').collect::<Vec<_>>()[..] else {
+                return None;
+            };
+            let number = |text| u64::from_str_radix(text, 16).ok();
+            Some((
+                (number(replica)?, container.to_owned()),
+                (number(unix_ns)?, number(lines)?.try_into().ok()?),
+            ))
+        };
+        text.split_terminator('_').map(one).collect::<Option<_>>().map(LogPosition)
+    }
 }
 
 fn key(line: &v1::LogLine) -> (u64, String) {
@@ -73,6 +96,20 @@ mod tests {
             let mut again = position.clone();
             let new: Vec<_> = all.iter().filter(|line| !again.skips(line)).cloned().collect();
             assert_eq!(new, all[read..], "after {read} lines");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_position_survives_its_text(
+            lines in proptest::collection::vec((0..=u64::MAX, "[a-z0-9-]{1,8}", 0..=u64::MAX), 0..5),
+            other in "[0-9a-f._é]{0,30}",
+        ) {
+            let mut position = LogPosition::default();
+            lines.iter().for_each(|(replica, container, unix_ns)| position.note(&line(*replica, container, *unix_ns, "")));
+            for position in [Some(position), LogPosition::parse(&other)].into_iter().flatten() {
+                assert_eq!(LogPosition::parse(&position.to_text()), Some(position));
+            }
         }
     }
 

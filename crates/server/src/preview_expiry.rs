@@ -45,9 +45,9 @@ async fn delete(event_loop: &EventLoopHandle, audit: &AuditLog, name: Name) {
     match event_loop.request(Request::ClearNamespace { name: name.clone(), is_expired: true }).await {
         Ok(Ok(_)) => {
             tracing::info!(%name, "a preview has expired and is deleted");
-            let about = [ObjectKey::Namespace(name).to_string()];
+            let (namespaces, about) = ([name.to_string()], [ObjectKey::Namespace(name).to_string()]);
             let who = json!({ "cluster": "previews.deleteAfter" });
-            audit.write(json!({ "who": who, "verb": "delete all", "about": about, "outcome": "done" }));
+            audit.write(json!({ "who": who, "verb": "delete all", "about": about, "namespaces": namespaces, "outcome": "done" }));
         }
         Ok(Err(error)) => {
             tracing::debug!(%name, %error, "a preview was not deleted; the next check tries again")

@@ -28,6 +28,8 @@ pub enum Permission {
     ReadSecrets,
     /// Change the settings of namespaces, such as the rules about callers.
     ManageNamespaces,
+    /// Read the audit log. A role for certain namespaces gets only the entries that are entirely about those.
+    ReadAudit,
     /// Load images onto nodes and remove them. Images have no namespace, so a loaded image affects all users of its
     /// name.
     ManageImages,
@@ -52,12 +54,12 @@ pub enum RequestScope<'a> {
 enum ResourceScope {
     Namespace,
     Cluster,
-    /// Cluster-wide information that is harmless, so the namespaces of a token do not restrict it.
+    /// Cluster-wide information that is harmless or filtered, so the namespaces of a token do not restrict the request.
     Unrestricted,
 }
 
 impl Permission {
-    pub const ALL: [Permission; 11] = [
+    pub const ALL: [Permission; 12] = [
         Permission::Read,
         Permission::ReadCluster,
         Permission::WriteServices,
@@ -65,6 +67,7 @@ impl Permission {
         Permission::WriteSecrets,
         Permission::ReadSecrets,
         Permission::ManageNamespaces,
+        Permission::ReadAudit,
         Permission::ManageImages,
         Permission::ManageNodes,
         Permission::ManageCluster,
@@ -78,6 +81,7 @@ impl Permission {
             Permission::WriteServices | Permission::Exec | Permission::WriteSecrets => AccessRole::Ci,
             Permission::ManageImages => AccessRole::Deployer,
             Permission::ReadSecrets
+            | Permission::ReadAudit
             | Permission::ManageNamespaces
             | Permission::ManageNodes
             | Permission::ManageCluster
@@ -93,7 +97,7 @@ impl Permission {
             | Permission::WriteSecrets
             | Permission::ReadSecrets
             | Permission::ManageNamespaces => ResourceScope::Namespace,
-            Permission::ReadCluster => ResourceScope::Unrestricted,
+            Permission::ReadCluster | Permission::ReadAudit => ResourceScope::Unrestricted,
             Permission::ManageImages
             | Permission::ManageNodes
             | Permission::ManageCluster
@@ -162,6 +166,7 @@ impl fmt::Display for Permission {
             Permission::WriteSecrets => "set secrets",
             Permission::ReadSecrets => "read secrets",
             Permission::ManageNamespaces => "change the settings of namespaces",
+            Permission::ReadAudit => "read the audit log",
             Permission::ManageImages => "load and remove images",
             Permission::ManageNodes => "manage nodes",
             Permission::ManageCluster => "manage the cluster",

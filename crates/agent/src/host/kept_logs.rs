@@ -32,7 +32,7 @@ use retention::expired;
 
 /// The interval at which expired logs are deleted.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// The minimum interval of sweeps after attempts. A sweep reads all logs of a job, which can be thousands.
+/// The minimum interval of sweeps after removals. A sweep reads all logs of a service, which can be thousands.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -100,12 +100,12 @@ impl Host {
         if let Some(error) = ended.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
             tracing::warn!(dir = %dir.display(), %error, "cannot mark the end of a log");
         }
-        if label.kind == Kind::Replica || self.claim_sweep() {
+        if self.claim_sweep() {
             self.remove_old_logs_of(std::slice::from_ref(service));
         }
     }
 
-    /// Returns whether the end of an attempt may cause a sweep now.
+    /// Returns whether the end of a replica may cause a sweep now.
     fn claim_sweep(&self) -> bool {
         let last = &mut self.state().last_log_sweep;
         let is_due = last.is_none_or(|last| last.elapsed() >= MIN_SWEEP_INTERVAL);

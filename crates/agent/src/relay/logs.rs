@@ -2,6 +2,8 @@
 //!
 //! Log files remain for a while after a replica is removed, so the logs of a failed replica can still be read.
 
+mod search;
+
 use std::{
     io,
     ops::RangeInclusive,
@@ -11,7 +13,10 @@ use std::{
 
 use error_chain::chain;
 use model::{ContainerObserved, ContainerState, Name, Observed, Phase, ReplicaId, ServiceKey};
-use proto::v1::{self, relay_frame::Frame};
+use proto::{
+    search::LogSearch,
+    v1::{self, relay_frame::Frame},
+};
 use runtime::logs::{self, From, LogFollower, LogLine, Stream};
 use tokio::{
     io::Interest,
@@ -20,6 +25,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
+use self::search::LineFilter;
 use super::{RelayStream, StreamClosed, StreamError};
 use crate::{
     async_fd,
@@ -39,6 +45,7 @@ struct LogSelection {
     since_unix_ms: Option<u64>,
     /// Restricts the lines to the previous run: start and end in milliseconds since the Unix epoch.
     run: Option<RangeInclusive<u64>>,
+    search: Option<LogSearch>,
 }
 
 /// The replica that the lines of a stream come from.
@@ -108,7 +115,8 @@ fn select(
     let one = |container: Name, run| {
         let path = dir.join(format!("{container}.log"));
         let tail = request.tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
-        LogSelection { container, path, tail, since_unix_ms: request.since_unix_ms, run }
+        let search = LogSearch::new(&request.search);
+        LogSelection { container, path, tail, since_unix_ms: request.since_unix_ms, run, search }
     };
     if !request.previous {
         return Ok(names.into_iter().map(|name| one(name, None)).collect());
@@ -148,10 +156,16 @@ fn previous_run(container: &Name, observed: &[ContainerObserved]) -> Option<Rang
 
 impl LogSelection {
     fn read(&self) -> Result<Vec<LogLine>, logs::LogError> {
-        let Some(run) = &self.run else { return logs::read(&self.path, self.tail, self.since_unix_ms) };
-        let mut lines = logs::read(&self.path, None, Some(*run.start()))?;
-        lines.retain(|line| run.contains(&(line.unix_ns / 1_000_000)));
-        Ok(self.last(lines))
+        if self.run.is_none() && self.search.is_none() {
+            return logs::read(&self.path, self.tail, self.since_unix_ms);
+        }
+        let since = self.run.as_ref().map(|run| *run.start()).or(self.since_unix_ms);
+        let mut lines = logs::read(&self.path, None, since)?;
+        lines.retain(|line| self.run.as_ref().is_none_or(|run| run.contains(&(line.unix_ns / 1_000_000))));
+        let mut filter = LineFilter::new(self.search.clone());
+        let mut found = filter.apply(lines);
+        found.extend(filter.rest());
+        Ok(self.last(found))
     }
 
     /// Applies the limits for time and number of lines.
@@ -173,9 +187,10 @@ async fn follow(
         for one in selections {
             // Start at the beginning, so that no line is lost between reading and following.
             let mut follower = LogFollower::open(&one.path, From::Beginning)?;
-            let before = one.last(follower.poll_lines()?);
+            let mut filter = LineFilter::new(one.search.clone());
+            let before = one.last(filter.apply(follower.poll_lines()?));
             lines.extend(before.into_iter().map(|line| (one.container.clone(), line)));
-            followers.push((one.container, follower));
+            followers.push((one.container, follower, filter));
         }
         Ok((followers, lines))
     };
@@ -184,8 +199,8 @@ async fn follow(
     origin.send_all(lines, stream).await?;
     let mut following = JoinSet::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
-    for (container, follower) in followers {
-        following.spawn(follow_one(container, follower, origin, stream.sender(), stopped.clone()));
+    for (container, follower, filter) in followers {
+        following.spawn(follow_one(container, follower, filter, origin, stream.sender(), stopped.clone()));
     }
     let mut look = interval(STATUS_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -213,6 +228,7 @@ fn is_over(observed: Option<&Observed>) -> bool {
 async fn follow_one(
     container: Name,
     mut follower: LogFollower,
+    mut filter: LineFilter,
     origin: LineOrigin,
     frames: mpsc::Sender<v1::RelayFrame>,
     mut stopped: tokio::sync::watch::Receiver<bool>,
@@ -227,7 +243,11 @@ async fn follow_one(
             // Lines that were written until now are still sent.
             _ = stopped.wait_for(|stopped| *stopped) => true,
         };
-        for line in follower.poll_lines().map_err(|error| failed(&error))? {
+        let mut lines = filter.apply(follower.poll_lines().map_err(|error| failed(&error))?);
+        if last {
+            lines.extend(filter.rest());
+        }
+        for line in lines {
             let frame = v1::RelayFrame { frame: Some(origin.frame(&container, line)) };
             frames.send(frame).await.map_err(|_| StreamError::Closed)?;
         }
@@ -266,6 +286,8 @@ impl LineOrigin {
             partial: !line.complete,
             // Set by the server.
             service: None,
+            revision: 0,
+            silent: None,
         })
     }
 }
@@ -299,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn selects_lines_by_number_time_and_run() {
+    fn selects_lines_by_number_time_search_and_run() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("main.log"), log(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")])).unwrap();
         let request = v1::LogsRequest { service: "web".into(), ..Default::default() };
@@ -307,6 +329,7 @@ mod tests {
         assert_eq!(texts(&all), ["a", "b", "c", "d"]);
         assert_eq!(texts(&LogSelection { tail: Some(2), ..all.clone() }), ["c", "d"]);
         assert_eq!(texts(&LogSelection { since_unix_ms: Some(3_000), ..all.clone() }), ["c", "d"]);
+        assert_eq!(texts(&LogSelection { search: LogSearch::new("A"), tail: Some(1), ..all.clone() }), ["a"]);
         assert_eq!(texts(&LogSelection { run: Some(2_000..=3_000), ..all.clone() }), ["b", "c"]);
         assert_eq!(texts(&LogSelection { run: Some(2_000..=3_000), tail: Some(1), ..all }), ["c"]);
     }

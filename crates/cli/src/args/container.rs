@@ -52,6 +52,9 @@ pub struct Logs {
     /// Show only this run of a job, or of preDeploy (default for a job: its last run); see `wharf get runs`
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), conflicts_with_all = ["previous", "revision", "replica"])]
     pub run: Option<u64>,
+    /// Show only lines that contain this text, in any case. `--tail` then counts these lines
+    #[arg(long, value_name = "TEXT", conflicts_with = "access")]
+    pub search: Option<String>,
     /// Show the requests to the routes of one service that have `accessLog: true`, from all nodes
     #[arg(long, conflicts_with_all = ["container", "previous", "revision", "replica", "run"])]
     pub access: bool,

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, future::pending};
 
 use client::{
     Client,
+    log_stream::{LogStream, MainOutput},
     status::{ClusterStatus, ServiceView},
     text::printable,
 };
@@ -11,10 +12,7 @@ use futures_util::future::select_all;
 use model::{RevisionNumber, Run, RunCause, RunNumber, RunResult, ServiceKey, Timestamp};
 
 use super::{WaitTarget, gaps};
-use crate::{
-    log_stream::{LogStream, MainOutput},
-    output::{clock::STARTED, is_quiet, report, runs::origin},
-};
+use crate::output::{clock::STARTED, is_quiet, report, runs::origin};
 
 /// Returns the last run that a rollout to the revision has waited for, unless it is of an earlier rollout.
 pub(super) fn of_rollout(found: &ServiceView, revision: RevisionNumber) -> Option<&Run> {

@@ -4,6 +4,11 @@ mod overview;
 pub mod problems;
 mod workloads;
 
+mod job;
+mod logs;
+pub(crate) mod service;
+
+mod audit;
 mod configs;
 pub mod events;
 mod images;
@@ -32,7 +37,13 @@ pub fn router() -> Router {
         .route("/images", page(images::show))
         .route("/nodes", page(nodes::list))
         .route("/nodes/{name}", page(nodes::show))
+        .route("/charts/services/{namespace}/{name}", page(crate::charts::service))
+        .route("/charts/nodes/{name}", page(crate::charts::node))
         .route("/events", page(events::show))
+        .route("/audit", page(audit::show))
+        .merge(service::router())
+        .merge(logs::router())
+        .merge(crate::actions::router())
         .fallback_service(page(missing))
 }
 

@@ -72,6 +72,26 @@ pub fn filter<'a>(visit: &'a Visit, namespaces: impl IntoIterator<Item = &'a str
     form(visit, choice)
 }
 
+/// A field of a filter for one parameter: no value, or one of `options` with its label. The value in the URL is always
+/// among them.
+pub fn choice(
+    visit: &Visit,
+    name: &str,
+    label: &str,
+    none: &str,
+    options: impl IntoIterator<Item = (String, String)>,
+) -> Markup {
+    let (chosen, mut options) = (visit.text(name), Vec::from_iter(options));
+    let other = chosen.filter(|chosen| options.iter().all(|(value, _)| value != chosen));
+    options.extend(other.map(|value| (value.to_owned(), format!("{label} {value}"))));
+    html! {
+        select id={ "filter-" (name) } name=(name) aria-label=(label) {
+            option value="" { (none) }
+            @for (value, words) in &options { option value=(value) selected[Some(value.as_str()) == chosen] { (text(words)) } }
+        }
+    }
+}
+
 fn form(visit: &Visit, fields: Markup) -> Markup {
     html! {
         form #filter .filter role="search" action=(visit.path) data-filter {

@@ -2,13 +2,15 @@
 //!
 //! ```text
 //! {"time":"2026-11-23T15:00:00.123Z","who":{"token":"ci","id":"0zk..."},"from":"10.0.0.9:51234","verb":"apply",
-//!  "about":["shop/web"],"outcome":"done","became":[{"service":"shop/web","generation":4,...}]}
+//!  "about":["shop/web"],"namespaces":["shop"],"outcome":"done","became":[{"service":"shop/web",...}]}
 //! ```
 //!
 //! `outcome` is `done`, `failed` (authorized, but not executed), `refused` (not authorized), or `unknown` (the caller
 //! disconnected before the answer). Requests without a valid token have `who: null` and are limited to a few lines per
 //! minute; `unreported` counts the omitted ones. The log contains no secrets: a failure has only its reason code,
 //! because error messages quote the request.
+//!
+//! `namespaces` is present if the request is about nothing else. It decides which administrators may `read` the line.
 //!
 //! A line is in the file before the response is sent. It is not synced, so it survives a crash of the server but not
 //! one of the host.
@@ -18,16 +20,21 @@
 //! blocks no request, because a full disk must not keep an administrator from draining its host. The server reports the
 //! failure in its own log, at once and then every minute, and the next line has the number of `lost` ones.
 
+pub(crate) mod filter;
+pub(crate) mod read;
+
 use std::{
+    collections::BTreeSet,
     fs::{File, OpenOptions},
     io::{self, Write as _},
     net::SocketAddr,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{FileExt as _, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
+use model::Name;
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status};
 
@@ -97,6 +104,14 @@ impl PendingEntry {
     pub(crate) fn new(caller: &Caller, verb: &'static str, about: Vec<String>) -> PendingEntry {
         let (who, from) = (caller.to_json(), caller.address_text());
         PendingEntry(json!({ "who": who, "from": from, "verb": verb, "about": about }))
+    }
+
+    /// States that the request is about nothing but these namespaces.
+    pub(crate) fn within(mut self, namespaces: Option<BTreeSet<Name>>) -> PendingEntry {
+        if let Some(namespaces) = namespaces {
+            self.0["namespaces"] = namespaces.iter().map(Name::as_str).collect();
+        }
+        self
     }
 
     pub(crate) fn finish(self, outcome: Outcome<'_>) -> Json {
@@ -179,6 +194,10 @@ impl AuditLog {
         self.lines().write(line);
     }
 
+    pub(crate) fn path(&self) -> PathBuf {
+        self.lines().path.clone()
+    }
+
     /// A panic while the lock is held leaves at worst a truncated line.
     fn lines(&self) -> std::sync::MutexGuard<'_, LogFile> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -239,8 +258,12 @@ impl LogFile {
             rotate(&self.path)?;
         }
         if self.open.is_none() {
-            let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
-            let length = file.metadata()?.len();
+            let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(&self.path)?;
+            let mut length = file.metadata()?.len();
+            if ends_within_a_line(&self.path, length) {
+                file.write_all(b"\n")?;
+                length += 1;
+            }
             self.open = Some((file, length));
         }
         let Some((file, length)) = &mut self.open else { return Ok(()) };
@@ -250,18 +273,33 @@ impl LogFile {
     }
 }
 
+/// Whether a crash or a full disk has left half a line, which would make the next line unreadable too.
+fn ends_within_a_line(path: &Path, length: u64) -> bool {
+    let mut last = [0];
+    length > 0
+        && File::open(path).and_then(|file| file.read_exact_at(&mut last, length - 1)).is_ok()
+        && last != *b"\n"
+}
+
+/// Returns the path of the current file for 0, and those of older files for higher numbers.
+fn numbered(path: &Path, number: u32) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    if number > 0 {
+        name.push(format!(".{number}"));
+    }
+    PathBuf::from(name)
+}
+
 /// Renames the files, and drops the oldest.
 fn rotate(path: &Path) -> io::Result<()> {
-    let numbered = |number: u32| match number {
-        0 => path.to_owned(),
-        number => {
-            let mut name = path.as_os_str().to_owned();
-            name.push(format!(".{number}"));
-            PathBuf::from(name)
-        }
-    };
+    // Renaming `/dev/stdout` would remove it for the whole host.
+    if std::fs::symlink_metadata(path).is_ok_and(|found| !found.is_file() && path.starts_with("/dev"))
+        || std::fs::metadata(path).is_ok_and(|found| !found.is_file())
+    {
+        return Ok(());
+    }
     for number in (1..MAX_FILES).rev() {
-        match std::fs::rename(numbered(number - 1), numbered(number)) {
+        match std::fs::rename(numbered(path, number - 1), numbered(path, number)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }

@@ -20,9 +20,9 @@ mod calls;
 mod expiry;
 mod permissions;
 
-use std::{ops::Deref, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Deref, sync::Arc, time::Duration};
 
-use model::{Requester, RoleBinding, Scope};
+use model::{Name, Requester, RoleBinding, Scope};
 use serde_json::json;
 use tonic::{Request, Response, Status, Streaming};
 use trust::permissions::{RequestScope, authorize};
@@ -140,7 +140,8 @@ impl Authorizer {
         let checked = check(&message, caller);
         // A refusal is always recorded: a client that is refused at a preparatory step never sends the write itself.
         let is_audited = checked.is_err() || message.is_audited();
-        let entry = is_audited.then(|| PendingEntry::new(caller, M::VERB, message.about()));
+        let entry = is_audited
+            .then(|| PendingEntry::new(caller, M::VERB, message.about()).within(namespaces(&message)));
         let mut write = AuditedCall { audit: self.audit.clone(), entry };
         match checked {
             Ok(()) => Ok((Authorized { message, requester: caller.requester(), allows_stale: false }, write)),
@@ -150,6 +151,11 @@ impl Authorizer {
             }
         }
     }
+}
+
+/// Returns the namespaces that a message is about, or `None` if it is about the cluster too.
+fn namespaces(message: &impl RequiresPermissions) -> Option<BTreeSet<Name>> {
+    message.required_permissions().ok()?.into_iter().map(|required| required.namespace).collect()
 }
 
 fn check(message: &impl RequiresPermissions, caller: &Caller) -> Result<(), Status> {

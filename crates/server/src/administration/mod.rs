@@ -6,8 +6,10 @@
 //! - `authority`: the rotation of the CA.
 //! - `tokens`: join tokens and access tokens.
 //! - `registry_logins`: credentials for image registries.
+//! - `audit`: the audit logs of all servers.
 //! - `backup`: a stream of the replicated state.
 
+pub(crate) mod audit;
 mod authority;
 mod backup;
 pub(crate) mod members;
@@ -24,7 +26,7 @@ use model::{ClusterId, MemberId};
 use proto::v1;
 use tonic::{Request, Response, Status};
 
-use self::backup::Parts;
+use self::{audit::AuditReader, backup::Parts};
 use crate::{
     access::{Authorized, Authorizer, authorized_calls},
     agents::relay::Relays,
@@ -41,6 +43,7 @@ pub(crate) struct ClusterService {
     pub(crate) own: Option<MemberId>,
     keys: Arc<Mutex<DataKeys>>,
     authorizer: Authorizer,
+    audit: AuditReader,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -53,8 +56,17 @@ impl ClusterService {
         own: Option<MemberId>,
         keys: DataKeys,
         authorizer: Authorizer,
+        audit: AuditReader,
     ) -> ClusterService {
-        ClusterService { event_loop, relays, cluster, own, keys: Arc::new(Mutex::new(keys)), authorizer }
+        ClusterService {
+            event_loop,
+            relays,
+            cluster,
+            own,
+            keys: Arc::new(Mutex::new(keys)),
+            authorizer,
+            audit,
+        }
     }
 }
 
@@ -94,6 +106,10 @@ authorized_calls! {
         async fn get_cluster(&self, request: Request<v1::GetClusterRequest>) -> Answer<v1::GetClusterResponse> {
             self.authorizer.read(request)?;
             Ok(Response::new(self.do_get_cluster()))
+        }
+
+        async fn list_audit(&self, request: Request<v1::ListAuditRequest>) -> Answer<v1::ListAuditResponse> {
+            self.do_list_audit(request).await.map(Response::new)
         }
 
         async fn transfer_leader(

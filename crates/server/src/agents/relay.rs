@@ -108,6 +108,13 @@ impl Relays {
         lock(&self.inner.agents).get(&node)?.first().map(|agent| agent.number)
     }
 
+    /// Returns whether the agent has a session and does not hang.
+    pub fn is_responsive(&self, node: NodeId) -> bool {
+        let agents = lock(&self.inner.agents);
+        let session = agents.get(&node).and_then(|sessions| sessions.first());
+        session.is_some_and(|agent| *agent.health.borrow() == AgentHealth::Responsive)
+    }
+
     /// Returns the nodes with a session, by name. With `only`, fails unless that node has one.
     pub fn nodes(&self, only: Option<&str>) -> Result<Vec<(NodeId, Name)>, Status> {
         let agents = lock(&self.inner.agents);

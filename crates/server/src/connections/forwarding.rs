@@ -34,9 +34,11 @@ use crate::{
 const GET_CLUSTER: &str = "/wharf.v1.Cluster/GetCluster";
 
 /// Calls about the server that receives them.
-const LOCAL_CALLS: [&str; 6] = [
+const LOCAL_CALLS: [&str; 8] = [
     GET_CLUSTER,
+    "/wharf.v1.Cluster/ListAudit",
     "/wharf.v1.Cluster/RotateDataKey",
+    "/wharf.v1.Control/GetCaller",
     "/wharf.v1.Control/GetVersion",
     "/wharf.v1.Join/Announce",
     "/wharf.v1.Join/Renew",
@@ -44,7 +46,8 @@ const LOCAL_CALLS: [&str; 6] = [
 ];
 
 /// Calls that any server answers if the user allows a stale read.
-const STALE_READS: [&str; 2] = ["/wharf.v1.Control/Status", "/wharf.v1.Control/Watch"];
+const STALE_READS: [&str; 3] =
+    ["/wharf.v1.Control/GetOverview", "/wharf.v1.Control/Status", "/wharf.v1.Control/Watch"];
 
 /// The pause between attempts while the leader is unreachable and no other leader is known.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

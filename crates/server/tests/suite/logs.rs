@@ -221,6 +221,20 @@ async fn reads_logs_of_removed_replicas_from_their_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn following_a_revision_includes_removed_replicas_and_names_silent_nodes() {
+    let server = Server::start().await;
+    let (mut control, mut agent) = running(&server, 1).await;
+    let of_revision = v1::LogsRequest { revision: Some(2), report_silent: true, ..request(true) };
+    let mut lines = logs(&mut control, of_revision).await;
+    keeps(&mut agent, vec![(ReplicaId(7), 5, 2, 0), (ReplicaId(8), 1, 3, 0)]).await;
+    assert_eq!(asked_for(&mut agent).await, (ReplicaId(7), false));
+    assert_eq!(in_time("a line", lines.message()).await.unwrap().unwrap().revision, 2);
+    drop(agent);
+    let silent = in_time("a notice", lines.message()).await.unwrap().unwrap().silent;
+    assert_eq!(silent.map(|silent| silent.names.len()), Some(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn selects_services_by_name_and_by_label() {
     let server = Server::start().await;
     let (mut control, mut agent) = running(&server, 1).await;

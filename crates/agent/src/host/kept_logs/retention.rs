@@ -15,8 +15,13 @@ use super::{KeptLog, label::Kind};
 
 /// The retention time for logs of a removed replica.
 const MAX_AGE: Duration = Duration::from_secs(3 * 24 * 60 * 60);
-/// The number of removed replicas per service whose logs are kept.
-const MAX_REPLICAS_PER_SERVICE: usize = 10;
+/// The number of the newest removed replicas of a service whose logs are kept in any case.
+const NEWEST_REPLICAS: usize = 10;
+/// Beyond these, the last replica of each slot is kept for so many revisions. Otherwise a rollback of many replicas
+/// would delete the log of the one that caused it.
+const NEWEST_REVISIONS: usize = 5;
+/// The most removed replicas per service whose logs are kept.
+const MAX_REPLICAS_PER_SERVICE: usize = 1_000;
 /// The retention time for logs of an attempt. It covers the kept runs of a weekly job.
 const MAX_ATTEMPT_AGE: Duration = Duration::from_secs(100 * 24 * 60 * 60);
 /// The number of the newest runs with a failure, and of those without, that are kept beyond the newest
@@ -34,16 +39,12 @@ const MIN_BYTES: u64 = 8 << 10;
 pub(super) fn expired(mut removed: Vec<KeptLog>, now: Option<SystemTime>) -> Vec<KeptLog> {
     removed.sort_by_key(|log| Reverse(log.ended));
     let kept_runs = kept_runs(&removed);
-    let mut of_service = BTreeMap::<ServiceKey, usize>::new();
+    let mut of_service = BTreeMap::<ServiceKey, NewerReplicas>::new();
     let (mut expired, rest): (Vec<_>, Vec<_>) = removed.into_iter().partition(|log| {
         // A time in the future means that the clock was set back.
         let age = now.and_then(|now| now.duration_since(log.ended).ok()).unwrap_or_default();
         match log.label.kind {
-            Kind::Replica => {
-                let count = of_service.entry(log.service.clone()).or_default();
-                *count += 1;
-                age > MAX_AGE || *count > MAX_REPLICAS_PER_SERVICE
-            }
+            Kind::Replica => age > MAX_AGE || !of_service.entry(log.service.clone()).or_default().keep(log),
             Kind::Attempt { run, .. } => {
                 age > MAX_ATTEMPT_AGE
                     || age > MIN_ATTEMPT_AGE && !kept_runs.contains(&(log.service.clone(), run))
@@ -65,6 +66,25 @@ pub(super) fn expired(mut removed: Vec<KeptLog>, now: Option<SystemTime>) -> Vec
         }));
     }
     expired
+}
+
+/// The removed replicas of a service whose logs are kept, while they are visited from newest to oldest.
+#[derive(Default)]
+struct NewerReplicas {
+    count: usize,
+    slots_by_revision: BTreeMap<u64, BTreeSet<u32>>,
+}
+
+impl NewerReplicas {
+    /// Returns whether the next older log is kept too.
+    fn keep(&mut self, log: &KeptLog) -> bool {
+        let (slots, revision) = (&mut self.slots_by_revision, log.label.revision);
+        let is_recent = slots.len() < NEWEST_REVISIONS || slots.contains_key(&revision);
+        let is_last_of_slot = is_recent && slots.entry(revision).or_default().insert(log.label.slot);
+        let is_kept = self.count < if is_last_of_slot { MAX_REPLICAS_PER_SERVICE } else { NEWEST_REPLICAS };
+        self.count += usize::from(is_kept);
+        is_kept
+    }
 }
 
 /// Returns the runs whose logs are kept, given all logs from newest to oldest.
@@ -129,6 +149,19 @@ mod tests {
         let of_many = (1..=12).map(|id| log(&format!("web-{id}"), id, id as u32, 1)).collect();
         assert_eq!(expired_ids(of_many), [0; 0], "the number is per service");
         assert_eq!(expired_ids(vec![log("a", 1, 1, 600), log("b", 2, 3, 500), log("c", 3, 2, 400)]), [2]);
+    }
+
+    #[test]
+    fn keeps_the_last_replica_of_each_slot_for_the_newest_revisions() {
+        let of = |id: u64, revision, slot| KeptLog {
+            label: ReplicaLabel { slot, revision, kind: Kind::Replica },
+            ..log("web", id, (id / 100) as u32, 0)
+        };
+        let crash_loop = (1..=12).map(|id| of(id, 9, 1));
+        let rollouts =
+            (1..=5).flat_map(|age| (1..=40).map(move |slot| of(age * 100 + slot, 9 - age, slot as u32)));
+        let expected: Vec<u64> = (11..=12).chain(501..=540).collect();
+        assert_eq!(expired_ids(crash_loop.chain(rollouts).collect()), expected);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use client::{
     Client,
+    log_stream::{LogStream, MainOutput},
     query::StatusQuery,
     status::ServiceView,
     text::{lines, one_line},
@@ -19,7 +20,6 @@ use tokio::time::sleep;
 
 use crate::{
     exit::{Code, Failure},
-    log_stream::{LogStream, MainOutput},
     output::{eprint, print_raw, report, runs, write_raw},
     signals::Signals,
     wait::gaps,
@@ -92,7 +92,7 @@ async fn print_output(client: &Client, job: &ServiceKey, number: RunNumber) -> R
         }
     };
     match current(client, job).await? {
-        Some(found) => ended.map(|_| Printed { found: Some(found), has_gaps }),
+        Some(found) => Ok(ended.map(|_| Printed { found: Some(found), has_gaps })?),
         None => Ok(Printed::default()),
     }
 }

@@ -5,20 +5,21 @@
 
 mod style;
 
-use std::time::Instant;
-
-use client::{Client, query};
+use client::{
+    Client,
+    log_stream::{LogEvent, LogStream},
+    query,
+};
 use model::{RunNumber, ServiceKey};
 use proto::v1;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use self::style::Style;
 use crate::{
     args::{self, Global, Tail},
     exit::{Code, Failure},
-    log_stream::{LineAssembler, LogStream},
     lookup,
-    output::{clock, eprint, print_raw},
+    output::{clock, eprint, print_raw, report},
 };
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
@@ -35,7 +36,8 @@ pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> 
         Err(status) => return Err(refused(client, global, &args, status).await),
     };
     let style = Style::new(&args, &global.namespace);
-    if args.follow { follow(client, request, lines, &style).await } else { read(lines, &style).await }
+    let lines = LogStream::start(client, request, Some(lines));
+    if args.follow { follow(lines, &style).await } else { read(lines, &style).await }
 }
 
 /// Servers of earlier versions would ignore the run, and return other lines.
@@ -116,39 +118,48 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
         others,
         run: args.run,
         access: args.access,
+        search: args.search.clone().unwrap_or_default(),
+        resumes: false,
+        report_silent: !args.access,
         labels: args.selector.labels.iter().cloned().collect(),
     })
 }
 
 /// Prints all lines, sorted by time, because the lines of several replicas arrive interleaved.
-async fn read(mut lines: Streaming<v1::LogLine>, style: &Style) -> Result<Code, Failure> {
-    let (mut assembler, mut all) = (LineAssembler::default(), Vec::new());
+async fn read(mut lines: LogStream, style: &Style) -> Result<Code, Failure> {
+    let mut all = Vec::new();
     let ended = loop {
-        match lines.message().await {
-            Ok(Some(line)) => all.extend(assembler.add(line, Instant::now())),
-            Ok(None) => break Ok(Code::Done),
-            Err(status) => break Err(status.into()),
+        match next_line(&mut lines).await {
+            Ok(Some(line)) => all.push(line),
+            ended => break ended,
         }
     };
     // Print the received lines also if the stream broke.
-    all.extend(assembler.rest());
     all.sort_by_key(|line| line.unix_ns);
     all.iter().try_for_each(|line| print_raw(&style.render(line)))?;
-    ended
+    ended.map(|_| Code::Done)
 }
 
 /// Prints lines as they arrive.
-async fn follow(
-    client: &Client,
-    request: v1::LogsRequest,
-    lines: Streaming<v1::LogLine>,
-    style: &Style,
-) -> Result<Code, Failure> {
-    let mut lines = LogStream::start(client, request, Some(lines));
-    while let Some(line) = lines.next().await? {
+async fn follow(mut lines: LogStream, style: &Style) -> Result<Code, Failure> {
+    while let Some(line) = next_line(&mut lines).await? {
         print_raw(&style.render(&line))?;
     }
     Ok(Code::Done)
+}
+
+/// Returns the next line, and reports silent nodes until then.
+async fn next_line(lines: &mut LogStream) -> Result<Option<v1::LogLine>, Failure> {
+    loop {
+        match lines.next_event().await? {
+            Some(LogEvent::Line(line)) => return Ok(Some(line)),
+            Some(LogEvent::Silent(nodes)) if !nodes.is_empty() => {
+                report(&format!("lines may be missing: no answer from node {}\n", nodes.join(", ")));
+            }
+            Some(LogEvent::Silent(_) | LogEvent::Interrupted | LogEvent::Resumed) => {}
+            None => return Ok(None),
+        }
+    }
 }
 
 async fn refused(client: &mut Client, global: &Global, args: &args::Logs, status: Status) -> Failure {

@@ -117,6 +117,6 @@ impl Reader {
 
     fn named(&self, source: &Source, line: v1::LogLine) -> v1::LogLine {
         let service = self.names_services.then(|| v1::ServiceKey::from(&source.service));
-        v1::LogLine { service, ..line }
+        v1::LogLine { service, revision: source.revision, ..line }
     }
 }

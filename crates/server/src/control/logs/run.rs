@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use manager::View;
-use model::{Attempt, NodeId, ReplicaId, Run, RunNumber, ServiceKey};
+use model::{Attempt, NodeId, ReplicaId, RevisionNumber, Run, RunNumber, ServiceKey};
 use proto::{position::LogPosition, v1};
 use tokio::{sync::watch, task::JoinSet, time::timeout};
 use tonic::Status;
@@ -31,6 +31,7 @@ const CONCURRENT_READS: usize = 16;
 pub(super) struct RunLogs {
     chosen: Chosen,
     number: RunNumber,
+    revision: RevisionNumber,
     follow: bool,
 }
 
@@ -61,7 +62,7 @@ impl RunLogs {
                 not_found(format!("job {key} has not run yet; `wharf job run {key}` starts a run"))
             })?,
         };
-        Ok(Some(RunLogs { number: run.number, follow: request.follow, chosen }))
+        Ok(Some(RunLogs { number: run.number, revision: run.revision, follow: request.follow, chosen }))
     }
 
     /// Sends the lines of all attempts. With `follow`, returns after the end of the run.
@@ -131,7 +132,8 @@ impl RunLogs {
 
     /// When following, the error of one log becomes a line, so that the others continue.
     async fn read_or_explain(self, reader: Reader, attempt: Attempt, node: NodeId) -> Result<(), Status> {
-        let source = Source { service: self.key().clone(), replica: attempt.replica, node, previous: false };
+        let (service, replica) = (self.key().clone(), attempt.replica);
+        let source = Source { service, replica, node, revision: self.revision.0, previous: false };
         match self.read_attempt(reader.clone().narrowed_to(&source), &source).await {
             Ok(()) => Ok(()),
             Err(_) if self.follow && !reader.views.borrow().is_leader => Err(leadership_lost()),

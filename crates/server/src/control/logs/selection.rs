@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use manager::View;
 use model::{Name, Replica, RevisionNumber, Service};
-use proto::v1;
+use proto::{search::LogSearch, v1};
 use tonic::Status;
 
 use crate::{
@@ -31,6 +31,9 @@ enum Services {
 
 impl Selection {
     pub(super) fn read(request: &v1::LogsRequest) -> Result<Selection, Status> {
+        if request.search.len() > LogSearch::MAX_BYTES {
+            return Err(invalid(format!("the text of a search has at most {} bytes", LogSearch::MAX_BYTES)));
+        }
         let services = match request.service.is_empty() {
             true if request.replica.is_some() => {
                 return Err(invalid("a replica needs the name of its service"));
@@ -93,6 +96,15 @@ impl Selection {
             )));
         }
         self.check_container(view, &chosen)
+    }
+
+    /// Like [`Selection::check`], but a revision may have had slots and containers that no longer exist.
+    pub(super) fn check_to_follow(&self, view: &View) -> Result<(), Status> {
+        let chosen = self.chosen(view);
+        match self.revision.is_some() && !chosen.is_empty() {
+            true => chosen.iter().try_for_each(|chosen| Chosen::service(chosen.key().clone()).check(view)),
+            false => self.check(view),
+        }
     }
 
     pub(super) fn check_container(&self, view: &View, chosen: &[Chosen]) -> Result<(), Status> {

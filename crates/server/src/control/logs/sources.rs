@@ -21,17 +21,18 @@ pub(super) struct Source {
     pub(super) service: ServiceKey,
     pub(super) replica: ReplicaId,
     pub(super) node: NodeId,
+    /// 0 if it is unknown.
+    pub(super) revision: u64,
     /// Whether to read only the previous run of each container.
     pub(super) previous: bool,
 }
 
 /// A log that a node has, whether or not its replica still exists.
 #[derive(Clone, Debug)]
-struct Kept {
-    source: Source,
+pub(super) struct Kept {
+    pub(super) source: Source,
     /// 0 if the node does not know the slot.
-    slot: u32,
-    revision: u64,
+    pub(super) slot: u32,
     ended_ms_ago: u64,
 }
 
@@ -50,16 +51,12 @@ pub(super) async fn find(
     relays: &Relays,
 ) -> Result<Vec<Source>, Status> {
     let chosen = selection.chosen(view);
-    let is_removed = |chosen: &Chosen| {
-        chosen
-            .replica_id()
-            .is_some_and(|id| chosen.existing(view).is_empty() && view.state.replica(id).is_none())
-    };
-    if !previous && selection.revision.is_none() && !chosen.iter().any(is_removed) {
+    if !previous && selection.revision.is_none() && !chosen.iter().any(|chosen| is_removed(chosen, view)) {
         selection.check(view)?;
         return Ok(running(&chosen, selection, view));
     }
-    let mut listed = match locate_removed(&chosen, view, relays) {
+    let located = locate_removed(&chosen, view, relays).filter(|_| selection.revision.is_none());
+    let mut listed = match located {
         Some(kept) => Listed { kept, unanswered: Vec::new() },
         None => list(chosen.iter().map(|chosen| chosen.key().clone()).collect(), view, relays).await,
     };
@@ -88,6 +85,37 @@ pub(super) async fn find(
     Ok(found)
 }
 
+/// Returns whether a replica is selected by its id, and does not exist.
+pub(super) fn is_removed(chosen: &Chosen, view: &View) -> bool {
+    chosen.replica_id().is_some_and(|id| chosen.existing(view).is_empty() && view.state.replica(id).is_none())
+}
+
+/// Returns the logs of removed replicas on one node that a stream with `follow` includes. With `within_ms`, only
+/// replicas that ended so recently count.
+pub(super) async fn removed_on(
+    node: NodeId,
+    selection: &Selection,
+    within_ms: Option<u64>,
+    view: &View,
+    relays: &Relays,
+) -> Result<Vec<Kept>, Status> {
+    let (chosen, now) = (selection.chosen(view), view.clock.cluster_time(crate::clock::now()));
+    let mut kept = list_of(node, chosen.iter().map(|chosen| chosen.key().into()).collect(), relays).await?;
+    kept.retain(|kept| {
+        is_selected(kept, &chosen, selection)
+            && within_ms.is_none_or(|within| kept.ended_ms_ago <= within)
+            && !is_of_deleted_service(kept, view, now)
+            && (selection.revision.is_some() || !is_beside_service(&kept.source, view))
+    });
+    Ok(kept)
+}
+
+fn is_selected(kept: &Kept, chosen: &[Chosen], selection: &Selection) -> bool {
+    let Source { service, replica, revision, .. } = &kept.source;
+    chosen.iter().any(|chosen| chosen.includes(service, kept.slot, *replica))
+        && selection.revision.is_none_or(|selected| selected.0 == *revision)
+}
+
 fn running(chosen: &[Chosen], selection: &Selection, view: &View) -> Vec<Source> {
     let started = chosen.iter().flat_map(|chosen| chosen.started(view, Unobserved::Started));
     let selected = started.filter(|replica| selection.includes(view, replica));
@@ -98,8 +126,8 @@ fn running(chosen: &[Chosen], selection: &Selection, view: &View) -> Vec<Source>
 }
 
 pub(super) fn source(replica: &model::Replica) -> Option<Source> {
-    let (service, replica, node) = (replica.service.clone(), replica.id, replica.node?);
-    Some(Source { service, replica, node, previous: false })
+    let (service, node, revision) = (replica.service.clone(), replica.node?, replica.revision.0);
+    Some(Source { service, replica: replica.id, node, revision, previous: false })
 }
 
 /// Finds the nodes of removed replicas that are selected by id. The events name them, so that only those nodes are
@@ -112,8 +140,9 @@ fn locate_removed(chosen: &[Chosen], view: &View, relays: &Relays) -> Option<Vec
             _ => None,
         })?;
         relays.session_of(node)?;
-        let source = Source { service: chosen.key().clone(), replica: id, node, previous: false };
-        Some(Kept { source, slot: slot.get(), revision: 0, ended_ms_ago: 0 })
+        let source =
+            Source { service: chosen.key().clone(), replica: id, node, revision: 0, previous: false };
+        Some(Kept { source, slot: slot.get(), ended_ms_ago: 0 })
     };
     chosen.iter().map(on_node).collect()
 }
@@ -127,11 +156,6 @@ fn is_of_deleted_service(kept: &Kept, view: &View, now: Timestamp) -> bool {
 
 /// All replicas of a revision, or those that are selected by id.
 fn all(chosen: &[Chosen], selection: &Selection, view: &View, kept: &[Kept]) -> Vec<Source> {
-    let is_meant = |kept: &&Kept| {
-        let Source { service, replica, .. } = &kept.source;
-        chosen.iter().any(|chosen| chosen.includes(service, kept.slot, *replica))
-            && selection.revision.is_none_or(|revision| revision.0 == kept.revision)
-    };
     let mut found = BTreeMap::new();
     let started = chosen.iter().flat_map(|chosen| chosen.existing(view));
     for replica in
@@ -139,7 +163,7 @@ fn all(chosen: &[Chosen], selection: &Selection, view: &View, kept: &[Kept]) -> 
     {
         found.extend(source(replica).map(|source| (source.replica, source)));
     }
-    for kept in kept.iter().filter(is_meant) {
+    for kept in kept.iter().filter(|kept| is_selected(kept, chosen, selection)) {
         found.entry(kept.source.replica).or_insert_with(|| kept.source.clone());
     }
     found.into_values().collect()
@@ -220,9 +244,9 @@ async fn list_of(node: NodeId, services: Vec<v1::ServiceKey>, relays: &Relays) -
         let Frame::KeptLogs(list) = frame else { continue };
         for log in list.logs {
             let service = log.service.unwrap_or_default().try_into()?;
-            let source = Source { service, replica: ReplicaId(log.replica), node, previous: false };
-            let (slot, revision, ended_ms_ago) = (log.slot, log.revision, log.ended_ms_ago);
-            kept.push(Kept { source, slot, revision, ended_ms_ago });
+            let (replica, revision) = (ReplicaId(log.replica), log.revision);
+            let source = Source { service, replica, node, revision, previous: false };
+            kept.push(Kept { source, slot: log.slot, ended_ms_ago: log.ended_ms_ago });
         }
     }
     Ok(kept)

@@ -16,7 +16,7 @@ const REST_TIMEOUT: Duration = Duration::from_millis(300);
 type Origin = (u64, String, i32);
 
 #[derive(Default)]
-pub struct LineAssembler {
+pub(super) struct LineAssembler {
     /// Incomplete lines, with the time of their last piece.
     begun: HashMap<Origin, (v1::LogLine, Instant)>,
     /// Origins of which an incomplete line was shown. Its rest is shown as a line of its own.
@@ -25,7 +25,7 @@ pub struct LineAssembler {
 
 impl LineAssembler {
     /// Adds a piece. Returns the line if it is complete.
-    pub fn add(&mut self, mut line: v1::LogLine, now: Instant) -> Option<v1::LogLine> {
+    pub(super) fn add(&mut self, mut line: v1::LogLine, now: Instant) -> Option<v1::LogLine> {
         let origin = (line.replica, line.container.clone(), line.stream);
         if let Some((mut begun, _)) = self.begun.remove(&origin) {
             begun.text = [begun.text, line.text].concat().into();
@@ -41,7 +41,7 @@ impl LineAssembler {
     }
 
     /// Returns the time at which an incomplete line must be shown.
-    pub fn due(&self) -> Option<Instant> {
+    pub(super) fn due(&self) -> Option<Instant> {
         self.begun
             .values()
             .filter(|(line, _)| !line.text.is_empty())
@@ -50,7 +50,7 @@ impl LineAssembler {
     }
 
     /// Returns the incomplete lines that must be shown now.
-    pub fn take_due(&mut self, now: Instant) -> Vec<v1::LogLine> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<v1::LogLine> {
         let due =
             self.begun.extract_if(|_, (line, since)| *since + REST_TIMEOUT <= now && !line.text.is_empty());
         let (origins, lines): (Vec<_>, Vec<_>) = due.map(|(origin, (line, _))| (origin, line)).unzip();
@@ -59,7 +59,7 @@ impl LineAssembler {
     }
 
     /// Returns all incomplete lines at the end of the logs.
-    pub fn rest(&mut self) -> Vec<v1::LogLine> {
+    pub(super) fn rest(&mut self) -> Vec<v1::LogLine> {
         self.begun.drain().map(|(_, (line, _))| line).filter(|line| !line.text.is_empty()).collect()
     }
 }

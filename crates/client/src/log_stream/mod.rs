@@ -1,4 +1,4 @@
-//! A followed stream of whole log lines that survives the loss of its server, without losing or repeating lines.
+//! A stream of whole log lines. With `follow`, it survives the loss of its server without losing or repeating lines.
 //!
 //! The stream runs in a task of its own, so callers can wait for other things at the same time.
 
@@ -6,25 +6,36 @@ mod line_assembler;
 
 use std::time::{Duration, Instant};
 
-use client::{
-    Client,
-    watch::{RECONNECT_TIMEOUT, is_transient, next_message},
-};
 use model::{RunNumber, ServiceKey};
-use proto::{position::LogPosition, v1};
+use proto::{position::LogPosition, search::LogSearch, v1};
 use tokio::{sync::mpsc, task::JoinSet};
 use tonic::{Status, Streaming};
 
-pub use self::line_assembler::LineAssembler;
-use crate::{exit::Failure, output::eprint};
+use self::line_assembler::LineAssembler;
+use crate::{
+    Client, Error,
+    watch::{RECONNECT_TIMEOUT, is_transient, next_message},
+};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const QUEUE: usize = 256;
 
 /// Ends the stream when it is dropped.
+#[derive(Debug)]
 pub struct LogStream {
-    lines: mpsc::Receiver<Result<v1::LogLine, Status>>,
+    events: mpsc::Receiver<Result<LogEvent, Status>>,
     _task: JoinSet<()>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogEvent {
+    Line(v1::LogLine),
+    /// The names of all nodes whose lines are missing now. Only for requests with `report_silent`.
+    Silent(Vec<String>),
+    /// The stream has lost its server, and looks for another one.
+    Interrupted,
+    /// The stream continues. No node counts as silent until it says so again.
+    Resumed,
 }
 
 /// How the lines of main containers are returned.
@@ -59,35 +70,57 @@ impl LogStream {
         opened: Option<Streaming<v1::LogLine>>,
         main: MainOutput,
     ) -> LogStream {
-        let (to, lines) = mpsc::channel(QUEUE);
+        let (to, events) = mpsc::channel(QUEUE);
+        let search = LogSearch::new(&request.search);
         let (assembler, position) = Default::default();
-        let mut reader = Reader { client: client.clone(), request, main, assembler, position, to };
+        let mut reader = Reader { client: client.clone(), request, search, main, assembler, position, to };
         let mut task = JoinSet::new();
         task.spawn(async move {
             let ended = reader.forward(opened).await;
             let rest = reader.assembler.rest();
             reader.send(rest).await;
             if let Err(status) = ended {
-                // Fails only if the stream was dropped.
-                let _ = reader.to.send(Err(status)).await;
+                reader.tell(Err(status)).await;
             }
         });
-        LogStream { lines, _task: task }
+        LogStream { events, _task: task }
+    }
+
+    /// Returns the next line, or `None` at the end. Cancel safe.
+    pub async fn next(&mut self) -> Result<Option<v1::LogLine>, Error> {
+        loop {
+            match self.next_event().await? {
+                Some(LogEvent::Line(line)) => return Ok(Some(line)),
+                Some(LogEvent::Silent(_) | LogEvent::Interrupted | LogEvent::Resumed) => {}
+                None => return Ok(None),
+            }
+        }
     }
 
     /// Returns `None` at the end. Cancel safe.
-    pub async fn next(&mut self) -> Result<Option<v1::LogLine>, Failure> {
-        Ok(self.lines.recv().await.transpose()?)
+    pub async fn next_event(&mut self) -> Result<Option<LogEvent>, Status> {
+        self.events.recv().await.transpose()
     }
+}
+
+/// Returns the request that begins shortly before a position. A whole run is read from its start instead, because its
+/// attempts are not read in the order of time.
+pub fn resumed(request: v1::LogsRequest, position: &LogPosition) -> v1::LogsRequest {
+    let is_whole_run = request.run.is_some() && request.tail.is_none();
+    let Some(since) = position.resume_unix_ms().filter(|_| !is_whole_run) else { return request };
+    let since_unix_ms = request.since_unix_ms.max(Some(since));
+    v1::LogsRequest { tail: None, since_unix_ms, resumes: !request.access, ..request }
 }
 
 struct Reader {
     client: Client,
     request: v1::LogsRequest,
+    /// Older servers and agents ignore the search of the request.
+    search: Option<LogSearch>,
     main: MainOutput,
     assembler: LineAssembler,
     position: LogPosition,
-    to: mpsc::Sender<Result<v1::LogLine, Status>>,
+    to: mpsc::Sender<Result<LogEvent, Status>>,
 }
 
 impl Reader {
@@ -98,13 +131,22 @@ impl Reader {
         };
         let mut again = LogPosition::default();
         loop {
-            let next = next_message(&self.client, &mut lines);
-            let next = match self.assembler.due() {
+            let next = async {
+                match self.request.follow {
+                    true => next_message(&self.client, &mut lines).await,
+                    false => lines.message().await,
+                }
+            };
+            let next = match self.assembler.due().filter(|_| self.request.follow) {
                 // Cancel safe: no part of a message is lost.
                 Some(due) => tokio::time::timeout_at(due.into(), next).await,
                 None => Ok(next.await),
             };
             let whole = match next {
+                Ok(Ok(Some(v1::LogLine { silent: Some(silent), .. }))) => {
+                    self.tell(Ok(LogEvent::Silent(silent.names))).await;
+                    Vec::new()
+                }
                 Ok(Ok(Some(line))) if again.skips(&line) => Vec::new(),
                 Ok(Ok(Some(line))) => {
                     self.position.note(&line);
@@ -114,8 +156,10 @@ impl Reader {
                     }
                 }
                 Ok(Ok(None)) => return Ok(()),
-                Ok(Err(status)) if is_transient(&status) => {
+                Ok(Err(status)) if self.request.follow && is_transient(&status) => {
+                    self.tell(Ok(LogEvent::Interrupted)).await;
                     (lines, again) = (self.open().await?, self.position.clone());
+                    self.tell(Ok(LogEvent::Resumed)).await;
                     Vec::new()
                 }
                 Ok(Err(status)) => return Err(status),
@@ -127,19 +171,22 @@ impl Reader {
 
     async fn send(&mut self, lines: Vec<v1::LogLine>) {
         for line in lines {
-            // Fails only if the stream was dropped, which also ends this task.
-            let _ = self.to.send(Ok(line)).await;
+            // The server explains in the name of the container `wharf` why a log cannot be read.
+            if line.container == "wharf"
+                || self.search.as_ref().is_none_or(|search| search.matches(&line.text))
+            {
+                self.tell(Ok(LogEvent::Line(line))).await;
+            }
         }
     }
 
-    /// Opens the stream shortly before the last line. A whole run is read from its start instead, because its attempts
-    /// are not read in the order of time.
+    async fn tell(&mut self, event: Result<LogEvent, Status>) {
+        // Fails only if the stream was dropped, which also ends this task.
+        let _ = self.to.send(event).await;
+    }
+
     async fn open(&mut self) -> Result<Streaming<v1::LogLine>, Status> {
-        let is_whole_run = self.request.run.is_some() && self.request.tail.is_none();
-        let mut request = self.request.clone();
-        if let Some(since) = self.position.resume_unix_ms().filter(|_| !is_whole_run) {
-            (request.tail, request.since_unix_ms) = (None, Some(since));
-        }
+        let request = resumed(self.request.clone(), &self.position);
         let (lost, mut reported) = (Instant::now(), String::new());
         loop {
             match self.client.logs(request.clone()).await {
@@ -147,7 +194,7 @@ impl Reader {
                 Err(status) if is_transient(&status) && lost.elapsed() < RECONNECT_TIMEOUT => {
                     if reported != status.message() {
                         status.message().clone_into(&mut reported);
-                        eprint(&format!("waiting for a server: {reported}\n"));
+                        (self.client.channel.on_wait)(&format!("waiting for a server: {reported}"));
                     }
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }

@@ -1,0 +1,108 @@
+//! The filters of the log view: their parameters in the URL, their request, and the equivalent command.
+
+use std::{fmt, str::FromStr};
+
+use client::Error;
+use model::{Name, ReplicaId, ServiceKey};
+use proto::v1::{self, replica_selector::Replica};
+
+use crate::{actions::proposal::quoted, urls, visit::Visit};
+
+#[derive(Clone, Debug)]
+pub(super) struct Filter {
+    pub(super) key: ServiceKey,
+    pub(super) replica: Option<Selected>,
+    pub(super) revision: Option<u64>,
+    pub(super) run: Option<u64>,
+    pub(super) container: Option<Name>,
+    pub(super) search: String,
+}
+
+/// The value of the parameter `replica`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Selected {
+    Slot(u32),
+    Id(ReplicaId),
+}
+
+impl FromStr for Selected {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Selected, Self::Err> {
+        let id = text.parse().map(Selected::Id).ok();
+        id.or_else(|| text.parse().map(Selected::Slot).ok())
+            .ok_or("a replica is the number of a slot, or an id")
+    }
+}
+
+impl fmt::Display for Selected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Selected::Slot(slot) => write!(f, "{slot}"),
+            Selected::Id(id) => write!(f, "{id}"),
+        }
+    }
+}
+
+impl Filter {
+    /// An id determines the run of its replica, and a run determines its revision. So the wider filters are dropped.
+    pub(super) fn read(visit: &Visit) -> Result<Filter, Error> {
+        let replica = visit.parsed("replica")?;
+        let has_id = matches!(replica, Some(Selected::Id(_)));
+        let run = visit.parsed("run")?.filter(|_| !has_id);
+        let revision = visit.parsed("revision")?.filter(|_| !has_id && run.is_none());
+        let (container, search) =
+            (visit.parsed("container")?, visit.text("search").unwrap_or_default().to_owned());
+        Ok(Filter { key: visit.key()?, replica, revision, run, container, search })
+    }
+
+    /// Returns the URL of `stream` or `download` with these filters.
+    pub(super) fn url(&self, of: &str) -> String {
+        let Filter { key, replica, revision, run, container, search } = self;
+        let query = [
+            ("replica", replica.map(|replica| replica.to_string())),
+            ("revision", revision.map(|revision| revision.to_string())),
+            ("run", run.map(|run| run.to_string())),
+            ("container", container.as_ref().map(Name::to_string)),
+            ("search", Some(search.clone())),
+        ];
+        let query = query.map(|(name, value)| (name, value.unwrap_or_default()));
+        urls::with_query(&format!("{}/logs/{of}", urls::service(key)), query)
+    }
+
+    /// Returns the request for all stored lines.
+    pub(super) fn request(&self) -> v1::LogsRequest {
+        let replica = self.replica.map(|replica| match replica {
+            Selected::Slot(slot) => Replica::Slot(slot),
+            Selected::Id(id) => Replica::Id(id.0),
+        });
+        v1::LogsRequest {
+            namespace: self.key.namespace.to_string(),
+            service: self.key.name.to_string(),
+            replica: replica.map(|replica| v1::ReplicaSelector { replica: Some(replica) }),
+            revision: self.revision,
+            run: self.run,
+            container: self.container.as_ref().map(Name::to_string),
+            search: self.search.clone(),
+            report_silent: true,
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn command(&self) -> String {
+        let Filter { key, replica, revision, run, container, search } = self;
+        let replica = replica.map(|replica| match replica {
+            Selected::Slot(slot) => format!(".{slot}"),
+            Selected::Id(id) => format!(" --replica {id}"),
+        });
+        let parts = [
+            Some(format!("wharf logs -f {key}")),
+            replica,
+            revision.map(|revision| format!(" --revision {revision}")),
+            run.map(|run| format!(" --run {run}")),
+            container.as_ref().map(|container| format!(" --container {container}")),
+            (!search.is_empty()).then(|| format!(" --search={}", quoted(search))),
+        ];
+        parts.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,128 @@
+//! Follows the logs of the selected replicas, including those that start later, from their first line on.
+//!
+//! With a revision, and when a client resumes, the logs of removed replicas belong to the stream too. Each node is asked
+//! for them once it has a session, because a new leader has none at first. The stream ends if the services are deleted,
+//! or if this server loses the leadership; the client then retries with the next leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use manager::View;
+use model::{NodeId, ReplicaId};
+use proto::v1;
+use tokio::task::JoinSet;
+use tonic::Status;
+
+use super::{
+    of_task,
+    reader::Reader,
+    selection::Selection,
+    sources::{self, Kept, Source, source},
+};
+use crate::{
+    clock,
+    control::{
+        chosen::{Unobserved, has_started},
+        read::leadership_lost,
+    },
+    event_loop::Stopped,
+    grpc_errors::stopped,
+};
+
+/// Added to the age of `since_unix_ms`, which is a time of another clock.
+const CLOCK_MARGIN_MS: u64 = 60_000;
+
+pub(super) async fn follow_all(mut reader: Reader, selection: Selection, mut view: View) {
+    let (mut views, to_user) = (reader.views.clone(), reader.to_user.clone());
+    let mut removed = RemovedLogs { reader: reader.clone(), asked: BTreeSet::new(), answers: JoinSet::new() };
+    removed.reader.request.follow = false;
+    let (mut reading, mut known) = (JoinSet::new(), BTreeSet::new());
+    let ended = loop {
+        for (replica, (slot, source)) in started(&selection, &view) {
+            if known.insert(replica) {
+                reading.spawn(read_or_explain(reader.clone(), source, slot));
+            }
+        }
+        removed.ask_new_nodes(&selection, &view);
+        // All lines of replicas that start later are new.
+        reader.request.tail = None;
+        if reading.is_empty() && removed.answers.is_empty() && !selection.may_grow(&view) {
+            return;
+        }
+        tokio::select! {
+            Some(ended) = reading.join_next() => if let Err(status) = of_task(ended) { break status },
+            Some(kept) = removed.next() => for Kept { source, slot, .. } in kept {
+                if view.state.replica(source.replica).is_none() && known.insert(source.replica) {
+                    reading.spawn(read_or_explain(removed.reader.clone(), source, slot));
+                }
+            },
+            changed = views.changed() => match changed {
+                Ok(()) => {
+                    view = views.borrow_and_update().clone();
+                    if !view.is_leader {
+                        break leadership_lost();
+                    }
+                }
+                Err(_) => break stopped(Stopped),
+            },
+            () = to_user.closed() => return,
+        }
+    };
+    // Fails if the client has disconnected.
+    let _ = to_user.send(Err(ended)).await;
+}
+
+/// Finds the logs of removed replicas.
+struct RemovedLogs {
+    reader: Reader,
+    /// The sessions in which nodes were asked.
+    asked: BTreeSet<(NodeId, u64)>,
+    answers: JoinSet<Vec<Kept>>,
+}
+
+impl RemovedLogs {
+    fn ask_new_nodes(&mut self, selection: &Selection, view: &View) {
+        let v1::LogsRequest { resumes, since_unix_ms, .. } = self.reader.request;
+        let within_ms = since_unix_ms.map(|since| clock::wall().0.saturating_sub(since) + CLOCK_MARGIN_MS);
+        if selection.revision.is_none() && !(resumes && within_ms.is_some()) {
+            return;
+        }
+        for node in view.state.nodes().map(|node| node.info.id) {
+            let session = self.reader.relays.session_of(node);
+            if session.is_some_and(|session| self.asked.insert((node, session))) {
+                let (selection, view, relays) = (selection.clone(), view.clone(), self.reader.relays.clone());
+                self.answers.spawn(async move {
+                    let kept = sources::removed_on(node, &selection, within_ms, &view, &relays).await;
+                    // A node that went away is asked again in its next session.
+                    kept.inspect_err(|status| tracing::debug!(%node, %status, "a node did not list its logs"))
+                        .unwrap_or_default()
+                });
+            }
+        }
+    }
+
+    /// Returns the answer of the next node, or `None` if none is awaited. Cancel safe.
+    async fn next(&mut self) -> Option<Vec<Kept>> {
+        Some(self.answers.join_next().await?.unwrap_or_default())
+    }
+}
+
+/// The selected replicas that are known to have started, with their slots.
+fn started(selection: &Selection, view: &View) -> BTreeMap<ReplicaId, (u32, Source)> {
+    let chosen = selection.chosen(view);
+    // An older replica of a slot may be the one with the selected revision.
+    let started = chosen.iter().flat_map(|chosen| match selection.revision {
+        Some(_) => chosen.existing(view),
+        None => chosen.started(view, Unobserved::NotStarted),
+    });
+    let selected =
+        started.filter(|one| has_started(view, one, Unobserved::NotStarted) && selection.includes(view, one));
+    selected.filter_map(|one| Some((one.id, (one.slot.get(), source(one)?)))).collect()
+}
+
+/// Reads the log of a replica. An error becomes a line of the stream, so that the other logs continue.
+async fn read_or_explain(reader: Reader, source: Source, slot: u32) -> Result<(), Status> {
+    if let Err(status) = reader.clone().read(source.clone()).await {
+        reader.send_error(&source, slot, &status).await;
+    }
+    Ok(())
+}
