@@ -31,6 +31,7 @@ use crate::{
     core::{Action, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Record, ShutdownReason},
     error::Error,
     event::{EventSender, LoopEvent},
+    history,
     host::{Host, firewalls, kept_logs},
     images::{copy::Copier, garbage},
     peer_server,
@@ -121,6 +122,12 @@ pub async fn run(
     ipv6_ports::spawn(balancer.subscribe());
     tokio::spawn(firewalls::keep_open(host.clone()));
     tokio::spawn(garbage::collect_periodically(host.clone(), event_sender.clone()));
+    tokio::spawn(history::record_periodically(
+        host.clone(),
+        node.clone(),
+        balancer.subscribe(),
+        event_sender.clone(),
+    ));
     let tls = endpoints.tls();
     volumes::spawn(host.clone(), node.id, tls.clone(), balancer.subscribe(), event_sender.clone());
     if let Some(tls) = &tls {

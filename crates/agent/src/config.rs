@@ -143,6 +143,11 @@ impl Config {
         self.data_dir.join("access-logs")
     }
 
+    /// The records of usage and traffic.
+    pub(crate) fn history_dir(&self) -> PathBuf {
+        self.data_dir.join("history")
+    }
+
     pub(crate) fn netns_dir(&self) -> PathBuf {
         self.run_dir.join("netns")
     }

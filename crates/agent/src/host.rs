@@ -65,6 +65,7 @@ use crate::{
     config::Config,
     core::ContainerId,
     counters::Counters,
+    history::History,
     state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
 };
 
@@ -114,6 +115,7 @@ pub(crate) struct Host {
     /// The time by which old files are deleted.
     settled_time: Arc<SettledTime>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) history: Arc<History>,
     service_routes: Arc<Mutex<host_network::ServiceRoutes>>,
     state: Arc<Mutex<HostState>>,
 }
@@ -215,6 +217,7 @@ impl Host {
         let puller = Arc::new(Puller::new(config.registries.clone()));
         Ok(Host {
             volume_inventory: Arc::new(Inventory::open(config.volume_history_path(), node)),
+            history: Arc::new(History::new(config.history_dir())),
             config,
             subnet,
             runtime,

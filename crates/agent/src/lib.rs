@@ -5,8 +5,8 @@
 //! Invariants outside of the core:
 //! - Only the event loop (`agent.rs`) calls the core. Everything else sends it an event (`event.rs`).
 //! - No action that depends on a ledger change is executed before that change is on disk (`agent/journal.rs`).
-//! - The tasks (`session`, `relay`, `images`, `volumes`, `containers`, `connectivity`, `proxy`) use `host`, never
-//!   the reverse.
+//! - The tasks (`session`, `relay`, `images`, `volumes`, `containers`, `connectivity`, `proxy`, `history`) use
+//!   `host`, never the reverse.
 //! - This crate never forks containers or creates a namespace. The runtime's launcher does, and exists before any
 //!   thread.
 //!
@@ -23,6 +23,7 @@ mod startup;
 mod compile;
 mod connectivity;
 mod containers;
+mod history;
 mod host;
 mod images;
 mod peer_server;

@@ -6,7 +6,8 @@
 //! Invariants:
 //! - The agent and the process both hold the listening sockets, so connections wait in them while either is replaced.
 //! - An order is confirmed after the replicas that it drains were reported, to the core and to the server.
-//! - The agent does not trust the process: nothing that it sends is stored, or used for anything but proxies.
+//! - The agent does not trust the process: nothing that it sends is used for anything but proxies, and only the
+//!   numbers of responses of existing services are stored.
 //!
 //! Start reading at `supervisor.rs`.
 

@@ -115,6 +115,7 @@ async fn dial_back(
         Some(Request::AccessLog(request)) => {
             crate::proxy::access_log::send(&host.config.access_log_dir(), request, &mut stream).await
         }
+        Some(Request::ReadHistory(request)) => measure::serve_history(&host, request, &stream).await,
         None => {
             Err(StreamError::Failed("this version of the agent does not know this kind of stream".to_owned()))
         }

@@ -225,6 +225,15 @@ pub fn low_disk(free: Bytes) -> String {
     format!("low disk space: {} free for images and containers", size(free.0))
 }
 
+/// Formats the time of a response, given in milliseconds.
+pub fn latency(ms: f64) -> String {
+    match ms {
+        ..10.0 => format!("{ms:.1}ms"),
+        10.0..1_000.0 => format!("{ms:.0}ms"),
+        _ => format!("{:.1}s", ms / 1e3),
+    }
+}
+
 /// Formats a number of bytes, rounded: `812Ki`, `109.6Mi`.
 pub fn size(bytes: u64) -> String {
     match bytes {

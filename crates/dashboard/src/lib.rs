@@ -6,6 +6,9 @@
 
 pub mod pages;
 
+mod actions;
+
+pub mod charts;
 pub mod layout;
 pub mod page;
 pub mod session;

@@ -62,7 +62,7 @@ mod start;
 mod stop;
 mod sys;
 
-pub use cgroup::{LimitCounts, LimitMeter, Pressure, Statistics, Usage};
+pub use cgroup::{LimitCounts, LimitMeter, Pressure, Statistics, Usage, UsageMeter};
 pub use doctor::{Check, CheckStatus, doctor};
 pub use failure::{Failure, Step};
 pub use freeze::{Freeze, FreezeError};

@@ -28,6 +28,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
             never = ipv6::report(&host, &id, &events) => match never {},
         };
         host.forget_answers(&id);
+        host.history.containers.remove(&host.runtime, &id);
         // Fails only while the agent ends. The next agent then finds the exit record.
         let _ = events.send(LoopEvent::Core(Event::Exited { id, exit }));
     });

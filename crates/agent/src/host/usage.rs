@@ -1,11 +1,11 @@
 //! The resource usage of the whole host.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
-use model::{Bytes, MilliCpu, Usage};
+use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Usage, VolumeKey};
 use runtime::Runtime;
 
-use super::Host;
+use super::{Host, Sandbox};
 use crate::core::ContainerId;
 
 /// Values are rounded down to these steps, so that an idle host reports constant values.
@@ -38,6 +38,7 @@ impl Meter {
             memory,
             free_disk: free_disk(images),
             obstacle: None,
+            health: NodeHealth::default(),
         })
     }
 }
@@ -48,7 +49,36 @@ pub(super) fn free_disk(path: &Path) -> Option<Bytes> {
     Some(Bytes(found.f_bfree * found.f_frsize / DISK_STEP * DISK_STEP))
 }
 
+impl Sandbox {
+    /// Returns the limits of one of the containers.
+    pub(crate) fn resources(&self, container: &Name) -> Option<&Resources> {
+        self.template.containers().find(|spec| spec.name == *container).map(|spec| &spec.resources)
+    }
+}
+
+/// Whether a directory has less than a twentieth of its size limit left. With a project quota, statvfs(2) returns that
+/// limit as the size of the file system, which has `disk_blocks` otherwise.
+fn is_near_limit(directory: &Path, disk_blocks: u64) -> bool {
+    rustix::fs::statvfs(directory).is_ok_and(|it| it.f_blocks < disk_blocks && it.f_bavail < it.f_blocks / 20)
+}
+
 impl Host {
+    /// Returns the facts about the space for volumes.
+    pub(crate) fn volume_health(&self) -> NodeHealth {
+        let volumes = self.config.volumes_dir();
+        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+        let has_own_disk = device(&volumes) != device(&self.config.images_dir());
+        let disk_blocks = rustix::fs::statvfs(&volumes).map_or(0, |disk| disk.f_blocks);
+        let copies = fs::read_dir(&volumes).into_iter().flatten().flatten();
+        let full = copies.filter(|copy| is_near_limit(&copy.path(), disk_blocks));
+        let full = full.filter_map(|copy| Some(VolumeKey::of_directory(copy.file_name().to_str()?)?.1));
+        NodeHealth {
+            free_volume_disk: free_disk(&volumes).filter(|_| has_own_disk),
+            full_volumes: full.take(NodeHealth::MAX_FULL_VOLUMES).collect(),
+            overdue_certificate: None,
+        }
+    }
+
     /// Measures each existing container. Skips containers that end in the meantime.
     pub(crate) fn measure_containers<T>(
         &self,

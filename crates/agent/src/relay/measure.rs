@@ -1,4 +1,4 @@
-//! Relay stream that measures the current resource usage of the replicas on this node.
+//! Relay streams with the current resource usage of the replicas on this node, and with its history.
 
 use std::{
     collections::BTreeMap,
@@ -41,6 +41,15 @@ pub(super) async fn serve(host: &Host, stream: &RelayStream) -> Result<(), Strea
     };
     let replicas = now.iter().map(used).collect();
     Ok(stream.send(Frame::Measured(v1::relay_frame::Measured { replicas })).await?)
+}
+
+pub(super) async fn serve_history(
+    host: &Host,
+    request: v1::ReadHistory,
+    stream: &RelayStream,
+) -> Result<(), StreamError> {
+    let history = host.history.read(request).await.map_err(|error| StreamError::Failed(chain(&error)))?;
+    Ok(stream.send(Frame::History(history)).await?)
 }
 
 fn millicores(cpu_ns: u64, over: Duration) -> u64 {

@@ -29,7 +29,7 @@ pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub(crate) struct BootTime(pub(crate) Millis);
 
 impl BootTime {
-    fn now() -> BootTime {
+    pub(crate) fn now() -> BootTime {
         let now = clock_gettime(ClockId::Boottime);
         BootTime(Millis(now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000))
     }

@@ -105,13 +105,26 @@ pub enum TopKind {
     Replicas,
     #[value(aliases = ["route"])]
     Routes,
+    #[value(aliases = ["services", "svc", "job"])]
+    Service,
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "On a terminal, the list is updated until Ctrl-C. Otherwise it is printed once.")]
+#[command(after_help = "On a terminal, a list is updated until Ctrl-C. Otherwise it is printed once.
+
+Examples:
+  wharf top replicas                  show the current usage of each replica
+  wharf top service web --since 24h   show the usage and requests of a service or job over a day
+  wharf top node vm                   show the last 15 minutes of a node")]
 pub struct Top {
     /// Kind of object to list, sorted by CPU usage; routes are sorted by requests per second
     pub kind: TopKind,
+    /// Show the history of this service or node
+    #[arg(conflicts_with = "all_namespaces", required_if_eq("kind", "service"))]
+    pub name: Option<String>,
+    /// Length of the history, from 1m to 24h (default: 15m)
+    #[arg(long, value_name = "DURATION", requires = "name", value_parser = super::value::read_duration)]
+    pub since: Option<std::time::Duration>,
     /// List the replicas or routes of all namespaces
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,

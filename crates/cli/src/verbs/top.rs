@@ -1,5 +1,7 @@
-//! `wharf top`: shows the CPU and memory usage of nodes and replicas, with their limits, or the traffic of routes.
+//! `wharf top`: shows the CPU and memory usage of nodes and replicas, with their limits, the traffic of routes, or the
+//! history of one service or node.
 
+mod history;
 mod routes;
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
@@ -27,7 +29,8 @@ type Used = BTreeMap<ReplicaId, v1::ReplicaUse>;
 
 /// Updates the list until Ctrl-C on a terminal; otherwise prints it once.
 pub async fn run(client: &mut Client, global: &Global, args: args::Top) -> Result<Code, Failure> {
-    let Some(mut live) = Live::on_terminal().filter(|_| !args.once && !args.list.output().is_data()) else {
+    let is_live = !args.once && args.name.is_none() && !args.list.output().is_data();
+    let Some(mut live) = Live::on_terminal().filter(|_| is_live) else {
         print(&render(client, global, &args).await?)?;
         return Ok(Code::Done);
     };
@@ -40,6 +43,8 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Top) -> Resul
 
 async fn render(client: &mut Client, global: &Global, args: &args::Top) -> Result<String, Failure> {
     let list = match args.kind {
+        TopKind::Service => return history::render(client, global, args).await,
+        _ if args.name.is_some() => return history::render(client, global, args).await,
         TopKind::Nodes => nodes(&query::status(client, StatusQuery::nodes()).await?, &args.list)?,
         TopKind::Replicas => {
             let (query, namespaces) = match args.all_namespaces {

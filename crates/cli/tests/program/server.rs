@@ -34,6 +34,8 @@ pub struct Script {
     pub applied: Vec<v1::ServiceDeclaration>,
     /// The next answers about routes; the last one is repeated. Without any, the server does not know the call.
     pub routes: Vec<v1::ListRoutesResponse>,
+    /// The same for overviews.
+    pub overviews: Vec<v1::GetOverviewResponse>,
 }
 
 /// A running server, until [`Fake::stop`].
@@ -119,6 +121,15 @@ struct Control {
 
 type Answer<T> = Result<Response<T>, Status>;
 type Outbound<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Takes the first of the answers, but repeats the last one. Without any, the server does not know the call.
+fn next_answer<T: Clone>(answers: &mut Vec<T>) -> Answer<T> {
+    match answers.as_slice() {
+        [] => Err(Status::unimplemented("")),
+        [last] => Ok(Response::new(last.clone())),
+        _ => Ok(Response::new(answers.remove(0))),
+    }
+}
 
 impl Control {
     fn script(&self) -> Script {
@@ -311,12 +322,15 @@ impl v1::control_server::Control for Control {
     }
 
     async fn list_routes(&self, _: Request<v1::ListRoutesRequest>) -> Answer<v1::ListRoutesResponse> {
-        let answers = &mut self.script.lock().expect("the script").routes;
-        match answers.as_slice() {
-            [] => Err(Status::unimplemented("")),
-            [last] => Ok(Response::new(last.clone())),
-            _ => Ok(Response::new(answers.remove(0))),
-        }
+        next_answer(&mut self.script.lock().expect("the script").routes)
+    }
+
+    async fn get_overview(&self, _: Request<v1::GetOverviewRequest>) -> Answer<v1::GetOverviewResponse> {
+        next_answer(&mut self.script.lock().expect("the script").overviews)
+    }
+
+    async fn get_history(&self, _: Request<v1::GetHistoryRequest>) -> Answer<v1::GetHistoryResponse> {
+        Err(Status::unimplemented("not here"))
     }
 
     async fn measure_routes(
@@ -406,6 +420,11 @@ impl v1::control_server::Control for Control {
 
     async fn remove_image(&self, _: Request<v1::RemoveImageRequest>) -> Answer<v1::RemoveImageResponse> {
         Err(Status::unimplemented("no images here"))
+    }
+
+    async fn get_caller(&self, _: Request<v1::GetCallerRequest>) -> Answer<v1::GetCallerResponse> {
+        let role = v1::AccessRole::Admin.into();
+        Ok(Response::new(v1::GetCallerResponse { name: "root".to_owned(), role, ..Default::default() }))
     }
 
     async fn get_version(&self, _: Request<v1::GetVersionRequest>) -> Answer<v1::GetVersionResponse> {

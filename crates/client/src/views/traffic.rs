@@ -29,6 +29,7 @@ pub fn route_usage(traffic: &v1::RouteTraffic, period_ms: u64) -> RouteUsage {
     let percent = |class: usize| {
         statuses.get(class - 1).filter(|_| total > 0.0).map(|count| rounded(*count as f64 * 100.0 / total))
     };
+    let latencies = traffic.latencies.iter().map(|count| *count as f64);
     RouteUsage {
         metadata: Metadata::new(format_args!("{host}{}", path.trim_end_matches('/')), service.namespace),
         host: host.clone(),
@@ -39,17 +40,20 @@ pub fn route_usage(traffic: &v1::RouteTraffic, period_ms: u64) -> RouteUsage {
         requests_per_second: rounded(total.abs() * 1e3 / period_ms.max(1) as f64),
         client_error_percent: percent(4),
         server_error_percent: percent(5),
-        p50_ms: quantile_ms(traffic, 0.5),
-        p99_ms: quantile_ms(traffic, 0.99),
+        p50_ms: quantile_ms(&traffic.latency_bounds_us, latencies.clone(), 0.5),
+        p99_ms: quantile_ms(&traffic.latency_bounds_us, latencies, 0.99),
     }
 }
 
 /// Estimates a quantile of the latency as Prometheus does: linearly within its bucket, and at most as the last bound.
-fn quantile_ms(traffic: &v1::RouteTraffic, quantile: f64) -> Option<f64> {
-    let counts = || traffic.latencies.iter().map(|count| *count as f64);
-    let mut rank = Some(quantile * counts().sum::<f64>()).filter(|rank| *rank > 0.0)?;
+pub(crate) fn quantile_ms(
+    bounds_us: &[u64],
+    counts: impl Iterator<Item = f64> + Clone,
+    quantile: f64,
+) -> Option<f64> {
+    let mut rank = Some(quantile * counts.clone().sum::<f64>()).filter(|rank| *rank > 0.0)?;
     let mut lower = 0.0;
-    for (upper, count) in traffic.latency_bounds_us.iter().map(|us| *us as f64 / 1e3).zip(counts()) {
+    for (upper, count) in bounds_us.iter().map(|us| *us as f64 / 1e3).zip(counts) {
         if rank <= count {
             return Some(rounded(lower + (upper - lower) * rank / count));
         }
@@ -58,7 +62,7 @@ fn quantile_ms(traffic: &v1::RouteTraffic, quantile: f64) -> Option<f64> {
     Some(lower)
 }
 
-fn rounded(number: f64) -> f64 {
+pub(crate) fn rounded(number: f64) -> f64 {
     (number * 1e3).round() / 1e3
 }
 

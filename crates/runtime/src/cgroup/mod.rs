@@ -31,7 +31,7 @@ pub(crate) use freezer::Freezer;
 pub(crate) use layout::Layout;
 pub use limit_counts::{LimitCounts, LimitMeter};
 pub use statistics::{Pressure, Statistics};
-pub use usage::Usage;
+pub use usage::{Usage, UsageMeter};
 pub(crate) use visible::VisibleHierarchy;
 
 use std::collections::BTreeMap;

@@ -14,20 +14,42 @@ pub struct Usage {
     pub pids: Option<u64>,
 }
 
+/// The files with the processor time and the memory of a container, for repeated reads.
+#[derive(Debug)]
+pub struct UsageMeter {
+    memory: Option<PathBuf>,
+    cpu_v1: Option<PathBuf>,
+    cpu_v2: Option<PathBuf>,
+}
+
 impl Groups {
     pub(crate) fn usage(&self) -> Usage {
+        let meter = self.usage_meter();
+        let pids = self.v1.get("pids").or(self.unified.as_ref()).map(|group| group.join("pids.current"));
+        Usage { memory_bytes: meter.memory_bytes(), cpu_ns: meter.cpu_ns(), pids: pids.and_then(number) }
+    }
+
+    pub(crate) fn usage_meter(&self) -> UsageMeter {
         let unified = |file: &str| self.unified.as_ref().map(|path| path.join(file));
         let v1 = |controller: &str, file: &str| self.v1.get(controller).map(|path| path.join(file));
-        let in_either =
-            |controller: &str, old: &str, new: &str| number(v1(controller, old).or_else(|| unified(new))?);
-        let cpu_stat = || fs::read_to_string(unified("cpu.stat")?).ok();
-        Usage {
-            memory_bytes: in_either("memory", "memory.usage_in_bytes", "memory.current"),
-            cpu_ns: v1("cpuacct", "cpuacct.usage")
-                .and_then(number)
-                .or_else(|| keyed(&cpu_stat()?, "usage_usec").map(|micros| micros * 1000)),
-            pids: in_either("pids", "pids.current", "pids.current"),
+        UsageMeter {
+            memory: v1("memory", "memory.usage_in_bytes").or_else(|| unified("memory.current")),
+            cpu_v1: v1("cpuacct", "cpuacct.usage"),
+            cpu_v2: unified("cpu.stat"),
         }
+    }
+}
+
+impl UsageMeter {
+    /// Returns [`Usage::memory_bytes`].
+    pub fn memory_bytes(&self) -> Option<u64> {
+        number(self.memory.clone()?)
+    }
+
+    /// Returns [`Usage::cpu_ns`].
+    pub fn cpu_ns(&self) -> Option<u64> {
+        let of_v2 = || keyed(&fs::read_to_string(self.cpu_v2.as_ref()?).ok()?, "usage_usec");
+        self.cpu_v1.clone().and_then(number).or_else(|| of_v2().map(|micros| micros * 1000))
     }
 }
 

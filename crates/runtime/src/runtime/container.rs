@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::{Error, ExitWatch, Runtime};
-use crate::cgroup::{Groups, LimitMeter, Statistics, Usage};
+use crate::cgroup::{Groups, LimitMeter, Statistics, Usage, UsageMeter};
 use crate::frame::{self, Request};
 use crate::id::ContainerId;
 use crate::launcher::Context;
@@ -232,6 +232,11 @@ impl Runtime {
     /// Returns the current resource usage of the container.
     pub fn usage(&self, id: &ContainerId) -> Result<Usage, Error> {
         Ok(self.known(id)?.groups.usage())
+    }
+
+    /// Returns a meter that reads the processor time and the memory with fewer system calls than [`Runtime::usage`].
+    pub fn usage_meter(&self, id: &ContainerId) -> Result<UsageMeter, Error> {
+        Ok(self.known(id)?.groups.usage_meter())
     }
 
     /// Returns all statistics of the container.

@@ -8,12 +8,14 @@ mod chosen;
 mod clear_namespace;
 mod exec;
 mod grants;
+mod history;
 mod images;
 mod logs;
 mod measure;
 mod measure_routes;
 mod namespaces;
 mod nodes;
+mod overview;
 mod platforms;
 mod ports;
 mod pull;
@@ -22,7 +24,7 @@ mod read;
 mod rebalance;
 mod registries;
 mod route_secrets;
-mod routes;
+pub(crate) mod routes;
 mod runs;
 mod traffic;
 mod value_sets;
@@ -53,6 +55,7 @@ pub(crate) struct Control {
     /// The id of this server; `None` if it is the only one.
     own: Option<MemberId>,
     answers: registries::Answers,
+    finder: crate::problems::Finder,
 }
 
 impl Control {
@@ -61,8 +64,9 @@ impl Control {
         relays: Relays,
         authorizer: Authorizer,
         own: Option<MemberId>,
+        finder: crate::problems::Finder,
     ) -> Control {
-        Control { event_loop, relays, authorizer, own, answers: Default::default() }
+        Control { event_loop, relays, authorizer, own, finder, answers: Default::default() }
     }
 }
 
@@ -75,11 +79,13 @@ authorized_calls! {
         list_value_sets(v1::ListValueSetsRequest) -> v1::ListValueSetsResponse = do_list_value_sets;
         list_namespaces(v1::ListNamespacesRequest) -> v1::ListNamespacesResponse = do_list_namespaces;
         list_volumes(v1::ListVolumesRequest) -> v1::ListVolumesResponse = do_list_volumes;
+        get_overview(v1::GetOverviewRequest) -> v1::GetOverviewResponse = do_get_overview;
         status(v1::StatusRequest) -> v1::StatusResponse = do_status;
         watch(v1::StatusRequest) -> Self::WatchStream = do_watch;
         logs(v1::LogsRequest) -> Self::LogsStream = do_logs;
         list_images(v1::ListImagesRequest) -> v1::ListImagesResponse = do_list_images;
         measure(v1::MeasureRequest) -> v1::MeasureResponse = do_measure;
+        get_history(v1::GetHistoryRequest) -> v1::GetHistoryResponse = do_get_history;
         list_routes(v1::ListRoutesRequest) -> v1::ListRoutesResponse = do_list_routes;
         measure_routes(v1::MeasureRoutesRequest) -> v1::MeasureRoutesResponse = do_measure_routes;
     }
@@ -138,6 +144,12 @@ authorized_calls! {
         ) -> Answer<v1::LoadImageResponse> {
             let (first, input, write) = self.authorizer.write_stream(request).await?;
             write.finish(self.acting_for(&first).do_load_image(first, input).await)
+        }
+
+        async fn get_caller(&self, request: Request<v1::GetCallerRequest>) -> Answer<v1::GetCallerResponse> {
+            let caller = crate::access::Caller::of(request.extensions())?;
+            self.authorizer.read(request)?;
+            Ok(Response::new(caller.to_message()))
         }
 
         async fn get_version(&self, request: Request<v1::GetVersionRequest>) -> Answer<v1::GetVersionResponse> {

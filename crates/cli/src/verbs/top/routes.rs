@@ -2,7 +2,7 @@
 
 use client::{
     Client,
-    display::or_dash,
+    display::{latency, or_dash},
     text::printable,
     views::{self, RouteUsage},
 };
@@ -52,12 +52,4 @@ fn row(usage: &RouteUsage, global: &Global) -> Vec<String> {
         or_dash(usage.p50_ms.map(latency)),
         or_dash(usage.p99_ms.map(latency)),
     ]
-}
-
-fn latency(ms: f64) -> String {
-    match ms {
-        ..10.0 => format!("{ms:.1}ms"),
-        10.0..1_000.0 => format!("{ms:.0}ms"),
-        _ => format!("{:.1}s", ms / 1e3),
-    }
 }

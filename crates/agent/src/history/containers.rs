@@ -1,0 +1,108 @@
+//! Measures the CPU and memory usage of the running containers, by service.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use proto::v1::{HistorySample, history_sample::Usage};
+use runtime::{Runtime, UsageMeter};
+
+use super::record::{Key, key_of};
+use crate::{
+    core::ContainerId,
+    host::{Host, runtime_id},
+};
+
+#[derive(Debug, Default)]
+pub(crate) struct Containers(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    running: BTreeMap<ContainerId, Container>,
+    /// For each service, the processor time of containers that have ended since the last measurement, and the limits of
+    /// one of them. Short jobs and crash loops would be invisible without it.
+    ended: BTreeMap<Key, (u64, Usage)>,
+}
+
+#[derive(Debug)]
+struct Container {
+    service: Key,
+    limits: Usage,
+    /// Created at the first measurement, so that a start costs no system calls.
+    meter: Option<UsageMeter>,
+    /// The processor time that is recorded already.
+    counted_ns: u64,
+}
+
+impl Containers {
+    pub(crate) fn add_started(&self, host: &Host, id: &ContainerId) {
+        let Some(sandbox) = host.sandbox(id.replica) else { return };
+        let resources = sandbox.resources(&id.container);
+        let limits = Usage {
+            cpu_limit_millicores: resources.and_then(|it| it.cpu).map_or(0.0, |cpu| cpu.0 as f32),
+            memory_limit_bytes: resources.and_then(|it| it.memory).map_or(0.0, |memory| memory.0 as f32),
+            ..Usage::default()
+        };
+        let service = key_of(sandbox.service.namespace.as_str(), sandbox.service.name.as_str());
+        self.known().running.insert(id.clone(), Container { service, limits, meter: None, counted_ns: 0 });
+    }
+
+    /// Adds a container of an earlier agent. Its processor time so far is not counted again.
+    pub(crate) fn add_adopted(&self, host: &Host, id: &ContainerId) {
+        self.add_started(host, id);
+        if let Some(container) = self.known().running.get_mut(id) {
+            container.read(&host.runtime, id);
+        }
+    }
+
+    /// Removes a container that has ended. Its cgroups should still exist.
+    pub(crate) fn remove(&self, runtime: &Runtime, id: &ContainerId) {
+        let mut known = self.known();
+        let Some(mut container) = known.running.remove(id) else { return };
+        if let Some((cpu_ns, _)) = container.read(runtime, id) {
+            known.ended.entry(container.service).or_insert((0, container.limits)).0 += cpu_ns;
+        }
+    }
+
+    /// Returns the current memory of each service, and its CPU usage since the previous call.
+    pub(super) fn measure(&self, runtime: &Runtime, elapsed_ms: u64) -> BTreeMap<Key, HistorySample> {
+        let millicores = |cpu_ns: u64| cpu_ns as f32 / (elapsed_ms.max(1) * 1_000) as f32;
+        let mut samples: BTreeMap<Key, HistorySample> = BTreeMap::new();
+        // The lock is released after each container, because the event loop takes it too.
+        let ids: Vec<ContainerId> = self.known().running.keys().cloned().collect();
+        for id in ids {
+            let mut known = self.known();
+            let Some(container) = known.running.get_mut(&id) else { continue };
+            let Some((cpu_ns, memory)) = container.read(runtime, &id) else { continue };
+            let usage =
+                Usage { cpu_millicores: millicores(cpu_ns), memory_bytes: memory as f32, ..container.limits };
+            let sample = HistorySample { usage: Some(usage), traffic: None };
+            samples.entry(container.service).or_default().add(&sample, 1.0);
+        }
+        for (service, (cpu_ns, limits)) in std::mem::take(&mut self.known().ended) {
+            samples.entry(service).or_default().usage.get_or_insert(limits).cpu_millicores +=
+                millicores(cpu_ns);
+        }
+        samples
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        // A panic while the lock is held can only lose one measurement.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Container {
+    /// Returns the processor time since the previous call, and the memory in bytes. The kernel returns the values from
+    /// memory, so this does not block.
+    fn read(&mut self, runtime: &Runtime, id: &ContainerId) -> Option<(u64, u64)> {
+        if self.meter.is_none() {
+            self.meter = runtime.usage_meter(&runtime_id(id).ok()?).ok();
+        }
+        let meter = self.meter.as_ref()?;
+        let cpu_ns = meter.cpu_ns()?;
+        let before = std::mem::replace(&mut self.counted_ns, cpu_ns);
+        Some((cpu_ns.saturating_sub(before), meter.memory_bytes().unwrap_or_default()))
+    }
+}

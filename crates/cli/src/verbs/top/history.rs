@@ -1,0 +1,72 @@
+//! `wharf top service NAME` and `wharf top node NAME`: show the usage and the requests over time.
+
+use std::time::Duration;
+
+use client::{
+    Client,
+    display::{format_time, latency, or_dash, size},
+    history::{self, History, Point, Subject},
+};
+use jiff::tz::TimeZone;
+use model::Millis;
+
+use crate::{
+    args::{self, Global, TopKind, target::read_service},
+    exit::Failure,
+    lookup,
+    output::eprint,
+};
+
+const DEFAULT_RANGE: Duration = Duration::from_secs(15 * 60);
+const HEADINGS: [&str; 8] = ["TIME", "CPU", "MEMORY", "REQUESTS/S", "5XX%", "P50", "P99", "NOTE"];
+
+pub(super) async fn render(
+    client: &mut Client,
+    global: &Global,
+    args: &args::Top,
+) -> Result<String, Failure> {
+    let subject = match (args.kind, &args.name) {
+        (TopKind::Nodes, Some(name)) => Subject::Node(name.trim_start_matches("node/").to_owned()),
+        (TopKind::Service, Some(name)) => {
+            let target = read_service(name).map_err(Failure::new)?;
+            Subject::Service(lookup::key(client, global, &target).await)
+        }
+        (TopKind::Replicas | TopKind::Routes, _) | (_, None) => {
+            let message = "the history is kept for each service and each node";
+            return Err(Failure::new(message).help("use `wharf top service NAME` or `wharf top node NAME`"));
+        }
+    };
+    let range = Millis(args.since.unwrap_or(DEFAULT_RANGE).as_millis().try_into().unwrap_or(u64::MAX));
+    let history = history::get(client, &subject, range).await?;
+    history.warnings().iter().for_each(|warning| eprint(&format!("{warning}\n")));
+    if args.list.output().is_data() {
+        return args.list.output().render(&history, String::new);
+    }
+    let points: Vec<&Point> = history.points.iter().skip_while(|point| point.recorded_ms == 0).collect();
+    if points.is_empty() {
+        eprint("Nothing was recorded in this time. The first values appear within half a minute.\n");
+    }
+    args.list.render(args.list.list(points, &HEADINGS, |point| row(point, &history))?)
+}
+
+fn row(point: &Point, history: &History) -> Vec<String> {
+    let values = &point.values;
+    let with_limit = |used: Option<String>, limit: Option<String>| match (used, limit) {
+        (Some(used), Some(limit)) => format!("{used}/{limit}"),
+        (used, _) => or_dash(used),
+    };
+    let cpu = |millicores: f64| format!("{millicores:.0}m");
+    let deploys = history.deploys_in(point);
+    let gap = (point.recorded_ms == 0).then_some("no records").or(point.is_partial.then_some("incomplete"));
+    let notes: Vec<String> = deploys.map(ToString::to_string).chain(gap.map(str::to_owned)).collect();
+    vec![
+        format_time(point.at.0, TimeZone::system(), "%H:%M:%S"),
+        with_limit(values.cpu_millicores.map(cpu), values.cpu_limit_millicores.map(cpu)),
+        with_limit(values.memory_bytes.map(size), values.memory_limit_bytes.map(size)),
+        or_dash(values.requests_per_second.map(|rate| format!("{rate:.1}"))),
+        or_dash(values.server_error_percent.map(|percent| format!("{percent:.1}"))),
+        or_dash(values.p50_ms.map(latency)),
+        or_dash(values.p99_ms.map(latency)),
+        notes.join(", "),
+    ]
+}
