@@ -49,11 +49,14 @@ impl<'a> Failed<'a> {
 
     /// The differences of the failed revision from the one that runs.
     pub fn changes(&self) -> Vec<Change> {
-        let Some(runs) = self.instead else { return Vec::new() };
-        let spec =
-            |of: &Revision| ServiceSpec { template: (*of.template).clone(), ..self.service.spec.clone() };
-        let (old, new) = (spec(runs), spec(self.revision));
-        let declared = |spec| Declared { spec, ..Declared::from(self.service) };
-        manifest::diff(Some(declared(&old)), declared(&new))
+        self.instead.map(|runs| changes_between(self.service, runs, self.revision)).unwrap_or_default()
     }
+}
+
+/// Returns the differences between the templates of two revisions of a service. They contain no values of secrets.
+pub fn changes_between(service: &Service, old: &Revision, new: &Revision) -> Vec<Change> {
+    let spec = |of: &Revision| ServiceSpec { template: (*of.template).clone(), ..service.spec.clone() };
+    let (old, new) = (spec(old), spec(new));
+    let declared = |spec| Declared { spec, ..Declared::from(service) };
+    manifest::diff(Some(declared(&old)), declared(&new))
 }

@@ -116,7 +116,8 @@ pub fn name(route: &Route) -> String {
     format!("{}{}", route.host, route.path.trim_end_matches('/'))
 }
 
-fn url(route: &Route, http_port: u32, https_port: u32) -> String {
+/// Returns the address of a route, with the port of the proxies unless it is that of the scheme.
+pub fn url(route: &Route, http_port: u32, https_port: u32) -> String {
     let (scheme, port, usual) = match route.tls {
         Tls::Off => ("http", http_port, 80),
         Tls::Auto | Tls::Local | Tls::Secret(_) => ("https", https_port, 443),

@@ -208,7 +208,7 @@ pub fn service_json(
         "changes": changes.into_iter().map(client::views::change).collect::<Vec<_>>(),
         "startsRun": spec.map(|spec| forecast::starts_run(spec, result)).transpose()?.unwrap_or_default(),
         "nextTimes": spec.map(|spec| forecast::next_times(spec, clock::now())).unwrap_or_default(),
-        "unfit": forecast::unfit(result)?,
+        "unfit": client::amend::unfit(result)?,
     }))
 }
 

@@ -18,17 +18,12 @@ mod sharing;
 
 use std::fmt::Display;
 
-use client::{Client, query, status::decoded, text::one_line};
+pub use client::amend::Expected;
+use client::{Client, amend, status::decoded, text::one_line};
 use manifest::Manifests;
-use model::{
-    Amendment, Declaration, Generation, RevisionNumber, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
-    Version,
-};
+use model::{Declaration, ServiceDeclaration, ServiceSpec};
 use owo_colors::OwoColorize;
-use proto::{
-    reason::reason,
-    v1::{self, Reason},
-};
+use proto::v1;
 
 use crate::{
     args::{self, Global},
@@ -56,36 +51,6 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     deployment.print_warnings()?;
     say("dry run: nothing was changed".dimmed());
     Ok(Code::Done)
-}
-
-/// A service as it was read for a change of single fields. The change is refused if another user has changed the service
-/// since, or if it was rolled back.
-#[derive(Clone, Debug)]
-pub struct Expected {
-    key: ServiceKey,
-    generation: Generation,
-    revision: RevisionNumber,
-    version: Version,
-    /// The images that are resolved again. The others keep their digests.
-    pub new_images: Vec<String>,
-}
-
-impl From<&Service> for Expected {
-    fn from(service: &Service) -> Expected {
-        let Service { generation, revision, version, .. } = *service;
-        Expected { key: service.key.clone(), generation, revision, version, new_images: Vec::new() }
-    }
-}
-
-impl Expected {
-    /// Whether only the progress of a rollout has changed the service since. Then its new version is expected from now on.
-    async fn follow(&mut self, client: &mut Client) -> Result<bool, Failure> {
-        let now = query::service(client, &self.key).await?.service;
-        let is_same = now.generation == self.generation && now.revision == self.revision;
-        let has_progressed = is_same && now.version != self.version;
-        self.version = now.version;
-        Ok(has_progressed)
-    }
 }
 
 /// Prints the changes and applies them. Returns the targets to wait for. `expected` is the service that the manifests
@@ -216,28 +181,10 @@ async fn declare(
 ) -> Result<Plan, Failure> {
     // Only the dry run returns the details of the changes.
     let dry_run = mode == Mode::DryRun;
-    loop {
-        if let Some(Expected { version, new_images, .. }) = expected {
-            for service in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
-                service.expects = Some(*version);
-                service.amendment = Some(Amendment { new_images: new_images.iter().cloned().collect() });
-            }
-        }
-        let assumed_images = unbuilt.to_vec();
-        let request =
-            v1::ApplyRequest { dry_run, brief: !dry_run, assumed_images, ..declarations.iter().collect() };
-        let status = match client.apply(request).await {
-            Ok(response) => return Plan::new(declarations, response.into_inner()),
-            Err(status) => status,
-        };
-        let has_progressed = match expected {
-            Some(service) if reason(&status) == Some(Reason::Conflict) => service.follow(client).await?,
-            Some(_) | None => false,
-        };
-        if !has_progressed {
-            return Err(status.into());
-        }
-    }
+    let assumed_images = unbuilt.to_vec();
+    let options = v1::ApplyRequest { dry_run, brief: !dry_run, assumed_images, ..Default::default() };
+    let response = amend::apply(client, &mut declarations, &options, expected.as_mut()).await?;
+    Plan::new(declarations, response)
 }
 
 pub const VALUE_SETS: &str = "configs and secrets";

@@ -73,7 +73,7 @@ async fn read(
     };
     lookup::settle(client, [&mut target]).await;
     let found = query::service(client, &target.key(&global.namespace)).await?;
-    modify::check_changeable(&found.service)?;
+    client::amend::check_changeable(&found.service)?;
     eprint(&modify::starting_point(&found));
     Ok((manifest::to_yaml(&found.service, Form::Short), Some((&found.service).into())))
 }

@@ -3,11 +3,10 @@
 //! The copy is of the revision that runs, with its digests and values: a change after a rollback does not deploy the
 //! failed revision again.
 
-use client::{Client, query, status::ServiceView, text::lines};
+use client::{Client, amend::manifest_of, query, status::ServiceView, text::lines};
 use manifest::Manifests;
 use model::{
     ContainerSpec, Declaration, EnvValue, ImageRef, RolloutPhase, Service, ServiceDeclaration, ServiceSpec,
-    Trigger,
 };
 
 use super::apply::{self, Expected};
@@ -85,31 +84,6 @@ pub fn starting_point(found: &ServiceView) -> String {
         return notice;
     }
     format!("{notice}{key}: this change starts from revision {revision}\n")
-}
-
-/// Refuses the job of a `wharf run`. Applying its manifest would turn it into a job that stays.
-pub fn check_changeable(service: &Service) -> Result<(), Failure> {
-    if service.spec.mode.as_job().is_some_and(|job| job.trigger == Trigger::Attach) {
-        let failure =
-            Failure::new(format!("job {} belongs to a `wharf run`, and cannot be changed", service.key));
-        return Err(failure.help("end that command, and start it again with other options"));
-    }
-    Ok(())
-}
-
-/// Returns the manifest of a service, as `wharf get services -o yaml` prints it.
-fn manifest_of(service: &Service) -> Result<ServiceDeclaration, Failure> {
-    check_changeable(service)?;
-    let (noun, key) = (service.spec.mode.noun(), &service.key);
-    let failure =
-        || Failure::new(format!("{noun} {key} cannot be written as a manifest; nothing was changed"));
-    match manifest::parse("<service>", &manifest::to_yaml(service, manifest::Form::Short)) {
-        Ok(parsed) => parsed.into_services().pop().ok_or_else(failure),
-        // A rollback keeps the settings outside of the template. They can name a port that only the failed revision has.
-        Err(errors) => Err(failure()
-            .because(&errors.problems()[0].message)
-            .help(format!("correct it with `wharf edit {key}`, or apply its manifest"))),
-    }
 }
 
 /// Applies a changed copy of a service or job, and waits if requested.

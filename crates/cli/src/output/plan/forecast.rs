@@ -1,13 +1,16 @@
 //! The consequences of an apply beyond its changed fields: runs that will start, the stages of the rollout, and replicas
 //! that will not fit.
 
-use client::{status::decoded, text::count};
+use client::{
+    amend::{Unfit, unfit},
+    status::decoded,
+    text::count,
+};
 use model::{
     AwaitedRun, BlueGreen, CanaryStep, Millis, ReplicaTemplate, Revision, RolloutPhase, Service, ServiceKey,
-    ServiceSpec, Strategy, Timestamp, Trigger, Unplaceable, rollout::without_secrets,
+    ServiceSpec, Strategy, Timestamp, Trigger, rollout::without_secrets,
 };
 use proto::v1::{self, apply_result::Outcome};
-use serde::Serialize;
 
 use super::{noun, resolved};
 use crate::exit::Failure;
@@ -94,21 +97,6 @@ pub(super) fn next_times(spec: &ServiceSpec, now: Timestamp) -> Vec<String> {
     let schedule = spec.schedule().filter(|schedule| !schedule.is_suspended);
     let Some(timetable) = schedule.and_then(|schedule| schedule.timetable().ok()) else { return Vec::new() };
     timetable.after(now).take(SHOWN_TIMES).map(|at| timetable.format(at)).collect()
-}
-
-/// Replicas for which the scheduler would find no node.
-#[derive(Serialize)]
-pub(super) struct Unfit {
-    count: u32,
-    reason: String,
-}
-
-pub(super) fn unfit(result: &v1::ApplyResult) -> Result<Vec<Unfit>, Failure> {
-    let read = |unfit: &v1::UnfitReplicas| {
-        let reason = decoded(Unplaceable::try_from(unfit.reason.clone().unwrap_or_default()))?;
-        Ok(Unfit { count: unfit.count, reason: reason.to_string() })
-    };
-    result.unfit.iter().map(read).collect()
 }
 
 /// Returns a warning for each reason why replicas will not fit.
