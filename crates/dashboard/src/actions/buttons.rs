@@ -1,0 +1,66 @@
+//! The links to actions. Each appears only if the role allows the action and the state admits it.
+
+use client::status::{NodeView, ServiceView};
+use maud::{Markup, html};
+use model::{RevisionNumber, Run};
+use trust::permissions::Permission;
+
+use super::verb::{NodeVerb, ServiceVerb};
+use crate::{session::Session, urls};
+
+/// Returns the buttons in the header of a service or job.
+pub fn of_service(session: &Session, found: &ServiceView) -> Markup {
+    use ServiceVerb::{Abort, Pause, Promote, Restart, Resume, Run, Scale, Undo};
+    let is_next_step =
+        |verb| matches!(verb, Resume | Run) || verb == Promote && found.service.awaits_promotion();
+    html! {
+        @for verb in [Promote, Resume, Pause, Abort, Run, Scale, Restart, Undo] {
+            @if let Some(url) = url(session, found, verb, None) {
+                a.button.primary[is_next_step(verb)] id=(verb.label().to_lowercase()) href=(url) { (verb.label()) }
+            }
+        }
+    }
+}
+
+pub fn undo_to(session: &Session, found: &ServiceView, to: RevisionNumber) -> Markup {
+    let url =
+        url(session, found, ServiceVerb::Undo, Some(("to", to.0))).filter(|_| to != found.service.revision);
+    html! { @if let Some(url) = url { a.button.small href=(url) { "Undo to " (to) } } }
+}
+
+pub fn cancel(session: &Session, found: &ServiceView, run: &Run) -> Markup {
+    let url =
+        url(session, found, ServiceVerb::Cancel, Some(("run", run.number.0))).filter(|_| run.end.is_none());
+    html! {
+        @if let Some(url) = url { a.button.small href=(url) { "Cancel" span.unseen { " run " (run.number) } } }
+    }
+}
+
+pub fn of_node(session: &Session, found: &NodeView) -> Markup {
+    html! {
+        @for verb in [NodeVerb::Drain, NodeVerb::Uncordon] {
+            @if session.may(Permission::ManageNodes, None) && verb.obstacle(found).is_none() {
+                // Two nodes can have the same name.
+                a.button href=(urls::with_query(&path(verb.label()), [("node", found.node.info.id)])) { (verb.label()) }
+            }
+        }
+    }
+}
+
+fn url(
+    session: &Session,
+    found: &ServiceView,
+    verb: ServiceVerb,
+    number: Option<(&str, u64)>,
+) -> Option<String> {
+    let key = &found.service.key;
+    let is_offered =
+        session.may(Permission::WriteServices, Some(&key.namespace)) && verb.obstacle(found).is_none();
+    let named = [("namespace", key.namespace.to_string()), ("name", key.name.to_string())];
+    let query = named.into_iter().chain(number.map(|(name, number)| (name, number.to_string())));
+    is_offered.then(|| urls::with_query(&path(verb.label()), query))
+}
+
+fn path(label: &str) -> String {
+    format!("/actions/{}", label.to_lowercase())
+}

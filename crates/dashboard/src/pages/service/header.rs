@@ -1,0 +1,159 @@
+//! The header of all pages of a service or job: its state, image, addresses, actions and tabs.
+
+use std::fmt::Display;
+
+use client::{
+    Error, display,
+    query::{self, StatusQuery},
+    routes, runs,
+    status::{ClusterStatus, ServiceView},
+};
+use maud::{Markup, html};
+use model::{RolloutPhase, Service, ServiceKey, Timestamp};
+
+use crate::{
+    actions,
+    layout::Section,
+    page::Page,
+    urls,
+    visit::{Visit, not_found},
+    widgets::{self, Tone, text},
+};
+
+/// The most addresses in the header. The overview lists all.
+const MAX_LINKS: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tab {
+    Overview,
+    Logs,
+    History,
+    Events,
+}
+
+impl Tab {
+    const ALL: [Tab; 4] = [Tab::Overview, Tab::Logs, Tab::History, Tab::Events];
+
+    fn name_and_path(self) -> (&'static str, &'static str) {
+        match self {
+            Tab::Overview => ("Overview", ""),
+            Tab::Logs => ("Logs", "/logs"),
+            Tab::History => ("History", "/history"),
+            Tab::Events => ("Events", "/events"),
+        }
+    }
+}
+
+/// The service or job that the path of a page names.
+#[derive(Debug)]
+pub(crate) struct Workload {
+    pub(crate) found: ServiceView,
+    /// The time of the server's clock.
+    pub(crate) now: Timestamp,
+    addresses: Vec<String>,
+    buttons: Markup,
+}
+
+impl Workload {
+    pub(crate) async fn load(visit: &Visit) -> Result<Workload, Error> {
+        Workload::of(visit, query::status(&mut visit.client(), StatusQuery::named([&visit.key()?])).await?)
+            .await
+    }
+
+    /// `answer` is that of a query for the key in the path.
+    pub(super) async fn of(visit: &Visit, mut answer: ClusterStatus) -> Result<Workload, Error> {
+        let Some(found) = answer.services.pop() else { return Err(missing(&visit.key()?)) };
+        let (mut addresses, declared) = (Vec::new(), &found.service.spec.routes);
+        if !declared.is_empty() {
+            // Unlike a listing of routes, this call does not ask the nodes.
+            let ports = routes::settings(&visit.session.client).await?.0.listeners;
+            let served = found.service.spec.all_routes().filter(|route| route.redirect.is_none());
+            let all =
+                served.map(|route| routes::url(&route, ports.http_port.into(), ports.https_port.into()));
+            addresses.extend(all.filter(|url| !url.contains('*')).take(MAX_LINKS));
+        }
+        Ok(Workload {
+            buttons: actions::of_service(&visit.session, &found),
+            found,
+            now: answer.now,
+            addresses,
+        })
+    }
+
+    /// Returns a page with the header above `body`.
+    pub(crate) fn page(&self, tab: Tab, body: Markup) -> Page {
+        let service = &self.found.service;
+        let (key, name) = (&service.key, tab.name_and_path().0);
+        let section = if service.spec.is_job() { Section::Jobs } else { Section::Services };
+        let tabs = Tab::ALL.map(Tab::name_and_path).map(|(name, path)| (name, url_of(service) + path));
+        let title = html! {
+            @if key.namespace.as_str() != "default" { span.muted { (key.namespace) "/" } }
+            (key.name) " " (state(&self.found))
+        };
+        let body = html! {
+            div #workload .workload {
+                (widgets::heading(title, self.buttons.clone()))
+                ul.summary {
+                    li { (service.spec.mode.noun()) ", revision " (service.revision) }
+                    li { code { (text(&service.spec.template.main.image.reference)) } }
+                    @for url in &self.addresses { li { a href=(url) rel="noreferrer" { (text(url)) } } }
+                }
+                (widgets::tabs("Views", name, &tabs))
+            }
+            (body)
+        };
+        Page::new(
+            section,
+            if tab == Tab::Overview { key.to_string() } else { format!("{name} of {key}") },
+            body,
+        )
+    }
+}
+
+pub(crate) fn missing(key: &ServiceKey) -> Error {
+    let error = Error::new(format!("there is no service or job {} in namespace {}", key.name, key.namespace));
+    not_found(error.help("if it was deleted, the events of the cluster say so"))
+}
+
+pub(crate) fn url_of(service: &Service) -> String {
+    if service.spec.is_job() { urls::job(&service.key) } else { urls::service(&service.key) }
+}
+
+/// Returns the URL of the logs with one filter: `revision`, `replica` or `run`.
+pub(crate) fn logs_url(service: &Service, filter: &str, value: impl Display) -> String {
+    urls::with_query(&format!("{}/logs", url_of(service)), [(filter, value)])
+}
+
+/// Shows whether the service serves, and beside that a rollout that has not completed.
+fn state(found: &ServiceView) -> Markup {
+    let service = &found.service;
+    if service.deleting_since.is_some() {
+        return widgets::state(display::rollout(service));
+    }
+    if service.spec.is_job() {
+        return html! {
+            @if let Some(run) = runs::of_job(service).next() {
+                (crate::pages::job::result(run.end.as_ref())) " "
+            }
+            @if service.spec.schedule().is_some_and(|schedule| schedule.is_suspended) {
+                (widgets::badge(Tone::Warning, "suspended"))
+            }
+        };
+    }
+    let ready = format!("{} of {} ready", found.ready, found.wanted);
+    let (tone, words) = match (found.ready, found.wanted) {
+        (_, 0) => (Tone::Neutral, "no replicas"),
+        (ready_slots, wanted) if ready_slots >= wanted => (Tone::Good, ready.as_str()),
+        _ if service.rollout.phase == RolloutPhase::Progressing => (Tone::Busy, ready.as_str()),
+        (0, _) => (Tone::Bad, ready.as_str()),
+        _ => (Tone::Warning, ready.as_str()),
+    };
+    html! {
+        (widgets::badge(tone, words)) " "
+        @if service.awaits_promotion() { (widgets::badge(Tone::Warning, "awaits promotion")) " " }
+        @else if !matches!(service.rollout.phase, RolloutPhase::Completed { .. }) {
+            (widgets::state(display::rollout(service)))
+        }
+        @if service.maintenance.is_some() { (widgets::badge(Tone::Warning, "maintenance")) }
+    }
+}

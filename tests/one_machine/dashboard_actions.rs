@@ -1,0 +1,228 @@
+//! The actions of the dashboard, over HTTP and without scripts.
+//!
+//! Two namespaces get the same manifests. Each action is confirmed in one of them, and the command that its page
+//! shows is run in the other. Both must then be in the same state.
+
+use std::{process::Command, thread, time::Duration};
+
+use serde_json::{Value, json};
+use tests::{Cluster, cluster::output_of, curl::Response, dashboard::Dashboard, program, wait_for};
+
+use crate::{ONE, TWO};
+
+const SOON: Duration = Duration::from_secs(60);
+const NAMESPACES: [&str; 2] = ["page", "shell"];
+const WEB: &str = "namespace=page&name=web";
+const JOB: &str = "namespace=page&name=import";
+
+/// A user without scripts.
+struct Browser {
+    origin: String,
+    key: String,
+    _dashboard: Dashboard,
+}
+
+impl Browser {
+    fn new(dashboard: Dashboard) -> Browser {
+        let (origin, key) = dashboard.address.split_once("/?").expect("a URL with a key");
+        Browser { origin: origin.to_owned(), key: key.to_owned(), _dashboard: dashboard }
+    }
+
+    /// Signs in, and then requests a page. With fields, it submits them.
+    fn request(&self, path: &str, fields: &[String]) -> Response {
+        let options = ["--silent", "--noproxy", "*", "--max-time", "60", "--cookie", ""];
+        let mut curl = Command::new("curl");
+        curl.arg("--disable").args(options).args([
+            "--output",
+            "/dev/null",
+            &format!("{}/?{}", self.origin, self.key),
+        ]);
+        curl.arg("--next").args(options).args(["--write-out", "%{stderr}%{http_code} %{redirect_url}"]);
+        curl.args(["--header", &format!("origin: {}", self.origin), &format!("{}{path}", self.origin)]);
+        let output = output_of(curl.args(fields.iter().flat_map(|field| ["--data-urlencode", field])));
+        let (status, location) = output.stderr.split_once(' ').expect("a status");
+        let (status, location) = (status.parse().expect("a number"), location.replace(&self.origin, ""));
+        Response { status, location, body: output.stdout, code: output.code, version: String::new() }
+    }
+
+    #[track_caller]
+    fn read(&self, path: &str, texts: &[&str]) -> String {
+        let page = self.request(path, &[]).expect(200).to_owned();
+        texts.iter().for_each(|text| assert!(page.contains(text), "no {text:?} in {path}: {page}"));
+        page
+    }
+
+    /// Submits the form of a page with its button that executes. `input` has the values of the visible fields.
+    fn confirm(&self, page: &str, input: &[(&str, &str)]) -> Response {
+        let hidden = page.split(r#"<input type="hidden""#).skip(1);
+        let hidden = hidden.map(|tag| (between(tag, r#"name=""#, "\""), between(tag, r#"value=""#, "\"")));
+        let all = hidden.chain(input.iter().copied()).chain([("confirm", "yes")]);
+        let fields: Vec<String> = all.map(|(name, value)| format!("{name}={value}")).collect();
+        self.request(&format!("/actions/{}", between(page, r#"action="/actions/"#, "\"")), &fields)
+    }
+
+    /// Reads the effect of an action, and confirms it with a double click. Returns the command on the page.
+    #[track_caller]
+    fn act(&self, verb: &str, object: &str, input: &[(&str, &str)], effect: &str) -> String {
+        let encoded =
+            |value: &str| value.bytes().map(|byte| format!("%{byte:02x}")).collect::<Vec<_>>().concat();
+        let query: Vec<String> =
+            input.iter().map(|(name, value)| format!("&{name}={}", encoded(value))).collect();
+        let page = self.read(&format!("/actions/{verb}?{object}{}", query.concat()), &[effect]);
+        let answers = thread::scope(|scope| {
+            [(); 2]
+                .map(|()| scope.spawn(|| self.confirm(&page, input)))
+                .map(|click| click.join().expect("an answer"))
+        });
+        for answer in answers {
+            answer.expect(303);
+            self.read(&answer.location, &[]);
+        }
+        between(&page, r#"<code class="command">"#, "</code>").replace("&quot;", "\"")
+    }
+}
+
+#[track_caller]
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    let found = text.split_once(start).and_then(|(_, rest)| rest.split_once(end));
+    found.unwrap_or_else(|| panic!("no {start} in {text}")).0
+}
+
+struct Scene {
+    browser: Browser,
+    cluster: Cluster,
+}
+
+impl Scene {
+    fn deploy(&self, image: &str) {
+        let steps = "steps: [{traffic: 10%, pause: manual}, {traffic: 50%, pause: manual}, \
+                     {traffic: 80%, pause: manual}]";
+        let documents = NAMESPACES.map(|namespace| {
+            format!(
+                "{{apiVersion: wharf/v1, kind: Service, metadata: {{name: web, namespace: {namespace}}}, spec: \
+                 {{image: '{image}', ports: [{{name: http, port: 8080}}], update: {{minReady: 0s, {steps}}}}}}}\n---\n\
+                 {{apiVersion: wharf/v1, kind: Job, metadata: {{name: import, namespace: {namespace}}}, spec: \
+                 {{image: '{ONE}', trigger: request, overlap: allow}}}}\n"
+            )
+        });
+        let applied = self.cluster.apply("scene", &documents.join("---\n"));
+        assert!(matches!(applied.code, 0 | 10), "{applied:#?}");
+    }
+
+    #[track_caller]
+    fn shell(&self, command: &str) {
+        let script = format!("wharf() {{ \"$0\" \"$@\"; }}; {command}");
+        let mut shell = Command::new("sh");
+        let output =
+            output_of(shell.args(["-c", &script]).arg(program()).env("WHARF_SOCKET", self.cluster.socket()));
+        assert_eq!(output.code, 0, "{command}: {output:#?}");
+    }
+
+    /// Performs an action in both ways, and waits until both namespaces are in the expected state.
+    #[track_caller]
+    fn check(&self, verb: &str, object: &str, input: &[(&str, &str)], effect: &str, expected: &Value) {
+        self.shell(&self.browser.act(verb, object, input, effect).replace("-n page", "-n shell"));
+        wait_for(&format!("{expected} after {verb}"), SOON, || {
+            let states = NAMESPACES.map(|namespace| {
+                if object.starts_with(JOB) { self.runs(namespace) } else { self.web(namespace) }
+            });
+            if states.iter().all(|state| state == expected) { Ok(()) } else { Err(states) }
+        });
+    }
+
+    /// The generation, the revision, the phase, the wanted replicas, and the share of a canary that awaits promotion.
+    fn web(&self, namespace: &str) -> Value {
+        let status = &self.cluster.service(&format!("{namespace}/web"))["status"];
+        let (rollout, stage) = (&status["rollout"], &status["rollout"]["stage"]);
+        let share = (stage["awaitsPromotion"] == true).then(|| &stage["trafficPercent"]);
+        json!([status["generation"], status["revision"], rollout["phase"], status["wanted"], share])
+    }
+
+    fn runs(&self, namespace: &str) -> Value {
+        self.list(&["get", "runs", "import", "-n", namespace])
+            .iter()
+            .map(|run| run["status"].clone())
+            .collect()
+    }
+
+    fn list(&self, arguments: &[&str]) -> Vec<Value> {
+        serde_json::from_str(&self.cluster.ok(&[arguments, &["-o", "json"]].concat())).expect("a list")
+    }
+}
+
+#[test]
+fn each_action_has_the_effect_of_the_command_that_it_shows() {
+    let cluster = Cluster::start();
+    let scene = Scene { browser: Browser::new(Dashboard::at_socket(&cluster.socket())), cluster };
+    scene.deploy(ONE);
+    rollouts(&scene);
+    scene.check("run", JOB, &[], "Starts a run of revision 1", &json!(["active"]));
+    scene.check("cancel", &format!("{JOB}&run=1"), &[], "of run 1", &json!(["cancelled"]));
+    refusals(&scene);
+    drain(&scene);
+}
+
+fn rollouts(scene: &Scene) {
+    let check =
+        |verb, input: &[(&str, &str)], effect, expected| scene.check(verb, WEB, input, effect, &expected);
+    check(
+        "scale",
+        &[("replicas", "2")],
+        "Starts 1 replica of revision 1",
+        json!([2, 1, "completed", 2, null]),
+    );
+    check("scale", &[("replicas", "1")], "Stops 1 of 2 replicas", json!([3, 1, "completed", 1, null]));
+    check("restart", &[], "Replaces 1 replica", json!([4, 2, "completed", 1, null]));
+    scene.deploy(TWO);
+    scene
+        .browser
+        .read("/services/page/web", &["10% of the traffic", "90% of the traffic", "/actions/promote"]);
+    check("promote", &[], "from 10% to 50%", json!([5, 3, "progressing", 1, 50]));
+    check("pause", &[], "Holds the rollout of revision 3", json!([5, 3, "paused", 1, null]));
+    check("resume", &[], "Continues the rollout of revision 3", json!([6, 3, "progressing", 1, 50]));
+    check("abort", &[], "Returns to revision 2", json!([6, 2, "rolled-back", 1, null]));
+    scene.browser.read("/services/page/web", &["Revision 3 failed", "/services/page/web/logs?revision=3"]);
+    let (removed, added) = (format!("<del>− {TWO}"), format!("<ins>+ {ONE}"));
+    scene.browser.read("/services/page/web/history?from=3&to=1", &[&removed, &added]);
+    scene.deploy(TWO);
+    check("promote", &[("full", "on")], "Completes the rollout", json!([7, 3, "completed", 1, null]));
+    check("undo", &[("to", "1")], &added, json!([8, 1, "completed", 1, null]));
+}
+
+fn refusals(scene: &Scene) {
+    let Scene { browser, cluster } = scene;
+    let scale = format!("/actions/scale?{WEB}&replicas=0");
+    let page = browser.read(&scale, &["the service stops answering"]);
+    assert!(browser.confirm(&page, &[("replicas", "3")]).expect(409).contains("Scale to 3 replicas"));
+    assert!(browser.confirm(&page, &[("replicas", "many")]).expect(422).contains(r#"value="many""#));
+    cluster.ok(&["scale", "page/web", "2"]);
+    assert!(browser.confirm(&page, &[("replicas", "0")]).expect(409).contains("Stops 2 of 2 replicas"));
+
+    let token = cluster.ok(&["token", "create", "guest", "--role", "viewer", "--namespace", "page"]);
+    let viewer = Browser::new(Dashboard::with_token(token.trim()));
+    assert!(!viewer.read("/services/page/web", &["Replicas"]).contains("/actions/"));
+    let page = viewer.read(&scale, &["Your role does not allow this action"]);
+    assert!(viewer.confirm(&page, &[("replicas", "0")]).expect(403).contains(r#"value="0""#));
+    assert_eq!(scene.web("page")[3], 2);
+}
+
+fn drain(scene: &Scene) {
+    let node = || scene.list(&["get", "nodes"]).remove(0);
+    let state = || {
+        let conditions = node()["conditions"].as_array().cloned().unwrap_or_default();
+        let drain = conditions.into_iter().find(|condition| condition["type"] == "draining")?;
+        Some((drain["reason"].clone(), drain["deadline"].is_string()))
+    };
+    let object = format!("node={}", node()["name"].as_str().expect("a name"));
+    let reason = r#"-it's "$HOME""#;
+    let drained = Some((json!(reason), true));
+    let input = [("deadline", "60"), ("reason", reason)];
+    let drain = scene.browser.act("drain", &object, &input, "no other node can take it");
+    assert_eq!(state(), drained);
+    let uncordon = scene.browser.act("uncordon", &object, &[], "Ends the drain");
+    assert_eq!(state(), None);
+    scene.shell(&drain);
+    assert_eq!(state(), drained);
+    scene.shell(&uncordon);
+    assert_eq!(state(), None);
+}
