@@ -92,6 +92,9 @@ impl<C: Codec> Manager<C> {
             }
             Request::Volume(request) => self.volume_request(now, id, request).map(|()| None),
             Request::Routing(change) => self.routing_request(now, id, change).map(|()| None),
+            Request::PutOutbox(outbox) => {
+                self.propose_for_user(id, Command::PutOutbox(outbox)).map(|()| None)
+            }
             Request::Rebalance(request) => self.rebalance_request(now, id, request),
             request => self.service_request(now, id, request),
         }
@@ -193,6 +196,7 @@ impl<C: Codec> Manager<C> {
             | Request::ClearNamespace { .. }
             | Request::Rebalance(_)
             | Request::Routing(_)
+            | Request::PutOutbox(_)
             | Request::Trust(_)
             | Request::Volume(_)
             | Request::PushImage(_) => {

@@ -80,6 +80,7 @@ impl From<&Command> for v1::Command {
                 Kind::ClearNamespace(v1::command::ClearNamespace { name, is_expired, at_unix_ms: at.0 })
             }
             Command::Volumes { change, at } => Kind::ChangeVolumes(volumes::change_to_wire(change, *at)),
+            Command::PutOutbox(outbox) => Kind::PutOutbox(outbox.into()),
             Command::Routing { change, at } => Kind::ChangeRouting(certificate::change_to_wire(change, *at)),
         };
         v1::Command { kind: Some(kind) }
@@ -164,6 +165,7 @@ impl TryFrom<v1::Command> for Command {
                 set: field::required(delete.set, "delete_value_set.set")?,
                 at: Timestamp(delete.at_unix_ms),
             },
+            Kind::PutOutbox(outbox) => Command::PutOutbox(outbox.try_into().within("put_outbox")?),
             Kind::ChangeRouting(wire) => certificate::change_from_wire(wire).within("change_routing")?,
             Kind::ChangeVolumes(wire) => {
                 let (change, at) = volumes::change_from_wire(wire).within("change_volumes")?;

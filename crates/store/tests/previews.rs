@@ -225,3 +225,17 @@ fn a_namespace_with_the_most_receivers_can_only_replace_them() {
     put_receiver(&mut state, "shop", "r0").unwrap();
     put_receiver(&mut state, "bank", "further").unwrap();
 }
+
+#[test]
+fn an_outbox_survives_a_new_address_and_is_removed_with_its_receiver() {
+    let mut state = State::default();
+    let key = put_receiver(&mut state, "shop", "team").unwrap().key;
+    let put = Command::PutOutbox(model::Outbox::new(key.clone()));
+    state.say(put.clone()).unwrap();
+    put_receiver(&mut state, "shop", "team").unwrap();
+    assert!(state.outbox(&key).is_some());
+    state.say(Command::Trust(TrustChange::RemoveReceiver { key })).unwrap();
+    // The leader may have proposed it before it learned of the removal.
+    state.say(put).unwrap();
+    assert_eq!(state.outboxes().count(), 0);
+}

@@ -65,6 +65,7 @@ pub enum Request {
         text: Option<String>,
     },
     Routing(RoutingChange),
+    PutOutbox(model::Outbox),
     Run {
         service: ServiceKey,
         request: RunRequest,

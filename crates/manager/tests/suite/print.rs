@@ -143,6 +143,7 @@ impl Printer {
     fn command(&mut self, command: &Command) -> String {
         match command {
             Command::Apply(apply) => format!("apply {}", apply.service),
+            Command::PutOutbox(outbox) => format!("outbox of {}", outbox.receiver),
             Command::Routing { .. } => "proxy settings".to_owned(),
             Command::Delete { service, .. } => format!("delete {service}"),
             Command::Scale { service, replicas, .. } => format!("scale {service} to {replicas}"),

@@ -318,6 +318,15 @@ impl EventLoopHandle {
         self.published.disk_full().map_or(NoLeader::Unknown, |disk_full| NoLeader::DiskFull { disk_full })
     }
 
+    /// Returns the reason why the log cannot be written; `None` while it can.
+    pub(crate) fn disk_full(&self) -> Option<String> {
+        self.published.disk_full()
+    }
+
+    pub(crate) fn contacts(&self) -> published::Contacts {
+        self.published.contacts()
+    }
+
     /// Subscribes to all later views. Ends with the event loop. A later `read` may return a view as old as the latest
     /// of them.
     pub fn views(&self) -> watch::Receiver<View> {
@@ -335,6 +344,11 @@ impl EventLoopHandle {
     /// exist.
     pub(crate) fn routes_version(&self) -> watch::Receiver<Option<model::Version>> {
         self.published.routes.clone()
+    }
+
+    /// Subscribes to whether this server leads, and receivers of notifications exist.
+    pub(crate) fn notifies(&self) -> watch::Receiver<bool> {
+        self.published.notifies.clone()
     }
 
     /// Completes when this server does not follow `leader`, which may be at once. It may not know another one yet.

@@ -3,8 +3,9 @@
 //! The worker holds the [`Publisher`], each [`EventLoopHandle`](super::EventLoopHandle) a [`Published`].
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use consensus::MemberId;
@@ -17,15 +18,17 @@ pub(super) fn published(view: View) -> (Publisher, Published) {
     let (to_servers, servers) = watch::channel(ServerList::of(&view));
     let (to_leader, leader) = watch::channel(view.leader);
     let (to_routes, routes) = watch::channel(routes_version(&view));
+    let (to_notifies, notifies) = watch::channel(has_to_notify(&view));
     let (to_views, views) = watch::channel(view);
     let publisher = Publisher {
         views: to_views,
         servers: to_servers,
         leader: to_leader,
         routes: to_routes,
+        notifies: to_notifies,
         health: Arc::clone(&health),
     };
-    (publisher, Published { views, servers, leader, routes, health })
+    (publisher, Published { views, servers, leader, routes, notifies, health })
 }
 
 #[derive(Debug)]
@@ -34,6 +37,7 @@ pub(super) struct Publisher {
     servers: watch::Sender<ServerList>,
     leader: watch::Sender<Option<MemberId>>,
     routes: watch::Sender<Option<Version>>,
+    notifies: watch::Sender<bool>,
     health: Arc<Mutex<Health>>,
 }
 
@@ -46,6 +50,8 @@ pub(super) struct Published {
     pub(super) leader: watch::Receiver<Option<MemberId>>,
     /// Never changes on followers and in clusters without routes, so that their writes wake no task.
     pub(super) routes: watch::Receiver<Option<Version>>,
+    /// Whether this server leads and receivers exist.
+    pub(super) notifies: watch::Receiver<bool>,
     health: Arc<Mutex<Health>>,
 }
 
@@ -56,16 +62,40 @@ struct Health {
     last_leader_contact: Option<Instant>,
     /// Why the disk is full; `None` while the log accepts writes.
     disk_full: Option<String>,
+    contacts: Contacts,
+}
+
+/// The messages that this server has received since it leads.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contacts {
+    leads_since: Option<Instant>,
+    last_messages: BTreeMap<MemberId, Instant>,
+}
+
+impl Contacts {
+    pub(crate) fn silence_of(&self, member: MemberId) -> Duration {
+        self.last_messages.get(&member).or(self.leads_since.as_ref()).map_or(Duration::ZERO, Instant::elapsed)
+    }
+
+    /// Whether a member has not answered this leader yet, and has had less than `patience` for it.
+    pub(crate) fn is_awaited(&self, member: MemberId, patience: Duration) -> bool {
+        !self.last_messages.contains_key(&member) && self.silence_of(member) < patience
+    }
 }
 
 impl Publisher {
     pub(super) fn publish(&self, view: View) {
+        if view.is_leader && !self.views.borrow().is_leader {
+            self.health().contacts = Contacts { leads_since: Some(Instant::now()), ..Contacts::default() };
+        }
         // The view comes first, because subscribers of the other channels look at it when they wake up.
         self.views.send_replace(view);
         let view = self.views.borrow();
         self.leader.send_if_modified(|leader| std::mem::replace(leader, view.leader) != view.leader);
         let version = routes_version(&view);
         self.routes.send_if_modified(|known| std::mem::replace(known, version) != version);
+        let notifies = has_to_notify(&view);
+        self.notifies.send_if_modified(|known| std::mem::replace(known, notifies) != notifies);
         self.servers.send_if_modified(|known| {
             let has_changed = !known.matches(&view);
             if has_changed {
@@ -77,8 +107,11 @@ impl Publisher {
 
     /// Records that a message from `member` arrived.
     pub(super) fn record_message_from(&self, member: MemberId) {
-        if self.views.borrow().leader == Some(member) {
+        let view = self.views.borrow();
+        if view.leader == Some(member) {
             self.health().last_leader_contact = Some(Instant::now());
+        } else if view.is_leader {
+            self.health().contacts.last_messages.insert(member, Instant::now());
         }
     }
 
@@ -98,6 +131,10 @@ impl Published {
 
     pub(super) fn last_leader_contact(&self) -> Option<Instant> {
         lock(&self.health).last_leader_contact
+    }
+
+    pub(super) fn contacts(&self) -> Contacts {
+        lock(&self.health).contacts.clone()
     }
 
     pub(super) fn disk_full(&self) -> Option<String> {
@@ -135,6 +172,10 @@ fn routes_version(view: &View) -> Option<Version> {
     let is_used =
         || state.routed_services().next().is_some() || state.routing().certificates().next().is_some();
     (view.is_leader && is_used()).then(|| state.version())
+}
+
+fn has_to_notify(view: &View) -> bool {
+    view.is_leader && view.state.receivers().next().is_some()
 }
 
 fn addresses(view: &View) -> impl Iterator<Item = &str> {

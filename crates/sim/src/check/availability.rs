@@ -176,6 +176,7 @@ fn kind(command: &Command) -> String {
         Command::ClearNamespace { name, .. } => format!("clear namespace {name}"),
         Command::DeleteNamespace { name, .. } => format!("delete namespace {name}"),
         Command::Volumes { change, .. } => format!("{change:?}"),
+        Command::PutOutbox(outbox) => format!("outbox of {}", outbox.receiver),
         Command::Routing { change, .. } => format!("{change:?}"),
     }
 }

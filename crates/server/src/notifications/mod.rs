@@ -1,0 +1,124 @@
+//! Tells receivers about problems and deploys, while this server leads.
+//!
+//! - `survey`: the problems and deploys of one moment. `plan`: which message is due. Both are pure.
+//! - `courier`: the task of one receiver.
+//! - `attempt`: one request, and the meaning of its answer. `formats`: its form. `text`: its words.
+//!
+//! Invariants:
+//! - A message is stored before it is sent, and removed after it was accepted. So it arrives at least once, with the
+//!   same id from every leader. Only a leader with a full disk sends messages that it could not store.
+//! - Each receiver has its own task and at most one request in flight. So its messages arrive in order, and it delays no
+//!   other receiver.
+//! - The address of a receiver appears in no log, error or stored reason.
+//! - Nothing runs on followers and in clusters without receivers.
+
+mod courier;
+mod plan;
+mod survey;
+
+mod attempt;
+#[cfg(test)]
+mod examples;
+mod formats;
+mod text;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use model::{Notice, NoticeEvent, Notification, Receiver, ReceiverFormat, ReceiverKey, Subject};
+use tokio::{
+    sync::{broadcast, watch},
+    task::{AbortHandle, JoinSet},
+    time::{Instant, sleep},
+};
+
+use crate::{clock, event_loop::EventLoopHandle, problems::Finder};
+use courier::Courier;
+use survey::Survey;
+
+/// The pause between two surveys. Problems also depend on the time, so changes of the state do not suffice.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// In large clusters, the pause is this multiple of the duration of a survey, up to `MAX_PAUSE`.
+const PAUSE_FACTOR: u32 = 100;
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+
+/// A handle to the task that sends notifications.
+#[derive(Clone, Debug)]
+pub(crate) struct Notifier {
+    event_loop: EventLoopHandle,
+    /// The receivers that have accepted a test message.
+    tested: broadcast::Sender<ReceiverKey>,
+}
+
+impl Notifier {
+    /// Starts the task, which ends with the event loop.
+    pub(crate) fn start(event_loop: EventLoopHandle, finder: Finder) -> Notifier {
+        let notifier = Notifier { event_loop, tested: broadcast::Sender::new(16) };
+        tokio::spawn(notifier.clone().run(finder));
+        notifier
+    }
+
+    /// Sends a test message once, and returns the answer or the failure in words. After a success, messages that wait
+    /// for their next attempt are sent at once.
+    pub(crate) async fn send_test(&self, receiver: &Receiver) -> Result<String, String> {
+        let notice = Notice {
+            event: NoticeEvent::Test,
+            problem: String::new(),
+            kind: String::new(),
+            severity: None,
+            subject: Subject::Receiver(receiver.key.clone()).to_string(),
+            service: None,
+            text: "This is a test. Messages about problems will arrive here.".to_owned(),
+            command: "wharf status".to_owned(),
+            author: None,
+        };
+        let message = new_message(vec![notice]).map_err(|error| format!("no random numbers: {error}"))?;
+        let state = self.event_loop.local_view().state;
+        let answer = attempt::attempt(state, receiver, &message).await.map_err(|failure| failure.reason)?;
+        // Fails only if no courier runs.
+        let _ = self.tested.send(receiver.key.clone());
+        Ok(answer)
+    }
+
+    async fn run(self, finder: Finder) {
+        let mut notifies = self.event_loop.notifies();
+        while notifies.wait_for(|notifies| *notifies).await.is_ok() {
+            // Any change means that another server may have led meanwhile, so the couriers start again.
+            tokio::select! {
+                changed = notifies.changed() => if changed.is_err() { return },
+                never = self.lead(&finder) => match never {},
+            }
+        }
+    }
+
+    /// Keeps one courier per receiver, and gives surveys to all. Dropping the future cancels them.
+    async fn lead(&self, finder: &Finder) -> Infallible {
+        let surveys = watch::Sender::new(None);
+        let mut tasks = JoinSet::new();
+        let mut couriers: BTreeMap<ReceiverKey, (Arc<Receiver>, AbortHandle)> = BTreeMap::new();
+        loop {
+            let (began, view) = (Instant::now(), self.event_loop.local_view());
+            let obsolete = couriers.extract_if(.., |key, (known, _)| view.state.receiver(key) != Some(known));
+            obsolete.for_each(|(_, (_, task))| task.abort());
+            while tasks.try_join_next().is_some() {}
+            for receiver in view.state.receivers() {
+                couriers.entry(receiver.key.clone()).or_insert_with(|| {
+                    let (event_loop, tested) = (self.event_loop.clone(), self.tested.subscribe());
+                    let courier = Courier::run(event_loop, receiver.clone(), surveys.subscribe(), tested);
+                    (receiver.clone(), tasks.spawn(courier))
+                });
+            }
+            let is_ping = |receiver: &Arc<Receiver>| matches!(receiver.format, ReceiverFormat::Ping { .. });
+            let survey = match view.is_leader && !view.state.receivers().all(is_ping) {
+                true => Some(Arc::new(Survey::new(view.clone(), finder.find(&view).await))),
+                false => None,
+            };
+            surveys.send_replace(survey);
+            sleep((began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        }
+    }
+}
+
+/// The id is random, because a counter would be used twice after a backup was restored.
+fn new_message(notices: Vec<Notice>) -> std::io::Result<Notification> {
+    Ok(Notification { id: crate::random()?, at: clock::wall(), notices, omitted: 0 })
+}

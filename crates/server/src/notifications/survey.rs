@@ -1,0 +1,178 @@
+//! The problems and deploys of one moment, and the part of them that concerns each receiver. Pure.
+//!
+//! A failed deploy is announced as a problem with its author, so only completed rollouts count as deploys.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use manager::View;
+use model::{
+    Author, DeployCursor, EventKind, Notice, NoticeEvent, Problem, ProblemKind, Receiver, RevisionNumber,
+    RolloutPhase, Service, ServiceKey, Subject, Timestamp,
+};
+
+use super::{
+    plan::{Interest, OCCURRENCE},
+    text::one_line,
+};
+use crate::problems::Findings;
+
+const MAX_TEXT_BYTES: usize = 600;
+/// The limit of the other texts of a notice.
+const MAX_NAME_BYTES: usize = 250;
+
+#[derive(Debug)]
+pub(super) struct Survey {
+    view: View,
+    findings: Arc<Findings>,
+    /// One for each problem of `findings`.
+    notices: Vec<Notice>,
+    /// The completed rollouts that the events still contain, oldest first.
+    deploys: Vec<(Timestamp, ServiceKey, RevisionNumber)>,
+    /// The services whose own problems may be hidden behind that of a node, or behind their paused rollout.
+    overshadowed: BTreeSet<ServiceKey>,
+}
+
+impl Survey {
+    pub(super) fn new(view: View, findings: Arc<Findings>) -> Survey {
+        let deploys = view.state.events().filter_map(|event| {
+            let EventKind::RolloutCompleted { to } = event.kind else { return None };
+            Some((event.at, event.service.clone()?, to))
+        });
+        let has_failed = |key: &&ServiceKey| {
+            view.state
+                .service(key)
+                .is_some_and(|it| !matches!(it.rollout.phase, RolloutPhase::RolledBack { .. }))
+        };
+        let failed = findings.problems.iter().filter(|problem| problem.kind == ProblemKind::RolloutFailed);
+        let failed = failed.filter_map(|problem| problem.subject.service()).filter(has_failed);
+        let affected = findings.problems.iter().flat_map(|problem| &problem.affected);
+        Survey {
+            notices: findings.problems.iter().map(|problem| notice(&view, problem)).collect(),
+            deploys: deploys.collect(),
+            overshadowed: failed.chain(affected).cloned().collect(),
+            view,
+            findings,
+        }
+    }
+
+    pub(super) fn problems(&self, receiver: &Receiver) -> Vec<(&Notice, Interest)> {
+        let problems = self.notices.iter().zip(&self.findings.problems);
+        problems.map(|(notice, problem)| (notice, self.interest(receiver, problem))).collect()
+    }
+
+    fn interest(&self, receiver: &Receiver, problem: &Problem) -> Interest {
+        let state = &self.view.state;
+        let is_covered = receiver.key.namespace.is_none()
+            || problem.concerns(|namespace| state.is_covered_by(receiver, Some(namespace)));
+        let is_deploy = receiver.announces_deploys && problem.kind == ProblemKind::RolloutFailed;
+        let is_own = matches!(&problem.subject, Subject::Receiver(key) if *key == receiver.key);
+        if is_own || (problem.severity < receiver.least_severity && !is_deploy) {
+            return Interest::Unwanted;
+        }
+        if !is_covered {
+            return Interest::Elsewhere;
+        }
+        let fails_rollouts = matches!(
+            problem.kind,
+            ProblemKind::OutOfMemory | ProblemKind::CrashLoop | ProblemKind::NotReady | ProblemKind::Unplaced
+        );
+        let service = problem.subject.service().and_then(|key| state.service(key));
+        match fails_rollouts && service.is_some_and(|service| is_deploying(service)) {
+            true => Interest::AfterRollout,
+            false => Interest::Wanted,
+        }
+    }
+
+    /// Returns whether a problem that is not listed may still exist.
+    pub(super) fn is_in_doubt(&self, open: &Notice) -> bool {
+        let View { state, observed, .. } = &self.view;
+        let mut silent = state.nodes().filter(|node| !observed.is_ready(node.info.id));
+        let is_in_doubt = match &open.service {
+            Some(key) => {
+                let mut nodes = state.replicas_of(key).filter(|it| it.fills_slot()).filter_map(|it| it.node);
+                self.overshadowed.contains(key)
+                    || state.service(key).is_some_and(|service| is_deploying(service))
+                    || nodes.any(|node| !observed.is_ready(node))
+            }
+            None => silent.any(|node| {
+                let name = &node.info.name;
+                let subjects = [Subject::Node(name.clone()), Subject::Proxy(Some(name.clone()))];
+                subjects.iter().any(|subject| subject.to_string() == open.subject)
+            }),
+        };
+        is_in_doubt || !self.findings.is_complete
+    }
+
+    /// Returns the position of the last deploy before a time of the cluster.
+    pub(super) fn cursor_before(&self, time: Timestamp) -> DeployCursor {
+        let last = self.deploys.iter().rfind(|(at, ..)| *at < time);
+        last.map(|(at, key, _)| DeployCursor { at: *at, service: Some(key.clone()) }).unwrap_or_default()
+    }
+
+    pub(super) fn deploys_after(
+        &self,
+        receiver: &Receiver,
+        cursor: &DeployCursor,
+    ) -> Vec<(DeployCursor, Notice)> {
+        // The position is better than the time, which a leader may set back.
+        let is_cursor = |at: &Timestamp, key| *at == cursor.at && Some(key) == cursor.service.as_ref();
+        let position = self.deploys.iter().rposition(|(at, key, _)| is_cursor(at, key));
+        let later = self.deploys.iter().skip(position.map_or(0, |position| position + 1));
+        later
+            .filter(|(at, ..)| position.is_some() || *at > cursor.at)
+            .filter(|(_, key, _)| self.view.state.is_covered_by(receiver, Some(&key.namespace)))
+            .map(|(at, key, to)| {
+                (DeployCursor { at: *at, service: Some(key.clone()) }, self.deploy(key, *to))
+            })
+            .collect()
+    }
+
+    fn deploy(&self, key: &ServiceKey, to: RevisionNumber) -> Notice {
+        let subject = match self.view.state.service(key).is_some_and(|service| service.spec.is_job()) {
+            true => Subject::Job(key.clone()),
+            false => Subject::Service(key.clone()),
+        };
+        Notice {
+            event: NoticeEvent::Deployed,
+            problem: String::new(),
+            kind: String::new(),
+            severity: None,
+            subject: subject.to_string(),
+            service: Some(key.clone()),
+            text: EventKind::RolloutCompleted { to }.to_string(),
+            command: format!("wharf rollout history {key}"),
+            author: author(&self.view, key, to),
+        }
+    }
+}
+
+/// Whether a rollout to another revision will succeed or fail by itself. A stage may wait for a user for days.
+fn is_deploying(service: &Service) -> bool {
+    let rollout = &service.rollout;
+    let is_in_pause = rollout.stage.as_ref().is_some_and(|stage| stage.since.is_some());
+    !rollout.phase.is_over() && rollout.from != Some(rollout.to) && !is_in_pause
+}
+
+fn author(view: &View, key: &ServiceKey, revision: RevisionNumber) -> Option<Author> {
+    Some(view.state.revision(key, revision)?.deploys.last()?.author.clone())
+}
+
+fn notice(view: &View, problem: &Problem) -> Notice {
+    let service = problem.subject.service();
+    let deployed = service.filter(|_| problem.kind == ProblemKind::RolloutFailed);
+    let failed = deployed.and_then(|key| Some((key, view.state.service(key)?.rollout.to)));
+    Notice {
+        event: NoticeEvent::Began,
+        problem: match failed {
+            Some((_, revision)) => format!("{}{OCCURRENCE}{revision}", problem.id()),
+            None => problem.id(),
+        },
+        kind: problem.kind.as_str().to_owned(),
+        severity: Some(problem.severity),
+        subject: one_line(&problem.subject.to_string(), MAX_NAME_BYTES),
+        service: service.cloned(),
+        text: one_line(&problem.reason, MAX_TEXT_BYTES),
+        command: one_line(&problem.command, MAX_NAME_BYTES),
+        author: failed.and_then(|(key, revision)| author(view, key, revision)),
+    }
+}
