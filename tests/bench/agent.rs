@@ -109,7 +109,7 @@ impl Agent {
                 () = sleep_until(due) => {
                     number += 1;
                     due = Instant::now() + interval;
-                    let usage = v1::Usage { cpu_millicores: 700, memory_bytes: 3 << 30, free_disk_bytes: None, obstacle: None };
+                    let usage = v1::Usage { cpu_millicores: 700, memory_bytes: 3 << 30, ..Default::default() };
                     vec![Says::Heartbeat(v1::Heartbeat { number, usage: Some(usage) })]
                 }
             };

@@ -123,6 +123,10 @@ fn port_of_another_program_is_reported_and_taken_when_it_is_free() {
         let status = cluster.ok(&["proxy", "status"]);
         if status.contains(&format!("{process} uses port 80")) { Ok(()) } else { Err(status) }
     });
+    wait_for("the list of problems to have it", DEADLINE, || {
+        let status = cluster.wharf(&["status"]);
+        if status.stdout.contains(&format!("{process} uses port 80")) { Ok(()) } else { Err(status) }
+    });
     drop(other);
     wait_for("the proxy to get the port", DEADLINE, || http::get(80, "/"));
     let warnings = deploy(&cluster, 2, PLAIN);

@@ -69,6 +69,8 @@ fn update_that_never_becomes_ready_is_rolled_back_without_downtime() {
         description.contains("rolled-back") && description.contains("not ready within 2s"),
         "{description}"
     );
+    let status = cluster.wharf(&["status"]);
+    assert!(status.code >= 12 && status.stdout.contains("wharf logs web --revision 2"), "{status:#?}");
     cluster.end();
 }
 

@@ -1,4 +1,4 @@
-//! The report of lost servers in `wharf cluster status`.
+//! The report of lost servers in `wharf cluster status` and `wharf status`.
 
 use std::time::Duration;
 
@@ -15,5 +15,10 @@ fn every_server_reports_a_lost_one() {
             if status.stdout.contains(expected) { Ok(()) } else { Err(status) }
         });
     }
+    cluster.kill("server2");
+    wait_for("the missing leader", Duration::from_secs(60), || {
+        let status = cluster.ask("server1", &["status"]);
+        if status.code == 13 && status.stdout.contains("reaches no leader") { Ok(()) } else { Err(status) }
+    });
     cluster.end();
 }

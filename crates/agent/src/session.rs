@@ -468,7 +468,10 @@ impl Session {
 
     fn usage(&mut self) -> Option<Usage> {
         let used = self.meter.measure(&self.host.config.images_dir())?;
-        Some(Usage { obstacle: self.host.network_problem(), ..used })
+        let now = crate::state::clock::wall();
+        let overdue_certificate = self.endpoints.tls().and_then(|tls| tls.validity.borrow().overdue_end(now));
+        let health = model::NodeHealth { overdue_certificate, ..self.host.volume_health() };
+        Some(Usage { obstacle: self.host.network_problem(), health, ..used })
     }
 
     /// Stores the lease for the keepers, then reports it to the core. A lease that cannot be stored is not used.

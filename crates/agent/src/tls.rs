@@ -10,6 +10,7 @@ use trust::{
     identity::Identity,
     tls::{ConfigError, ReloadableConfig, agent_client_config, agent_server_config},
     tunnel_key::TunnelKeyPair,
+    validity::Validity,
 };
 
 /// The TCP port on which nodes serve images and volumes to each other. The tunnels of replicas use the same port number
@@ -27,6 +28,8 @@ pub(crate) struct HostTls {
     pub(crate) from_agents: ReloadableConfig<ServerConfig>,
     /// The key for the packets of replicas, which changes when the certificate is renewed.
     pub(crate) tunnel_key: watch::Sender<TunnelKeyPair>,
+    /// The validity of the present certificate.
+    pub(crate) validity: watch::Sender<Validity>,
 }
 
 impl HostTls {
@@ -38,6 +41,7 @@ impl HostTls {
             to_agents: ReloadableConfig::new(to_agents),
             from_agents: ReloadableConfig::new(from_agents),
             tunnel_key: watch::Sender::new(TunnelKeyPair::of(&stored.credentials)),
+            validity: watch::Sender::new(stored.credentials.certificate().validity()),
         })
     }
 
@@ -47,6 +51,7 @@ impl HostTls {
         self.to_servers.replace(to_servers);
         self.to_agents.replace(to_agents);
         self.from_agents.replace(from_agents);
+        self.validity.send_replace(stored.credentials.certificate().validity());
         let new = TunnelKeyPair::of(&stored.credentials);
         self.tunnel_key.send_if_modified(|key| {
             let has_changed = key.public() != new.public();

@@ -29,6 +29,10 @@ pub enum Code {
     AwaitsPromotion = 10,
     /// The replicas run, but a route has no certificate, or a proxy does not listen.
     RouteFailed = 11,
+    /// Used only by `status`: there are problems, and none is critical.
+    Warnings = 12,
+    /// Used only by `status`.
+    CriticalProblems = 13,
     /// Used only by `exec`, if the command could not be run. Otherwise `exec` ends with the exit code of the command.
     NotRun = 125,
     /// Ctrl-C while waiting: 128 plus the number of SIGINT, as in shells.
@@ -44,7 +48,8 @@ Exit codes of commands that change services or wait:
   2  invalid manifest              6  no node can run a replica
   3  rolled back                   7  superseded by another change
  10  rollout awaits promotion     11  deployed, but a route does not work
-`diff --exit-code` exits with 8 if there are differences, `rollout status` with 9 if the rollout is in progress.";
+`diff --exit-code` exits with 8 if there are differences, `rollout status` with 9 if the rollout is in progress,
+`status` with 12 for warnings and with 13 for critical problems.";
 
     /// Whether the replicas run as the manifest describes, up to a pause that it declares.
     pub fn is_deployed(self) -> bool {

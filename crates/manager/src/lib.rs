@@ -17,6 +17,7 @@
 
 pub mod codec;
 pub mod event;
+pub mod problems;
 mod view;
 
 mod dependencies;

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt, net::Ipv4Addr};
 
-use crate::{Bytes, Digest, MilliCpu, Name, NodeId, Platform, Subnet, Timestamp, Version};
+use crate::{Bytes, CopyId, Digest, MilliCpu, Name, NodeId, Platform, Subnet, Timestamp, Version};
 
 /// The facts about a host that its agent sends when it opens a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +36,22 @@ pub struct Usage {
     pub free_disk: Option<Bytes>,
     /// Why clients or other hosts cannot reach replicas on this host, and how to fix it.
     pub obstacle: Option<String>,
+    pub health: NodeHealth,
+}
+
+/// Facts about a host that only matter when they become problems. Agents below feature level 21 report none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeHealth {
+    /// Free space of the file system that stores the volumes. `None` if that is the one of the images.
+    pub free_volume_disk: Option<Bytes>,
+    /// The copies of volumes that have nearly reached their size limit, at most [`NodeHealth::MAX_FULL_VOLUMES`].
+    pub full_volumes: Vec<CopyId>,
+    /// The time of day at which the agent's certificate expires. Set only while its renewal is overdue.
+    pub overdue_certificate: Option<Timestamp>,
+}
+
+impl NodeHealth {
+    pub const MAX_FULL_VOLUMES: usize = 100;
 }
 
 impl Usage {

@@ -64,6 +64,11 @@ impl Validity {
         self.not_before + Millis(life / 3 * 2 + spread)
     }
 
+    /// Returns the end if so little time is left that a renewal must have failed: a sixth of the lifetime.
+    pub fn overdue_end(&self, now: Timestamp) -> Option<Timestamp> {
+        (self.not_after.since(now).0 < self.lifetime().0 / 6).then_some(self.not_after)
+    }
+
     pub fn is_valid_at(&self, now: Timestamp) -> bool {
         self.not_before <= now && now <= self.not_after
     }

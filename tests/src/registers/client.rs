@@ -64,7 +64,7 @@ impl Client {
 
     /// Reads the register; 0 if it was never written.
     pub(super) async fn read(&mut self) -> Result<u64, Failed> {
-        let request = v1::StatusRequest { services: None, nodes: true, events: false, event_limit: 0 };
+        let request = v1::StatusRequest { nodes: true, ..Default::default() };
         let mut server = self.server().await?;
         let answer =
             self.outcome(timeout(self.attempt, server.status(self.servers.request(request))).await)?;

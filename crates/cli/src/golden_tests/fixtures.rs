@@ -157,6 +157,7 @@ pub fn node() -> NodeView {
             cpu: MilliCpu(250),
             memory: Bytes(700 << 20),
             free_disk: Some(Bytes(1 << 30)),
+            health: model::NodeHealth::default(),
             obstacle: None,
         }),
         allocated_memory: Bytes(192 << 20),

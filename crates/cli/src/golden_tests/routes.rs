@@ -1,9 +1,6 @@
 //! Routes, certificates and the stages of rollouts in tables, descriptions, plans and results of waiting.
 
-use client::{
-    routes::Routes,
-    status::{ClusterStatus, ServiceView},
-};
+use client::{routes::Routes, status::ServiceView};
 use model::{NodeReadiness, RevisionNumber, RolloutPhase, Route, StageProgress};
 use proto::v1::{self, apply_result::Outcome, certificate_status::State};
 
@@ -20,7 +17,6 @@ use crate::{
         routes::table,
         tables::{self, Width},
     },
-    verbs::status,
     wait::{
         self, WaitTarget,
         routes::{RouteState, evaluate},
@@ -97,8 +93,6 @@ fn routes_and_stages() {
     for found in [&canary(0), &awaiting] {
         text += &format!("{}\n", told(&wait::evaluate(&target, Some(found), &[])));
     }
-    let answer = ClusterStatus { services: vec![awaiting], ..fixtures::answer() };
-    text += &format!("\n{}", status::text(&status::findings(&answer, &routes, &clock())));
     check("routes", &text);
 }
 

@@ -45,14 +45,6 @@ pub fn narrowed(namespaces: &[String]) -> String {
     }
 }
 
-/// Describes the states of a service that only a user can end, with the commands.
-pub fn awaited_decisions(service: &Service) -> impl Iterator<Item = String> {
-    let promotion = service.awaits_promotion().then(|| {
-        format!("revision {} awaits promotion; {}", service.revision, promotion_commands(&service.key))
-    });
-    promotion.into_iter().chain(maintenance(service))
-}
-
 pub fn promotion_commands(key: &ServiceKey) -> String {
     format!("continue with `wharf rollout promote {key}`, or go back with `wharf rollout abort {key}`")
 }

@@ -68,7 +68,7 @@ pub fn pending(found: &RouteView) -> Option<String> {
 }
 
 /// Describes everything about a route that needs the attention of a user. The clock has the server's time of day.
-pub fn problems(found: &RouteView, clock: &Clock) -> Vec<String> {
+fn problems(found: &RouteView, clock: &Clock) -> Vec<String> {
     certificate_problem(found, clock).into_iter().chain(found.problem.clone()).collect()
 }
 
@@ -93,7 +93,7 @@ pub fn certificate_problem(found: &RouteView, clock: &Clock) -> Option<String> {
     Some(problem + &reason + &retry.unwrap_or_default())
 }
 
-pub fn proxy_problem(proxy: &v1::NodeProxy) -> Option<String> {
+fn proxy_problem(proxy: &v1::NodeProxy) -> Option<String> {
     match (&proxy.problem, proxy.is_listening) {
         (problem, true) => problem.clone(),
         (Some(problem), false) => Some(format!("not listening: {problem}")),

@@ -1,97 +1,79 @@
-//! `wharf status`: lists what needs attention in all namespaces that the caller may read.
+//! `wharf status`: prints the problems that the leader has found, and tells scripts about them by its exit code.
+
+use std::time::Duration;
 
 use client::{
     Client, display,
-    query::{self, StatusQuery},
-    routes::{self, Routes},
-    status::{ClusterStatus, ServiceView, Waiting},
-    views::Metadata,
+    overview::{self, Overview},
+    views,
 };
-use model::{NodeReadiness, WaitingOn};
-use serde::Serialize;
+use model::{Name, Problem, Severity};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     args::Output,
     exit::{Code, Failure},
-    output::{
-        clock::Clock,
-        eprint, notices, print,
-        routes::{NO_PROXIES, problems, proxy_problem},
-        table::Table,
-    },
+    output::{clock::Clock, eprint, notices, print, table::Table, tables::Width},
 };
 
-#[derive(Debug, Serialize)]
-pub struct Finding {
-    kind: &'static str,
-    metadata: Metadata,
-    problem: String,
+/// How long a leader gets to complete its list. Agents find a new one within that time.
+const PATIENCE: Duration = Duration::from_secs(4);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The most affected services that a row names.
+const MAX_AFFECTED: usize = 3;
+
+pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output) -> Result<Code, Failure> {
+    let found = completed(client, namespace).await?;
+    eprint(&notices::narrowed(&found.narrowed_to));
+    if !found.is_complete && found.stale.is_none() {
+        eprint("the list may be incomplete: the leader has not heard from all hosts yet\n");
+    }
+    let width = if *output == Output::Wide { Width::Wide } else { Width::Normal };
+    let views: Vec<_> = found.problems.iter().map(views::problem).collect();
+    print(&output.render(&views, || text(&found.problems, &Clock::at(found.now), width))?)?;
+    Ok(match found.problems.iter().map(|problem| problem.severity).max() {
+        None => Code::Done,
+        Some(Severity::Warning) => Code::Warnings,
+        Some(Severity::Critical) => Code::CriticalProblems,
+    })
 }
 
-pub async fn run(client: &mut Client, output: &Output) -> Result<Code, Failure> {
-    let mut answer = query::status(client, StatusQuery::all()).await?;
-    eprint(&notices::text(&answer));
-    let routes = routes::add_to(client, &mut answer.services).await?;
-    let found = findings(&answer, &routes, &Clock::at(routes.now));
-    print(&output.render(&found, || text(&found))?)?;
-    Ok(Code::Done)
+async fn completed(client: &mut Client, namespace: Option<&Name>) -> Result<Overview, Failure> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let found = overview::problems(client, namespace).await?;
+        if found.is_complete || found.stale.is_some() || Instant::now() >= deadline {
+            return Ok(found);
+        }
+        sleep(RETRY_PAUSE).await;
+    }
 }
 
-pub fn text(found: &[Finding]) -> String {
-    if found.is_empty() {
+pub fn text(problems: &[Problem], clock: &Clock, width: Width) -> String {
+    if problems.is_empty() {
         return "nothing needs attention\n".to_owned();
     }
-    let row = |Finding { kind, metadata, problem }: &Finding| {
-        let namespace = display::or_dash(metadata.namespace.as_ref());
-        vec![(*kind).to_owned(), namespace, metadata.name.clone(), problem.clone()]
+    let headings =
+        width.columns(&["KIND", "NAMESPACE", "NAME", "PROBLEM", "COMMAND"], &["SEVERITY", "TYPE", "AGE"]);
+    let row = |problem: &Problem| {
+        let Problem { subject, reason, command, .. } = problem;
+        let (namespace, reason) =
+            (display::or_dash(subject.namespace()), format!("{reason}{}", affected(problem)));
+        let normal = vec![subject.noun().to_owned(), namespace, subject.name(), reason, command.clone()];
+        width.cells(normal, || {
+            let age = display::or_dash(problem.since.map(|since| clock.age(since)));
+            vec![problem.severity.as_str().to_owned(), problem.kind.as_str().to_owned(), age]
+        })
     };
-    Table::new(&["KIND", "NAMESPACE", "NAME", "PROBLEM"], found.iter().map(row).collect()).to_string()
+    Table::new(&headings, problems.iter().map(row).collect()).to_string()
 }
 
-pub fn findings(answer: &ClusterStatus, routes: &Routes, clock: &Clock) -> Vec<Finding> {
-    let of_cluster =
-        |kind, name: &str, problem| Finding { kind, metadata: Metadata::without_namespace(name), problem };
-    let mut all = Vec::new();
-    for node in answer.nodes.iter().filter(|node| node.readiness != NodeReadiness::Ready) {
-        let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-        all.push(of_cluster("node", node.name(), display::node_state(node) + &reason));
+/// Continues a reason: `; affects web, shop/api`.
+fn affected(problem: &Problem) -> String {
+    let named: Vec<String> = problem.affected.iter().take(MAX_AFFECTED).map(ToString::to_string).collect();
+    match problem.affected.len() - named.len() {
+        _ if named.is_empty() => String::new(),
+        0 => format!("; affects {}", named.join(", ")),
+        more => format!("; affects {} and {more} more", named.join(", ")),
     }
-    for proxy in &routes.proxies {
-        all.extend(proxy_problem(proxy).map(|problem| of_cluster("proxy", &proxy.node_name, problem)));
-    }
-    if routes.proxies.is_empty() && !routes.routes.is_empty() {
-        all.push(of_cluster("proxy", display::NOTHING, NO_PROXIES.to_owned()));
-    }
-    for found in answer.services.iter().filter(|found| found.service.deleting_since.is_none()) {
-        let (key, kind) = (&found.service.key, if found.service.spec.is_job() { "job" } else { "service" });
-        let finding = |problem| Finding { kind, metadata: Metadata::new(&key.name, &key.namespace), problem };
-        all.extend(service_problems(found).into_iter().map(finding));
-    }
-    for route in &routes.routes {
-        let metadata = Metadata::new(routes::name(&route.route), &route.service.namespace);
-        let finding = |problem| Finding { kind: "route", metadata: metadata.clone(), problem };
-        all.extend(problems(route, clock).into_iter().map(finding));
-    }
-    all
-}
-
-/// Whether a replica waits for more than the usual steps of its start.
-fn is_obstacle(waiting: &Waiting) -> bool {
-    matches!(waiting.on, WaitingOn::Placement { .. } | WaitingOn::Preparation { message: Some(_), .. })
-}
-
-fn service_problems(found: &ServiceView) -> Vec<String> {
-    let service = &found.service;
-    let mut problems = Vec::new();
-    if !service.spec.is_job() && found.ready < found.wanted {
-        let why = found.waiting_on.first().map(|waiting| format!("; {}", waiting.text)).unwrap_or_default();
-        problems.push(format!("{}/{} ready{why}", found.ready, found.wanted));
-    } else if !service.spec.is_job() {
-        let stuck = found.waiting_on.iter().find(|waiting| is_obstacle(waiting));
-        problems.extend(stuck.map(|waiting| format!("a new replica cannot start; {}", waiting.text)));
-    }
-    let failure = display::rollout_failure(&service.rollout.phase);
-    problems.extend(failure.map(|reason| format!("{}: {reason}", display::rollout(service))));
-    problems.extend(notices::awaited_decisions(service));
-    problems
 }

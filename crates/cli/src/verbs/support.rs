@@ -54,6 +54,7 @@ pub async fn run(global: &Global, args: args::Support) -> Result<Code, Failure> 
         ("disks", output("df", &["-h", "/", "/var/lib/wharf"]).await),
         ("host", doctor::report(Path::new("/var/lib/wharf"))),
         ("cluster", cluster(global, &mut secrets).await),
+        ("problems", problems(global).await),
         ("metrics", metrics(global).await),
         ("log of the server", journal("wharf-server").await),
         ("log of the agent", journal("wharf-agent").await),
@@ -101,6 +102,15 @@ async fn cluster(global: &Global, secrets: &mut Secrets) -> String {
             text += &format!("{}\n", to_json(views::event(event)));
         }
         Ok::<_, Failure>(text)
+    };
+    asked.await.unwrap_or_else(|failure| failure.render())
+}
+
+async fn problems(global: &Global) -> String {
+    let asked = async {
+        let found = client::overview::problems(&mut connect::connect(global).await?, None).await?;
+        let lines = found.problems.iter().map(|problem| format!("{}\n", to_json(views::problem(problem))));
+        Ok::<String, Failure>(lines.collect())
     };
     asked.await.unwrap_or_else(|failure| failure.render())
 }

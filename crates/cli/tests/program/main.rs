@@ -12,6 +12,7 @@ mod recipes;
 mod rollbacks;
 mod routes;
 mod server;
+mod status;
 mod terminal;
 mod waiting;
 

@@ -1,6 +1,6 @@
 //! Commands that show routes or wait for them.
 
-use model::{NodeId, RevisionNumber, RolloutPhase, Route, Service, Slot, StageProgress, Strategy, WaitingOn};
+use model::{RevisionNumber, RolloutPhase, Route, Service, StageProgress, Strategy};
 use proto::v1::{self, certificate_status::State};
 use serde_json::Value as Json;
 
@@ -115,7 +115,7 @@ fn the_example_for_a_wildcard_has_a_name_that_curl_accepts() {
 #[test]
 fn commands_show_why_a_certificate_is_missing_and_escape_the_reason() {
     let fake = start(vec![listed(State::Failed, Some("the CA said \x1b[2Jno"))]);
-    for line in ["get routes", "get services", "describe web", "rollout status web", "status"] {
+    for line in ["get routes", "get services", "describe web", "rollout status web"] {
         let Ended { code, stdout, stderr } = run(&fake, line);
         let all = stdout + &stderr;
         assert!(code == 0 && all.contains("no certificate: the CA said \\u001b[2Jno"), "{line}: {all}");
@@ -147,16 +147,15 @@ fn maintenance_is_listed_until_it_ends() {
     let fake = start(vec![listed(State::Valid, None)]);
     assert_eq!(run(&fake, "maintenance on web --message Soon").code, 0);
     assert_eq!(json(&fake, "get services web")["status"]["maintenance"], "Soon");
-    assert!(run(&fake, "status").stdout.contains("`wharf maintenance off web`"));
     assert_eq!(run(&fake, "maintenance off web").code, 0);
-    assert_eq!(run(&fake, "status").stdout, "nothing needs attention\n");
+    assert!(json(&fake, "get services web")["status"]["maintenance"].is_null());
     fake.stop();
 }
 
 #[test]
 fn only_commands_about_routes_need_a_server_that_knows_them() {
     let fake = Fake::start(Script { services: vec![service("default", completed())], ..Script::default() });
-    for line in ["wait web", "get services", "describe web", "rollout status web", "status"] {
+    for line in ["wait web", "get services", "describe web", "rollout status web"] {
         let ended = run(&fake, line);
         assert_eq!((ended.code, ended.stderr.as_str()), (0, ""), "{line}");
     }
@@ -186,18 +185,5 @@ fn a_route_that_needs_the_new_revision_does_not_fail_a_rollout_that_awaits_promo
     let ended = run(&fake, "wait web --timeout 2s");
     assert!(ended.code == 10 && ended.stderr.contains("does not work yet: revision 1 lacks"), "{ended:#?}");
     assert!(!ended.stdout.contains("leads to"), "{ended:#?}");
-    fake.stop();
-}
-
-#[test]
-fn status_lists_a_stuck_rollout_although_the_old_replicas_are_ready() {
-    let message = Some("cannot be prepared yet: No space left on device".to_owned());
-    let on = WaitingOn::Preparation { slot: Slot::new(1).expect("a slot"), node: NodeId(1), message };
-    let waiting = v1::WaitingOnStatus { text: on.to_string(), waiting_on: Some((&on).into()) };
-    let web = service("default", RolloutPhase::Progressing);
-    let web = v1::ServiceStatus { waiting_on: vec![waiting], ready: 2, ..web };
-    let fake = Fake::start(Script { services: vec![web], ..Script::default() });
-    let listed = run(&fake, "status").stdout;
-    assert!(listed.contains("a new replica cannot start") && listed.contains("No space left"), "{listed}");
     fake.stop();
 }

@@ -156,6 +156,17 @@ impl Agent {
         seen.clone()
     }
 
+    /// Ends the container of a ready replica and starts it again, and returns the report.
+    pub(crate) fn restarts(&mut self, id: ReplicaId, cause: ExitCause, now: Timestamp) -> Observed {
+        let seen = self.seen.get_mut(&id).unwrap();
+        let ran_for = now.since(seen.ready_since.replace(now).unwrap());
+        seen.longest_ready = seen.longest_ready.max(Some(ran_for));
+        let main = &mut seen.containers[0];
+        main.state = ContainerState::Running { pid: 1, since: now, ready: true };
+        (main.restarts, main.last_exit) = (main.restarts + 1, Some(Exit { cause, at: now, ran_for }));
+        seen.clone()
+    }
+
     /// Sets the amount of data that a container has written, and returns the report of its replica.
     pub(crate) fn measures(&mut self, id: ReplicaId, mebibytes: u64) -> Observed {
         let seen = self.seen.get_mut(&id).unwrap();

@@ -89,6 +89,22 @@ impl Cluster {
         })
     }
 
+    pub(crate) fn show_problems(&mut self) {
+        let leader = self.leader().unwrap();
+        let view = self.members[&leader].manager.as_ref().unwrap().view();
+        let now = view.clock.cluster_time(shows(self.clocks.get(&leader), self.now));
+        let found = manager::problems::find(&view, manager::problems::Facts { now, ..Default::default() });
+        self.printer.take();
+        for problem in &found.problems {
+            let (id, kind, severity) = (problem.id(), problem.kind.as_str(), problem.severity.as_str());
+            let affected: String = problem.affected.iter().map(|key| format!(" [{key}]")).collect();
+            self.printer.say(format!("{id}: {severity} {kind}: {}{affected}", problem.reason));
+        }
+        if !found.is_complete {
+            self.printer.say("(incomplete)".to_owned());
+        }
+    }
+
     pub(crate) fn show_members(&mut self) {
         let leader = self.leader().unwrap();
         let view = self.members[&leader].manager.as_ref().unwrap().view();

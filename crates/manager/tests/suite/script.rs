@@ -48,6 +48,8 @@
 //! time                      prints the difference between the cluster's time and the true time
 //! tick [10] | advance 30s | freeze 30s                freeze: no server runs meanwhile
 //! views on | directory on   prints published views, or directory updates
+//! problems                  discards the output so far, and prints the problems that the leader finds
+//! n1 restarts web.1@1 [oom] an agent reports that the container has ended and runs again
 //! show                      prints the last published view of the leader
 //! name hello:latest         prints whether a new leader would resolve this image name in the same way
 //! ```
@@ -171,6 +173,15 @@ impl Script {
                 let observed = vec![self.agent(node).measures(id, mebibytes.parse().unwrap())];
                 self.report(node, Report { observed, ..Report::default() })
             }
+            [node, "restarts", label, cause @ ..] => {
+                let (id, now) = (self.cluster.printer.find(label).unwrap(), self.agent_clock(node));
+                let cause = match cause {
+                    ["oom"] => model::ExitCause::OutOfMemory { limit: Bytes(1 << 20), peak: Bytes(1 << 20) },
+                    _ => model::ExitCause::Code(1),
+                };
+                let observed = vec![self.agent(node).restarts(id, cause, now)];
+                self.report(node, Report { observed, ..Report::default() })
+            }
             [node, "has", images] => {
                 let images = read_images(images);
                 self.agent(node).images.clone_from(&images);
@@ -245,6 +256,7 @@ impl Script {
             ["install", id, "level", level] => {
                 cluster.install(id.parse().ok()?, FeatureLevel(level.parse().ok()?));
             }
+            ["problems"] => cluster.show_problems(),
             ["members"] => cluster.show_members(),
             ["quiet"] => drop(cluster.printer.take()),
             ["obey"] => cluster.obey(),

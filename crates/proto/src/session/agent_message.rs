@@ -183,6 +183,9 @@ impl From<Usage> for v1::Usage {
             memory_bytes: usage.memory.0,
             free_disk_bytes,
             obstacle: usage.obstacle,
+            free_volume_disk_bytes: usage.health.free_volume_disk.map(|free| free.0),
+            full_volumes: usage.health.full_volumes.iter().map(|copy| copy.0).collect(),
+            overdue_certificate_unix_ms: usage.health.overdue_certificate.map(|end| end.0),
         }
     }
 }
@@ -190,11 +193,17 @@ impl From<Usage> for v1::Usage {
 impl From<v1::Usage> for Usage {
     fn from(wire: v1::Usage) -> Usage {
         let free_disk = wire.free_disk_bytes.map(Bytes);
+        let full_volumes = wire.full_volumes.into_iter().take(model::NodeHealth::MAX_FULL_VOLUMES);
         Usage {
             cpu: MilliCpu(wire.cpu_millicores),
             memory: Bytes(wire.memory_bytes),
             free_disk,
             obstacle: wire.obstacle,
+            health: model::NodeHealth {
+                free_volume_disk: wire.free_volume_disk_bytes.map(Bytes),
+                full_volumes: full_volumes.map(model::CopyId).collect(),
+                overdue_certificate: wire.overdue_certificate_unix_ms.map(model::Timestamp),
+            },
         }
     }
 }

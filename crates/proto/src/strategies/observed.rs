@@ -232,6 +232,11 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                 cpu: MilliCpu(cpu),
                 memory: Bytes(memory),
                 free_disk: (cpu > memory).then_some(Bytes(cpu)),
+                health: model::NodeHealth {
+                    free_volume_disk: (cpu % 2 == 0).then_some(Bytes(memory)),
+                    full_volumes: (cpu % 3 == 0).then_some(model::CopyId(memory)).into_iter().collect(),
+                    overdue_certificate: (memory % 2 == 0).then_some(model::Timestamp(cpu)),
+                },
                 obstacle: (cpu < memory).then(|| cpu.to_string()),
             });
             AgentMessage::Heartbeat { number, usage }

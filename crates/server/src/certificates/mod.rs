@@ -48,7 +48,7 @@ use crate::{agents::relay::Relays, clock, event_loop::EventLoopHandle};
 use job::Job;
 use plan::{Memory, Task, Wanted};
 use queue::{Planned, Queue};
-pub(crate) use status::{of_all_hosts, of_route};
+pub(crate) use status::{has_failed_before, of_all_hosts, of_route};
 
 /// The most jobs that wait for other machines, and separately the most that do not. A slow CA therefore never delays the
 /// local one.

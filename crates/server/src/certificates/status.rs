@@ -52,6 +52,12 @@ pub(crate) fn of_route(
     (status, content)
 }
 
+/// Whether the last order for a host has failed, and was not retried at once.
+pub(crate) fn has_failed_before(state: &State, host: &HostName) -> bool {
+    let failure = state.routing().certificate(host).and_then(|stored| stored.failure.as_ref());
+    failure.is_some_and(|failure| failure.retry_at.since(failure.at) > SHORT_PAUSE)
+}
+
 fn of_issuer(
     host: &HostName,
     issuer: &Issuer,

@@ -30,6 +30,7 @@ pub(crate) struct CertificateRenewal {
     pub(crate) client_tls: Arc<ReloadableConfig<ClientConfig>>,
     /// The CAs that this server durably trusts, for the announcement.
     pub(crate) belief: watch::Sender<HostTrust>,
+    pub(crate) validity: watch::Sender<trust::validity::Validity>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +96,7 @@ impl CertificateRenewal {
         self.server_tls.replace(stored.server_config(Arc::new(DefaultTimeProvider))?);
         self.client_tls.replace(stored.client_config(Arc::new(DefaultTimeProvider))?);
         self.belief.send_replace(stored.belief());
+        self.validity.send_replace(stored.credentials.certificate().validity());
         Ok(())
     }
 }

@@ -79,6 +79,8 @@ pub(crate) struct LocalMember {
     client_tls: Arc<ReloadableConfig<ClientConfig>>,
     pub(crate) web: Arc<WebTls>,
     pub(crate) belief: watch::Sender<HostTrust>,
+    /// The validity of the present certificate.
+    pub(crate) validity: watch::Sender<trust::validity::Validity>,
     /// The connections that other servers opened to this one.
     pub(crate) exchanges: Exchanges,
 }
@@ -90,6 +92,7 @@ impl LocalMember {
         Ok(LocalMember {
             identity: stored.credentials.identity(),
             belief: watch::Sender::new(stored.belief()),
+            validity: watch::Sender::new(stored.credentials.certificate().validity()),
             config,
             server_tls: Arc::new(ReloadableConfig::new(stored.server_config(Arc::new(DefaultTimeProvider))?)),
             client_tls: Arc::new(ReloadableConfig::new(stored.client_config(Arc::new(DefaultTimeProvider))?)),
@@ -106,6 +109,7 @@ impl LocalMember {
             server_tls: self.server_tls.clone(),
             client_tls: self.client_tls.clone(),
             belief: self.belief.clone(),
+            validity: self.validity.clone(),
         }
     }
 

@@ -35,8 +35,11 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 struct Wanted {
     services: Selection,
+    /// The name of the only node whose services and replicas are wanted.
+    on_node: Option<String>,
     nodes: bool,
     events: Option<usize>,
+    only_events: bool,
     /// Whether a stale read is allowed: the answer is the state that this server has.
     allows_stale: bool,
 }
@@ -101,7 +104,7 @@ impl Control {
         v1::StatusResponse { stale, ..status(view, wanted) }
     }
 
-    fn staleness(&self, view: &View) -> v1::Staleness {
+    pub(super) fn staleness(&self, view: &View) -> v1::Staleness {
         let own = self.own.and_then(|own| view.state.member(own));
         v1::Staleness {
             server: own.map(|member| member.name.to_string()),
@@ -175,7 +178,9 @@ fn read_request(asked: Authorized<v1::StatusRequest>) -> Result<Wanted, Status> 
         0 => MAX_EVENTS,
         limit => MAX_EVENTS.min(limit as usize),
     };
-    Ok(Wanted { services, nodes: request.nodes, events: request.events.then_some(limit), allows_stale })
+    let events = request.events.then_some(limit);
+    let v1::StatusRequest { on_node, nodes, only_events, .. } = request;
+    Ok(Wanted { services, on_node, nodes, events, only_events, allows_stale })
 }
 
 /// Returns whether a watcher needs the next answer. A change of the time alone is ignored.
@@ -185,10 +190,19 @@ fn differs(last: &v1::StatusResponse, next: &v1::StatusResponse) -> bool {
 
 fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
     let now = view.clock.cluster_time(crate::clock::now());
-    let services = view.state.services().filter(|service| wanted.services.includes(&service.key));
+    let has_name = |node: &&Arc<model::Node>| wanted.on_node.as_deref() == Some(node.info.name.as_str());
+    let nodes: Vec<NodeId> = view.state.nodes().filter(has_name).map(|node| node.info.id).collect();
+    let is_wanted = |replica: &model::Replica| {
+        wanted.on_node.is_none() || replica.node.is_some_and(|node| nodes.contains(&node))
+    };
+    let services = view.state.services().filter(|service| {
+        !wanted.only_events
+            && wanted.services.includes(&service.key)
+            && (wanted.on_node.is_none() || view.state.replicas_of(&service.key).any(|it| is_wanted(it)))
+    });
     v1::StatusResponse {
         version: view.state.version().0,
-        services: services.map(|service| service_status(view, service, now)).collect(),
+        services: services.map(|service| service_status(view, service, is_wanted, now)).collect(),
         nodes: if wanted.nodes { node_statuses(view) } else { Vec::new() },
         events: wanted.events.map(|limit| events(view, &wanted.services, limit)).unwrap_or_default(),
         server_version: crate::VERSION.to_owned(),
@@ -198,8 +212,13 @@ fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
     }
 }
 
-fn service_status(view: &View, service: &Arc<model::Service>, now: Timestamp) -> v1::ServiceStatus {
-    let replicas = || view.state.replicas_of(&service.key);
+fn service_status(
+    view: &View,
+    service: &Arc<model::Service>,
+    is_wanted: impl Fn(&model::Replica) -> bool,
+    now: Timestamp,
+) -> v1::ServiceStatus {
+    let replicas = || view.state.replicas_of(&service.key).filter(|replica| is_wanted(replica));
     let counts = view.counts(&service.key, now);
     v1::ServiceStatus {
         service: Some(v1::Service::from(&**service)),
@@ -275,26 +294,13 @@ fn node_statuses(view: &View) -> Vec<v1::NodeStatus> {
             replicas: view.state.replicas_on(id).count() as u32,
             reason: report.and_then(|report| report.unreachable_reason).map(|silence| silence.to_string()),
             labels: node.effective_labels(),
-            used: usage.clone().map(Into::into),
-            isolated: isolated(view, node).or_else(|| usage?.obstacle),
+            used: usage.map(Into::into),
+            isolated: manager::problems::network_obstacle(view, node),
             encrypts: view.state.level() >= FeatureLevel::ENCRYPTION
                 && report.is_some_and(|report| report.tunnel_key.is_some()),
         }
     };
     view.state.nodes().map(one).collect()
-}
-
-/// The reason why a node's replicas have no connection to those of other nodes.
-fn isolated(view: &View, node: &model::Node) -> Option<String> {
-    let Some(subnet) = node.subnet else {
-        let range = view.state.settings().replica_range.range();
-        return Some(format!("all subnets of {range} are in use; remove nodes that no longer exist"));
-    };
-    let other = view.state.subnet_conflict(node)?;
-    let (name, taken) = (&other.info.name, other.subnet?);
-    Some(format!(
-        "its subnet {subnet} has addresses of {name}, which has {taken}; give its agent another --subnet"
-    ))
 }
 
 /// The newest `limit` events, oldest first.

@@ -24,6 +24,9 @@ use crate::{
     clock,
 };
 
+pub(crate) const NO_PROXY: &str =
+    "no node runs a proxy; compare the labels of the nodes with those in `wharf proxy status`";
+
 impl Control {
     pub(super) async fn do_list_routes(
         &self,
@@ -88,9 +91,7 @@ fn route_statuses<'a>(
     now: Timestamp,
 ) -> Vec<v1::RouteStatus> {
     let running: Vec<InEffect<'_>> = answers.iter().filter_map(in_effect).collect();
-    let no_proxy = answers.is_empty().then(|| {
-        "no node runs a proxy; compare the labels of the nodes with those in `wharf proxy status`".to_owned()
-    });
+    let no_proxy = answers.is_empty().then(|| NO_PROXY.to_owned());
     let (mut certificates, mut found) = (BTreeMap::new(), BTreeMap::new());
     for service in services {
         let (namespace, ready_replicas) = (&service.key.namespace, view.counts(&service.key, now).ready);
@@ -125,7 +126,12 @@ fn route_statuses<'a>(
 }
 
 /// Describes a route whose port does not exist in the revision that gets the requests.
-fn missing_port(state: &State, service: &Service, route: &Route, is_preview: bool) -> Option<String> {
+pub(crate) fn missing_port(
+    state: &State,
+    service: &Service,
+    route: &Route,
+    is_preview: bool,
+) -> Option<String> {
     let unreleased = service.split().filter(|split| split.percent == 0 && !is_preview);
     let serving = unreleased.map_or(service.revision, |split| split.old);
     let ports = &state.revision(&service.key, serving)?.template.ports;
@@ -141,7 +147,11 @@ fn missing_port(state: &State, service: &Service, route: &Route, is_preview: boo
 
 /// Reports the ports of the proxies that a service still publishes, like ports that another program has. While a rollout
 /// or a deletion is about to free the port, the proxies count as listening.
-fn add_taken_ports(state: &State, visible: Option<&model::NamespaceSet>, proxies: &mut [v1::NodeProxy]) {
+pub(crate) fn add_taken_ports(
+    state: &State,
+    visible: Option<&model::NamespaceSet>,
+    proxies: &mut [v1::NodeProxy],
+) {
     let settings = state.routing().settings();
     for (port, key) in state.taken_proxy_ports() {
         let Some(service) = state.service(key) else { continue };
@@ -172,7 +182,7 @@ fn add_taken_ports(state: &State, visible: Option<&model::NamespaceSet>, proxies
 }
 
 /// Returns the content with the users of a route, or why nobody can log in.
-fn users(state: &State, namespace: &Name, route: &Route) -> Result<Option<ContentId>, String> {
+pub(crate) fn users(state: &State, namespace: &Name, route: &Route) -> Result<Option<ContentId>, String> {
     let Some(name) = &route.basic_auth else { return Ok(None) };
     let key = ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
     let problem = match state.value_sets().current(&key) {

@@ -103,6 +103,8 @@ async fn a_full_disk_refuses_writes_answers_reads_and_recovers() {
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert!(status.message().contains("running services are not affected"), "{}", status.message());
 
+    crate::problems::wait_for_problem(&server, model::ProblemKind::DiskFull, "leader").await;
+
     // Reads, dry runs and sessions continue.
     let names = |generations: Vec<(String, u64)>| -> Vec<String> {
         generations.into_iter().map(|(name, _)| name).collect()
@@ -163,4 +165,25 @@ async fn if_the_disks_of_all_servers_are_full_each_server_names_its_disk() {
         written.map_err(|status| status.message().to_owned())
     })
     .await;
+}
+
+/// A follower with a full disk goes on answering the leader, which would not notice anything by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_lists_the_full_disk_of_a_follower() {
+    let cluster = Cluster::of(1..=3);
+    let disk = SmallDisk::at(&cluster.home(3).data);
+    let servers = cluster.start_three().await;
+    let _agent = Agent::start(&servers[&leader(&servers).await], 1).await;
+    disk.fill();
+    let round = std::sync::atomic::AtomicUsize::new(0);
+    let request = || crate::founded::with(v1::GetOverviewRequest::default(), &[("wharf-read", "stale")]);
+    eventually("the disk is full", || async {
+        let round = round.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let written = servers[&1].control().await.change_node(relabelled(round)).await;
+        let own = servers[&3].control().await.get_overview(request()).await.unwrap().into_inner().problems;
+        if own.iter().any(|problem| problem.kind == "disk-full") { Ok(()) } else { Err(written) }
+    })
+    .await;
+    let full = crate::problems::wait_for_problem(&servers[&1], model::ProblemKind::DiskFull, "leader").await;
+    assert_eq!(full.subject, model::Subject::Server("server-3".to_owned()));
 }

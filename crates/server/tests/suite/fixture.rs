@@ -212,7 +212,7 @@ pub(crate) fn apply_of(services: impl IntoIterator<Item = v1::ServiceDeclaration
 
 pub(crate) fn everything() -> v1::StatusRequest {
     let services = Some(v1::status_request::Services::All(v1::status_request::All {}));
-    v1::StatusRequest { services, nodes: true, events: true, event_limit: 0 }
+    v1::StatusRequest { services, nodes: true, events: true, ..Default::default() }
 }
 
 /// The names of all services, with their generations.
