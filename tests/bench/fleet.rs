@@ -37,7 +37,7 @@ use crate::{
     memory::{self, Measure},
 };
 
-const SERVER: &str = "server1";
+pub(crate) const SERVER: &str = "server1";
 const REPLICAS_EACH: usize = 20;
 /// The maximum size of a service.
 const REPLICAS_OF_A_SERVICE: usize = 10_000;
@@ -77,7 +77,7 @@ async fn measure(cluster: &mut ProcessCluster, agents: usize) -> Result<(), Stri
     show(cluster, &format!("{agents} sessions open"), Some(began.elapsed()));
 
     let (wanted, began) = (agents * REPLICAS_EACH, Instant::now());
-    run_replicas(&cluster.socket(SERVER), wanted).await?;
+    run_replicas(&cluster.socket(SERVER), wanted, REPLICAS_OF_A_SERVICE).await?;
     show(cluster, &format!("{wanted} replicas ready"), Some(began.elapsed()));
 
     sleep(SETTLE).await;
@@ -102,6 +102,16 @@ async fn measure(cluster: &mut ProcessCluster, agents: usize) -> Result<(), Stri
     sleep(SETTLE).await;
     show(cluster, "settled again", None);
     Ok(())
+}
+
+/// Adds simulated agents to a cluster. They run as long as the current runtime.
+pub(crate) async fn add_agents(cluster: &ProcessCluster, agents: usize) -> Result<(), String> {
+    let token = cluster.token("agent", &["--uses", &agents.to_string()]);
+    let fleet = Fleet::default();
+    for (node, way) in join(&token, &cluster.address(SERVER), agents).await? {
+        tokio::spawn(fleet.clone().attend(node, way));
+    }
+    fleet.wait_for_all(agents).await
 }
 
 /// Prints a line with the server's current memory usage.
@@ -223,13 +233,13 @@ impl Fleet {
     }
 }
 
-/// Creates enough services for the given number of replicas, and waits until all are ready.
-async fn run_replicas(socket: &Path, wanted: usize) -> Result<(), String> {
+/// Creates enough services of at most `size` replicas for the wanted number, and waits until all are ready.
+pub(crate) async fn run_replicas(socket: &Path, wanted: usize, size: usize) -> Result<(), String> {
     let channel: Channel =
         dial(ServerEndpoint::Socket(socket.to_owned()), PATIENCE).await.map_err(|e| e.to_string())?;
     let mut control = ControlClient::new(channel).max_decoding_message_size(usize::MAX);
-    for number in 0..wanted.div_ceil(REPLICAS_OF_A_SERVICE) {
-        let replicas = REPLICAS_OF_A_SERVICE.min(wanted - number * REPLICAS_OF_A_SERVICE);
+    for number in 0..wanted.div_ceil(size) {
+        let replicas = size.min(wanted - number * size);
         let services = vec![declared::service(&format!("fleet-{number}"), replicas)];
         let request = v1::ApplyRequest { services, brief: true, ..Default::default() };
         control.apply(request).await.map_err(|status| format!("apply: {status}"))?;

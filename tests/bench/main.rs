@@ -10,6 +10,7 @@
 mod agent;
 mod cases;
 mod compose;
+mod dashboard;
 mod declared;
 mod execs;
 mod fleet;
@@ -33,7 +34,7 @@ use image::Image;
 use swarm::Swarm;
 use wharf::Wharf;
 
-const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves|proxy|compose] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
+const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves|proxy|compose|dashboard] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
 
 /// The benchmark to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +49,7 @@ enum Mode {
     Moves,
     Proxy,
     Compose,
+    Dashboard,
 }
 
 struct Args {
@@ -75,7 +77,7 @@ fn main() -> ExitCode {
 
 fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
     needs("wharf", &tests::cluster::program())?;
-    if matches!(mode, Mode::Proxy | Mode::Compose) {
+    if matches!(mode, Mode::Proxy | Mode::Compose | Mode::Dashboard) {
         proxy::enter_private_host()?;
     }
     print_host();
@@ -90,6 +92,7 @@ fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
         Mode::Moves => moves::run(rounds),
         Mode::Proxy => proxy::run(rounds.unwrap_or(3)),
         Mode::Compose => compose::run(rounds.unwrap_or(3)),
+        Mode::Dashboard => dashboard::run(rounds.unwrap_or(5)),
     }
 }
 
@@ -121,6 +124,7 @@ fn read(args: &[String]) -> Result<Args, String> {
         Some((mode, rest)) if mode == "moves" => (Mode::Moves, rest),
         Some((mode, rest)) if mode == "proxy" => (Mode::Proxy, rest),
         Some((mode, rest)) if mode == "compose" => (Mode::Compose, rest),
+        Some((mode, rest)) if mode == "dashboard" => (Mode::Dashboard, rest),
         _ => (Mode::Services, args),
     };
     let mut args = Args { mode, rounds: None, writes: writes::Cells::default(), agents: 1_000 };

@@ -13,6 +13,7 @@ pub mod cli;
 pub mod clients;
 pub mod cluster;
 pub mod curl;
+pub mod dashboard;
 pub mod hosts;
 pub mod http;
 pub mod https_load;

@@ -5,7 +5,9 @@ kind: Service
 metadata:
   name: markup
   namespace: shop
-  labels: {note: '<b id="injected">label</b>'}
+  labels:
+    html: '<b id="injected">label</b>'
+    bidi: "\u202Ereversed" # Labels cannot contain escapes.
   annotations:
     html: '"><img id="injected" src=x onerror="window.injected=1">'
     escapes: "\e[31mred\e[0m \e]0;title\a \u202Ereversed"

@@ -135,7 +135,7 @@ fail NOT_FOUND no such order
 }
 
 #[test]
-#[ignore = "installing Chromium takes a minute: tests/run long"]
+#[ignore = "starts Chromium twice: tests/run long"]
 fn chromium_accepts_the_certificate_once_it_trusts_the_local_ca() {
     let (cluster, shop, _) =
         start(&[Service { routes: "{host: shop.localhost, compress: true}", ..Service::WEB }]);
