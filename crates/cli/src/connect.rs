@@ -41,6 +41,10 @@ pub async fn connect_for(global: &Global, consistency: Consistency) -> Result<Cl
     Ok(Client::connect(&target(global).await?, ConnectOptions { consistency, ..WAITING }).await?)
 }
 
+pub async fn connect_to(target: &ConnectionTarget) -> Result<Client, Failure> {
+    Ok(Client::connect(target, WAITING).await?)
+}
+
 /// Fails at once if no server listens, also if one may be starting.
 pub async fn connect_now(global: &Global, consistency: Consistency) -> Result<Client, Failure> {
     Ok(Client::connect(&target(global).await?, ConnectOptions { consistency, ..IMMEDIATE }).await?)

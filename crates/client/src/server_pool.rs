@@ -1,13 +1,13 @@
 //! A connection to any one server of a cluster.
 //!
 //! All servers of a cluster answer the same requests. [`ServerPool::channel`] tries their endpoints in turn and keeps
-//! the first connection that succeeds until it breaks.
+//! the first connection that succeeds until it breaks. Concurrent requests share one attempt to connect.
 
 use std::{
     error::Error as StdError,
     fmt,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    time::{Duration, Instant},
 };
 
 use dial::{DialError, ServerEndpoint, Timeouts, dial};
@@ -24,8 +24,19 @@ const STAGGER: Duration = Duration::from_millis(250);
 /// The servers of one cluster. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct ServerPool {
-    endpoints: Arc<[ServerEndpoint]>,
-    active: Arc<Mutex<Active>>,
+    /// The number of endpoints that the user has named. They come first, and learned ones follow.
+    named: usize,
+    endpoints: Arc<Mutex<Vec<ServerEndpoint>>>,
+    connection: Arc<Connection>,
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    active: Mutex<Active>,
+    /// Locked while connecting. Contains the last failure and its time.
+    attempt: tokio::sync::Mutex<Option<(Instant, Unreachable)>>,
+    /// The connection of [`ServerPool::with_other_server`], while requests use it.
+    other: Mutex<Weak<Connection>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -37,9 +48,9 @@ struct Active {
 }
 
 /// No server answers at any endpoint.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Unreachable {
-    pub tried: Vec<DialError>,
+    pub tried: Arc<[DialError]>,
 }
 
 impl fmt::Display for Unreachable {
@@ -70,11 +81,15 @@ pub fn root_cause(error: &DialError) -> String {
 
 impl ServerPool {
     pub fn new(endpoints: Vec<ServerEndpoint>) -> ServerPool {
-        ServerPool { endpoints: endpoints.into(), active: Arc::default() }
+        ServerPool {
+            named: endpoints.len(),
+            endpoints: Arc::new(Mutex::new(endpoints)),
+            connection: Arc::default(),
+        }
     }
 
     pub fn has_several(&self) -> bool {
-        self.endpoints.len() > 1
+        self.count() > 1
     }
 
     /// Returns the position of the server that requests go to.
@@ -84,16 +99,21 @@ impl ServerPool {
 
     /// Returns the current connection, or makes one.
     pub async fn channel(&self) -> Result<Channel, Unreachable> {
-        let first = {
-            let active = self.active();
-            match &active.channel {
-                Some(channel) => return Ok(channel.clone()),
-                None => active.first,
-            }
-        };
-        let (index, channel) = self.connect(first).await?;
-        let mut active = self.active();
-        (active.channel, active.first) = (Some(channel.clone()), index);
+        if let Some(channel) = self.active().channel.clone() {
+            return Ok(channel);
+        }
+        let asked_at = Instant::now();
+        let mut attempt = self.connection.attempt.lock().await;
+        let Active { channel, first } = self.active().clone();
+        match (channel, &*attempt) {
+            (Some(channel), _) => return Ok(channel),
+            (None, Some((failed_at, failure))) if *failed_at > asked_at => return Err(failure.clone()),
+            (None, _) => {}
+        }
+        let connected = self.connect(first).await;
+        let (first, channel) =
+            connected.inspect_err(|failure| *attempt = Some((Instant::now(), failure.clone())))?;
+        *self.active() = Active { channel: Some(channel.clone()), first };
         Ok(channel)
     }
 
@@ -101,16 +121,37 @@ impl ServerPool {
     pub fn discard_channel(&self) {
         let mut active = self.active();
         if active.channel.take().is_some() {
-            active.first = (active.first + 1) % self.endpoints.len();
+            active.first = (active.first + 1) % self.count();
         }
     }
 
-    /// Returns a pool of the same servers with a connection of its own, which prefers another server than this pool
-    /// uses.
+    /// Closes the connection after its running requests. The next one is made to the same server.
+    pub fn disconnect(&self) {
+        self.active().channel = None;
+    }
+
+    /// Returns a pool of the same servers with a connection of its own.
+    pub fn with_own_connection(&self) -> ServerPool {
+        self.starting_at(self.current_server())
+    }
+
+    /// Returns a pool of the same servers that prefers another server than this pool uses. Concurrent callers share its
+    /// connection.
     pub fn with_other_server(&self) -> ServerPool {
-        let first = (self.active().first + 1) % self.endpoints.len();
-        let active = Active { channel: None, first };
-        ServerPool { endpoints: self.endpoints.clone(), active: Arc::new(Mutex::new(active)) }
+        let current = self.current_server();
+        let mut shared = lock(&self.connection.other);
+        if let Some(connection) = shared.upgrade().filter(|other| lock(&other.active).first != current) {
+            return ServerPool { connection, ..self.clone() };
+        }
+        let other = self.starting_at((current + 1) % self.count());
+        *shared = Arc::downgrade(&other.connection);
+        other
+    }
+
+    fn starting_at(&self, first: usize) -> ServerPool {
+        let connection =
+            Connection { active: Mutex::new(Active { channel: None, first }), ..Connection::default() };
+        ServerPool { connection: Arc::new(connection), ..self.clone() }
     }
 
     /// Replaces the connection of this pool by that of another one.
@@ -119,30 +160,53 @@ impl ServerPool {
         *self.active() = other;
     }
 
+    /// Replaces the learned addresses of servers. A pool with a socket has no credentials for other servers.
+    pub fn learn(&self, addresses: Vec<String>) {
+        let mut endpoints = lock(&self.endpoints);
+        let Some(ServerEndpoint::Tls { name, config, .. }) = endpoints.first().cloned() else { return };
+        endpoints.truncate(self.named);
+        for address in addresses {
+            let has_it = |known: &ServerEndpoint| matches!(known, ServerEndpoint::Tls { address: at, .. } if *at == address);
+            if !endpoints.iter().any(has_it) {
+                endpoints.push(ServerEndpoint::Tls { address, name: name.clone(), config: config.clone() });
+            }
+        }
+    }
+
     /// Returns the first connection that succeeds, with the index of its endpoint.
     async fn connect(&self, first: usize) -> Result<(usize, Channel), Unreachable> {
-        let count = self.endpoints.len();
+        let endpoints = lock(&self.endpoints).clone();
+        let count = endpoints.len();
         let mut untried = (0..count).map(|offset| (first + offset) % count);
         let mut dialling = FuturesUnordered::new();
         let mut tried = Vec::new();
         loop {
             if let Some(index) = untried.next() {
-                let endpoint = self.endpoints[index].clone();
+                let endpoint = endpoints[index].clone();
                 dialling.push(async move { dial(endpoint, TIMEOUTS).await.map(|channel| (index, channel)) });
             }
             let pause = if untried.len() > 0 { STAGGER } else { Duration::MAX };
             match tokio::time::timeout(pause, dialling.next()).await {
                 Ok(Some(Ok(connected))) => return Ok(connected),
                 Ok(Some(Err(error))) => tried.push(error),
-                Ok(None) => return Err(Unreachable { tried }),
+                Ok(None) => return Err(Unreachable { tried: tried.into() }),
                 Err(_) => {}
             }
         }
     }
 
-    fn active(&self) -> std::sync::MutexGuard<'_, Active> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+    fn count(&self) -> usize {
+        lock(&self.endpoints).len()
     }
+
+    fn active(&self) -> MutexGuard<'_, Active> {
+        lock(&self.connection.active)
+    }
+}
+
+/// The values are consistent even after a panic.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Unreachable {

@@ -95,7 +95,9 @@ impl Page {
         }
         .into_string();
         let tag = format!("\"{}\"", assets::hash(&text));
-        if status == StatusCode::OK && request.get(header::IF_NONE_MATCH).is_some_and(|known| known == &tag) {
+        // A proxy that compresses the page marks its tag as weak, with the prefix `W/`.
+        let is_known = |known: &header::HeaderValue| known.as_bytes().ends_with(tag.as_bytes());
+        if status == StatusCode::OK && request.get(header::IF_NONE_MATCH).is_some_and(is_known) {
             return StatusCode::NOT_MODIFIED.into_response();
         }
         let headers = [(header::CONTENT_TYPE, "text/html; charset=utf-8"), (header::ETAG, &tag)];

@@ -21,6 +21,8 @@ more hosts have three servers and tolerate the failure of one. Clusters of two h
 because two servers cannot tolerate a failure. The data of each host is in DIR/hosts. To run a command on a \
 host: `nsenter --net=DIR/hosts/host-2/netns COMMAND`.
 
+The command prints the address of the dashboard, which contains a secret key.
+
 Access tokens work as in any cluster. Without --nodes, the server accepts them only at 127.0.0.1, on port 7400 \
 or the next free one, which it keeps for later starts.
 

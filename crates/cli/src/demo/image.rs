@@ -1,7 +1,7 @@
 //! The built-in demo images `wharf.local/hello:1` and `wharf.local/hello:2`.
 //!
 //! They contain this program (see `hello`) and its shared libraries, copied from the host. So they need no registry, no
-//! network and no separate download. Start at [`import`].
+//! network and no separate download. The published dashboard runs from them too. Start at [`import`].
 
 use std::{
     collections::BTreeSet,
@@ -13,7 +13,7 @@ use image::{FileContent, FileEntry, ImageConfig, LoadError, Store};
 
 pub const REPOSITORY: &str = "wharf.local/hello";
 const TAGS: [&str; 2] = ["1", "2"];
-const PROGRAM: &str = "/wharf";
+pub const PROGRAM: &str = "/wharf";
 
 /// The paths at which programs expect the dynamic linker, for each supported architecture. Source: the System V ABI
 /// supplements for x86-64 and AArch64.

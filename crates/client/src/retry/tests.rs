@@ -141,3 +141,17 @@ fn reports_waits_with_the_message_of_the_server() {
     assert_eq!(refusal_message(&refused), Some("no node: \"join\" one".to_owned()));
     assert_eq!(refusal_message(&Ok(http::Response::new(Body::empty()))), None);
 }
+
+#[tokio::test]
+async fn concurrent_requests_and_their_hedges_share_one_connection_to_each_server() {
+    let folder = tempfile::tempdir().unwrap();
+    let sockets = ["first", "second"].map(|name| folder.path().join(name));
+    let servers = sockets.each_ref().map(|socket| std::os::unix::net::UnixListener::bind(socket).unwrap());
+    let pool = ServerPool::new(sockets.map(ServerEndpoint::Socket).into());
+    let pools: Vec<ServerPool> = (0..10).flat_map(|_| [pool.clone(), pool.with_other_server()]).collect();
+    futures_util::future::try_join_all(pools.iter().map(ServerPool::channel)).await.unwrap();
+    for server in servers {
+        server.set_nonblocking(true).unwrap();
+        assert_eq!(server.incoming().take_while(Result::is_ok).count(), 1);
+    }
+}

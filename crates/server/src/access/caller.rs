@@ -8,6 +8,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use model::{AccessRole, AccessToken, Author, JobIdentity, MemberId, Requester, RoleBinding, Scope};
+use proto::v1;
 use serde_json::{Value as Json, json};
 use tonic::{
     Status,
@@ -64,6 +65,21 @@ impl Caller {
             },
         };
         Arc::new(Requester { author, binding: self.binding() })
+    }
+
+    /// For the caller itself.
+    pub(crate) fn to_message(&self) -> v1::GetCallerResponse {
+        let RoleBinding { role, scope } = self.binding();
+        let expires_at = match &self.identity {
+            CallerIdentity::Root(_) => None,
+            CallerIdentity::Token(token) => token.expires_at,
+        };
+        v1::GetCallerResponse {
+            name: self.requester().author.name.clone(),
+            role: v1::AccessRole::from(role).into(),
+            namespaces: proto::trust::namespaces(&scope),
+            expires_at_unix_ms: expires_at.map(|at| at.0),
+        }
     }
 
     /// For the audit log.

@@ -30,7 +30,7 @@ use crate::{
     manifests::{self, Input},
     output::{eprint, report, say},
     signals::Signals,
-    verbs::apply,
+    verbs::{apply, ui},
     wait::{self, WaitTarget},
 };
 
@@ -104,6 +104,7 @@ async fn bring_up(
         }
         None => say(format_args!("{} a server and an agent are running on this machine", "✓".green())),
     }
+    ui::serve_in_background(&client).await;
     let code = match make_healthy(&mut client, input).await {
         Ok(code) => code,
         Err(failure) => {
