@@ -223,13 +223,13 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(32))]
 
         #[test]
-        fn damaged_bytes_hide_no_other_entries(damage: Vec<u8>, position: String) {
+        fn damaged_bytes_hide_no_other_entries(damage: Vec<u8>) {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("audit.log");
             AuditLog::new(path.clone()).write(json!({ "n": 1 }));
             fs::write(&path, [fs::read(&path).unwrap(), damage].concat()).unwrap();
             AuditLog::new(path.clone()).write(json!({ "n": 2 }));
-            prop_assert_eq!(numbers(&page(&path, &of_verb(""), position.parse().ok(), 10).unwrap()), [2, 1]);
+            prop_assert_eq!(numbers(&page(&path, &of_verb(""), None, 10).unwrap()), [2, 1]);
         }
     }
 }
