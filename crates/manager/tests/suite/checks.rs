@@ -132,6 +132,7 @@ impl Checks {
             | Request::Trust(_)
             | Request::PushImage(_)
             | Request::ClearNamespace { .. }
+            | Request::PutOutbox(_)
             | Request::Volume(_) => Asked::ToWrite,
         };
         assert_eq!(self.asked.insert(id, (at, asked)), None, "every request has a number of its own");
