@@ -1,13 +1,15 @@
 //! `wharf status`: prints the problems that the leader has found, and tells scripts about them by its exit code.
 
-use std::time::Duration;
+use std::{io::IsTerminal as _, time::Duration};
 
 use client::{
     Client, display,
     overview::{self, Overview},
+    text::{one_line, printable},
     views,
 };
 use model::{Name, Problem, Severity};
+use owo_colors::OwoColorize as _;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -30,7 +32,14 @@ pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output)
     }
     let width = if *output == Output::Wide { Width::Wide } else { Width::Normal };
     let views: Vec<_> = found.problems.iter().map(views::problem).collect();
-    print(&output.render(&views, || text(&found.problems, &Clock::at(found.now), width))?)?;
+    let (problems, clock) = (&found.problems, Clock::at(found.now));
+    let text = || match problems.is_empty() {
+        true => "nothing needs attention\n".to_owned(),
+        // Reasons are too long for the rows of a terminal.
+        false if *output == Output::Table && std::io::stdout().is_terminal() => blocks(problems, &clock),
+        false => table(problems, &clock, width),
+    };
+    print(&output.render(&views, text)?)?;
     Ok(match found.problems.iter().map(|problem| problem.severity).max() {
         None => Code::Done,
         Some(Severity::Warning) => Code::Warnings,
@@ -49,10 +58,27 @@ async fn completed(client: &mut Client, namespace: Option<&Name>) -> Result<Over
     }
 }
 
-pub fn text(problems: &[Problem], clock: &Clock, width: Width) -> String {
-    if problems.is_empty() {
-        return "nothing needs attention\n".to_owned();
-    }
+/// Returns a paragraph for each problem: a heading, the reason and the command.
+fn blocks(problems: &[Problem], clock: &Clock) -> String {
+    let block = |problem: &Problem| {
+        let heading = format!("{}: {}", problem.severity.as_str(), problem.kind.title());
+        let heading = match problem.severity {
+            Severity::Critical => heading.red().bold().to_string(),
+            Severity::Warning => heading.yellow().bold().to_string(),
+        };
+        let age = problem.since.map(|since| format!(", for {}", clock.age(since))).unwrap_or_default();
+        let [subject, reason, command] = [
+            problem.subject.to_string(),
+            problem.reason.clone() + &affected(problem),
+            problem.command.clone(),
+        ]
+        .map(|text| printable(&one_line(&text)));
+        format!("{heading} ({subject}{age})\n  {reason}\n  $ {command}\n")
+    };
+    problems.iter().map(block).collect::<Vec<_>>().join("\n")
+}
+
+fn table(problems: &[Problem], clock: &Clock, width: Width) -> String {
     let headings =
         width.columns(&["KIND", "NAMESPACE", "NAME", "PROBLEM", "COMMAND"], &["SEVERITY", "TYPE", "AGE"]);
     let row = |problem: &Problem| {
