@@ -24,17 +24,9 @@ const REPLICAS_EACH: usize = 5;
 const SETTLE: Duration = Duration::from_secs(10);
 /// The duration of each measurement of processor time.
 const WINDOW: Duration = Duration::from_secs(20);
-const PAGES: [&str; 9] = [
-    "/",
-    "/services",
-    "/services/default/fleet-500",
-    "/nodes",
-    "/routes",
-    "/volumes",
-    "/images",
-    "/events",
-    "/audit",
-];
+/// The page of images is missing, because it asks the agents, and the simulated ones do not answer.
+const PAGES: [&str; 8] =
+    ["/", "/services", "/services/default/fleet-500", "/nodes", "/routes", "/volumes", "/events", "/audit"];
 
 pub(crate) fn run(rounds: usize) -> Result<(), String> {
     large_cluster(rounds)?;

@@ -73,13 +73,13 @@ export async function restyle(page, size, colorScheme) {
   await page.waitForFunction(() => !document.getAnimations().some((one) => one instanceof CSSTransition));
 }
 
-/** Returns the violations of axe's rules for WCAG 2.2 AA and best practices, and of the width of the window. */
-export async function violations(page) {
+/** Returns the violations of axe's default rules, of the `extra` ones, and of the width of the window. */
+export async function violations(page, extra = []) {
   // The debugging protocol is not subject to the content security policy, so the policy stays in force.
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
-  return page.evaluate(async () => {
-    const options = { resultTypes: ["violations"], preload: false, rules: { "target-size": { enabled: true } } };
-    const { violations } = await window.axe.run(options);
+  return page.evaluate(async (extra) => {
+    const rules = Object.fromEntries(extra.map((rule) => [rule, { enabled: true }]));
+    const { violations } = await window.axe.run({ resultTypes: ["violations"], preload: false, rules });
     const found = violations.map(({ id, nodes: [first, ...others] }) => {
       const more = others.length > 0 ? ` and ${others.length} more` : "";
       return `${id} at ${first.html.slice(0, 200)}${more}: ${first.failureSummary.replace(/\s+/g, " ")}`;
@@ -87,5 +87,5 @@ export async function violations(page) {
     const { scrollWidth, clientWidth } = document.documentElement;
     if (scrollWidth > clientWidth) found.push(`the page has ${scrollWidth} pixels in a window of ${clientWidth}`);
     return found;
-  });
+  }, extra);
 }

@@ -35,7 +35,7 @@ async function shoot(tab, state, paths) {
       const file = join(state, `${name}-${size}-${scheme}.png`);
       await restyle(tab.page, size, scheme);
       await tab.page.screenshot({ path: join(process.argv[2], file), fullPage: true });
-      for (const one of [...(await violations(tab.page)), ...tab.faults.splice(0)]) {
+      for (const one of [...(await violations(tab.page, ["target-size"])), ...tab.faults.splice(0)]) {
         found.push(one);
         console.error(`${file}: ${one}`);
       }
