@@ -175,15 +175,16 @@ async fn the_leader_lists_the_full_disk_of_a_follower() {
     let servers = cluster.start_three().await;
     let _agent = Agent::start(&servers[&leader(&servers).await], 1).await;
     disk.fill();
-    let round = std::sync::atomic::AtomicUsize::new(0);
     let request = || crate::founded::with(v1::GetOverviewRequest::default(), &[("wharf-read", "stale")]);
-    eventually("the disk is full", || async {
-        let round = round.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let written = servers[&1].control().await.change_node(relabelled(round)).await;
+    // The limit is a number of writes and not a time, because the disks of the other servers may be slow.
+    for round in 0..500 {
+        eventually("a write", || async { servers[&1].control().await.change_node(relabelled(round)).await })
+            .await;
         let own = servers[&3].control().await.get_overview(request()).await.unwrap().into_inner().problems;
-        if own.iter().any(|problem| problem.kind == "disk-full") { Ok(()) } else { Err(written) }
-    })
-    .await;
+        if own.iter().any(|problem| problem.kind == "disk-full") {
+            break;
+        }
+    }
     let full = crate::problems::wait_for_problem(&servers[&1], model::ProblemKind::DiskFull, "leader").await;
     assert_eq!(full.subject, model::Subject::Server("server-3".to_owned()));
 }
