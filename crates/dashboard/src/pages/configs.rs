@@ -6,7 +6,7 @@ use client::{
     value_sets::{self, Found},
 };
 use maud::{Markup, html};
-use model::{Bytes, ServiceKey, Timestamp, ValueSet, ValueSetKey, ValueSetKind, value_set::UNNAMED};
+use model::{ServiceKey, Timestamp, ValueSet, ValueSetKey, ValueSetKind, value_set::UNNAMED};
 use proto::v1;
 
 use crate::{
@@ -57,10 +57,15 @@ fn row(set: &ValueSet, found: &v1::ValueSetStatus, now: Timestamp) -> [Markup; 6
         },
         widgets::badge(Tone::Neutral, kind.as_str()),
         widgets::or_dash((!keys.is_empty()).then(|| html! { code { (keys) } })),
-        html! { (Bytes(found.sizes.values().sum()).roughly()) },
+        // The size of a secret would be the length of a password.
+        widgets::or_dash((*kind == ValueSetKind::Config).then(|| size(found.sizes.values().sum()))),
         users(found),
         widgets::age(set.changed_at, now),
     ]
+}
+
+fn size(bytes: u64) -> String {
+    if bytes < 1 << 10 { count(bytes, "byte") } else { display::size(bytes) }
 }
 
 fn users(found: &v1::ValueSetStatus) -> Markup {

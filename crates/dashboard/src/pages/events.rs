@@ -6,9 +6,14 @@ use client::{
     status::EventView,
 };
 use maud::{Markup, html};
-use model::Timestamp;
+use model::{EventKind, Timestamp};
 
-use crate::{layout::Section, page::Page, visit::Visit, widgets};
+use crate::{
+    layout::Section,
+    page::Page,
+    visit::Visit,
+    widgets::{self, Tone},
+};
 
 /// The most events that a server returns.
 const NEWEST: u32 = 1_000;
@@ -32,13 +37,29 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     Ok(Page::new(Section::Events, "Events", body))
 }
 
-pub fn table<'a>(events: impl IntoIterator<Item = &'a EventView>, now: Timestamp) -> Markup {
+fn table<'a>(events: impl IntoIterator<Item = &'a EventView>, now: Timestamp) -> Markup {
     let row = |event: &EventView| {
         [
-            html! { span.long { (widgets::message(&event.what)) } },
+            html! { span.event.(tone(event).class()) { (widgets::message(&event.what)) } },
             widgets::or_dash(event.service.as_ref().map(widgets::service_link)),
             html! { span.muted { (widgets::age(event.at, now)) } },
         ]
     };
     widgets::table(["Event", "Service", "Time"], events.into_iter().map(row))
+}
+
+fn tone(event: &EventView) -> Tone {
+    use EventKind::*;
+    match event.kind {
+        Some(Applied { .. } | RolloutStarted { .. }) => Tone::Busy,
+        Some(RolloutCompleted { .. }) => Tone::Good,
+        Some(
+            RollbackStarted { .. }
+            | RollbackCompleted { .. }
+            | RolloutPaused { .. }
+            | ReplicaUnplaceable { .. },
+        ) => Tone::Warning,
+        Some(ReplicaFailed { .. } | ContainerExited { .. }) => Tone::Bad,
+        _ => Tone::Neutral,
+    }
 }

@@ -12,6 +12,7 @@ use proto::v1;
 
 use super::problems;
 use crate::{
+    actions, charts,
     layout::Section,
     page::Page,
     urls,
@@ -115,7 +116,7 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let hidden = (found.replicas as usize).saturating_sub(replicas.len());
     let title = html! { (found.name()) " " (widgets::state(&display::node_state(found))) };
     let body = html! {
-        (widgets::heading(title, html! { /*ACTIONS*/ }))
+        (widgets::heading(title, actions::of_node(&visit.session, found)))
         @if !own.is_empty() { div #problems .card { (problems::list(&own, answer.now)) } }
         div #facts .columns { (widgets::card("Room", room(found))) (widgets::card("Host", host(found, answer.now))) }
         section #replicas .card {
@@ -124,7 +125,7 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
             @if hidden > 0 && !answer.narrowed_to.is_empty() { p.muted { (hidden) " in namespaces that you may not read." } }
             @else if shown.is_empty() { p.muted { "Nothing runs on this node." } }
         }
-        section #usage .card { h2 { "Usage" } /*CHARTS*/ }
+        section #usage .card { h2 { "Usage" } (charts::of_node(&visit, name)) }
     };
     Ok(Page::new(Section::Nodes, name, body))
 }

@@ -65,7 +65,7 @@ fn scope(visit: &Visit, overview: &Overview) -> Markup {
 
 fn verdict(overview: &Overview) -> Markup {
     let number = overview.problems.len() as u64;
-    let (tone, icon, words) = match overview.problems.iter().map(|problem| problem.severity).min() {
+    let (tone, icon, words) = match overview.problems.iter().map(|problem| problem.severity).max() {
         Some(worst) => {
             let verb = if number == 1 { "needs" } else { "need" };
             (

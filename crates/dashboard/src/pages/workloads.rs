@@ -98,10 +98,19 @@ pub fn services_table<'a>(overview: &Overview, services: impl IntoIterator<Item 
                 is_known.then(|| widgets::meter(tone, found.ready.into(), found.wanted.into(), replicas)),
             ),
             html! { code { (text(&found.image)) } },
-            html! { "revision " (found.revision) small { (widgets::age(found.deployed_at, overview.now)) } },
+            deployed(found, overview.now),
         ]
     };
     widgets::table(["Service", "State", "Ready", "Image", "Deployed"], services.into_iter().map(row))
+}
+
+/// After a rollback, the time is that of the failed deploy, and not of the revision that runs.
+fn deployed(found: &Workload, now: Timestamp) -> Markup {
+    let has_failed = matches!(found.rollout.as_str(), "rolling-back" | "rolled-back");
+    html! {
+        "revision " (found.revision)
+        small { @if has_failed { "another was tried " } (widgets::age(found.deployed_at, now)) }
+    }
 }
 
 /// The state of a service without a problem.
@@ -130,7 +139,7 @@ fn jobs_table(overview: &Overview, jobs: &[&Workload]) -> Markup {
             widgets::or_dash(found.next_run(overview.now).map(|at| widgets::age(at, overview.now))),
         ]
     };
-    widgets::table(["Job", "State", "Runs", "Last run", "Next run"], jobs.iter().map(row))
+    widgets::table(["Job", "State", "Trigger", "Last run", "Next run"], jobs.iter().map(row))
 }
 
 fn last_run(found: &Workload, now: Timestamp) -> Markup {
