@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 
 import { launch, open, restyle, settle, violations } from "./chromium.js";
 import * as cluster from "./cluster.js";
+import { checkUpdates } from "./live.js";
 
 const { apply, eventually, wharf, HOSTS } = cluster;
 
@@ -32,7 +33,7 @@ const steps = {
       await problem.waitFor();
     });
     await watcher.page.getByRole("heading", { name: "Revision 2 failed" }).waitFor();
-    await watcher.page.getByRole("heading", { name: "3 of 3 ready rolled-back" }).waitFor();
+    await watcher.page.getByRole("heading", { name: /3 of 3 ready rolled.back/i }).waitFor();
     assert.deepEqual(watcher.faults, []);
     await watcher.page.close();
     await problem.getByRole("link", { name: "Logs of" }).click();
@@ -50,6 +51,8 @@ const steps = {
     await page.getByText("Revision 2 was rolled out").waitFor();
     await wharf("wait -n shop checkout");
   },
+
+  "updates keep the focus, the selection and the input, and a region fails alone": () => checkUpdates(browser),
 
   async "a change appears within a second"() {
     await admin.visit("/services/office/payroll");
