@@ -179,9 +179,12 @@ fn rollouts(scene: &Scene) {
         .read("/services/page/web", &["10% of the traffic", "90% of the traffic", "/actions/promote"]);
     check("promote", &[], "from 10% to 50%", json!([5, 3, "progressing", 1, 50]));
     check("pause", &[], "Holds the rollout of revision 3", json!([5, 3, "paused", 1, null]));
+    assert!(!scene.browser.read("/services/page/web", &["was paused"]).contains("paused: by a user"));
     check("resume", &[], "Continues the rollout of revision 3", json!([6, 3, "progressing", 1, 50]));
     check("abort", &[], "Returns to revision 2", json!([6, 2, "rolled-back", 1, null]));
     scene.browser.read("/services/page/web", &["Revision 3 failed", "/services/page/web/logs?revision=3"]);
+    scene.browser.read("/services?namespace=page", &["revision 2<small>another was tried"]);
+    scene.browser.read("/charts/services/page/web", &["<h1>Details</h1>"]);
     let (removed, added) = (format!("<del>− {TWO}"), format!("<ins>+ {ONE}"));
     scene.browser.read("/services/page/web/history?from=3&to=1", &[&removed, &added]);
     scene.deploy(TWO);

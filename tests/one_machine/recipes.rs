@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tests::{
     Cluster,
     curl::Curl,
+    dashboard::Dashboard,
     issuer::{Issuer, Signature, now},
     runbook,
 };
@@ -116,6 +117,8 @@ fn is_recorded(cluster: &Cluster, provider: &Provider<'_>, job: &Job) {
         let line = text.lines().find_map(|line| line.split_once("acme/shop").filter(|_| line.contains(&id)));
         assert!(line.is_some_and(|(_, rest)| rest.contains(&commit[..10])), "{text}");
     }
+    let page = Dashboard::at_socket(&cluster.socket()).read("/services/shop/web/history");
+    assert!(page.contains("repository acme/shop") && page.contains(&format!("commit {commit}")), "{page}");
     let verbs = audited(cluster, provider, job);
     assert!(
         verbs.iter().any(|verb| verb == "apply") && verbs.iter().any(|verb| verb.contains("push")),

@@ -6,7 +6,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use crate::{Cluster, busybox::busybox_archive, program};
+use crate::{Cluster, busybox::busybox_archive, cluster::output_of, program};
 
 /// A running `wharf ui`. It ends when it is dropped.
 #[derive(Debug)]
@@ -32,6 +32,17 @@ impl Dashboard {
         let output = BufReader::new(dashboard.child.stdout.as_mut().expect("a pipe"));
         dashboard.address = output.lines().next().expect("wharf ui prints its address").expect("a line");
         dashboard
+    }
+
+    /// Signs in, and returns the HTML of a page.
+    #[track_caller]
+    pub fn read(&self, path: &str) -> String {
+        let mut curl = Command::new("curl");
+        curl.args(["--disable", "-fsSL", "--noproxy", "*", "--cookie", "", "-o", "/dev/null", &self.address]);
+        let (origin, _) = self.address.split_once("/?").expect("a URL with a key");
+        let output = output_of(curl.arg(format!("{origin}{path}")));
+        assert_eq!(output.code, 0, "{output:#?}");
+        output.stdout
     }
 
     pub fn pid(&self) -> i32 {

@@ -32,6 +32,12 @@ pub fn printable(text: &str) -> String {
     plain.chars().map(|c| if steers(c) { '·' } else { c }).collect()
 }
 
+/// Returns a word as a POSIX shell has to get it.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
 /// Formats a number with a noun: `1 replica`, `3 replicas`.
 pub fn count(number: impl Into<u64>, what: &str) -> String {
     match number.into() {
@@ -68,6 +74,22 @@ pub fn by_name(a: &str, b: &str) -> Ordering {
             (None, None) => return Ordering::Equal,
             (one, other) if one != other => return one.cmp(&other),
             _ => (a, b) = (rest_a.as_str(), rest_b.as_str()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_shell_reads_quoted_words_unchanged() {
+        for word in ["web", "", "new disk", "it's", "$HOME `id` \\ \" ! * ; # ~", "=a", "größer"] {
+            let script = format!("printf '[%s]' {}", shell_word(word));
+            let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("[{word}]"));
         }
     }
 }

@@ -1,22 +1,22 @@
 //! The dashboard: web pages that show what is wrong in a cluster, and why.
 //!
 //! It is a client like the command line. It has no state, no permissions and no API of its own: each page is a function
-//! from a [`visit::Visit`] to HTML, which makes its calls with the credentials of the user. Start at `pages`, then at
+//! from a `Visit` to HTML, which makes its calls with the credentials of the user. Start at `pages`, then at
 //! `page`.
 
-pub mod pages;
+mod pages;
 
 mod actions;
 
-pub mod charts;
-pub mod layout;
-pub mod page;
-pub mod session;
-pub mod urls;
-pub mod visit;
-pub mod widgets;
+mod charts;
+mod layout;
+mod page;
+mod session;
+mod urls;
+mod visit;
+mod widgets;
 
 pub mod access;
-pub mod assets;
+mod assets;
 
-pub use pages::router;
+use pages::router;

@@ -24,6 +24,8 @@ use crate::{
 
 /// The pause between two requests of an open page. With the time of the answer, a change shows within a second.
 const PACE: Duration = Duration::from_millis(500);
+/// The pause for each node that a page asks, which limits the nodes to ten requests per second in all.
+const PACE_PER_NODE: Duration = Duration::from_millis(100);
 /// The time after which a page gives up waiting for the cluster. It is longer than an election.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -31,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Page {
     pub(crate) title: String,
     /// `None` for the content of a [`widgets::region`].
-    pub(crate) section: Option<Section>,
+    section: Option<Section>,
     pub(crate) body: Markup,
     /// `None` if the page does not update itself.
     pub(crate) pace: Option<Duration>,
@@ -46,7 +48,7 @@ impl Page {
         Page { title: title.into(), section: Some(section), ..Page::fragment(body) }
     }
 
-    /// Returns the content of a [`widgets::region`].
+    /// Returns the content of a [`widgets::region`]. A browser without scripts gets it as a page.
     pub fn fragment(body: Markup) -> Page {
         let (title, scripts) = (String::new(), Vec::new());
         Page { title, section: None, body, pace: Some(PACE), scripts, status: StatusCode::OK }
@@ -91,7 +93,13 @@ impl Page {
         let status = self.status;
         let text = match self.section {
             Some(section) => layout::frame(visit, section, self),
-            None => self.body,
+            None if request.contains_key("wharf-live") => self.body,
+            None => {
+                let body =
+                    html! { (widgets::heading("Details", html! {})) div.card { div.region { (self.body) } } };
+                let section = Section::of_path(&visit.path);
+                layout::frame(visit, section, Page::new(section, "Details", body).fixed())
+            }
         }
         .into_string();
         let tag = format!("\"{}\"", assets::hash(&text));
@@ -103,6 +111,11 @@ impl Page {
         let headers = [(header::CONTENT_TYPE, "text/html; charset=utf-8"), (header::ETAG, &tag)];
         (status, headers, text).into_response()
     }
+}
+
+/// Returns the pace for a page or region whose calls the leader passes on to this many nodes.
+pub fn pace_of_asking(nodes: usize) -> Duration {
+    PACE.max(PACE_PER_NODE * nodes as u32)
 }
 
 /// Returns the handler of GET for a page.

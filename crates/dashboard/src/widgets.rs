@@ -83,7 +83,7 @@ pub fn badge(tone: Tone, word: &str) -> Markup {
 
 /// A badge for each word of a state such as `ready,cordoned`.
 pub fn state(words: &str) -> Markup {
-    html! { @for word in words.split(',') { (badge(Tone::of_state(word), word)) " " } }
+    html! { @for word in words.split(',') { (badge(Tone::of_state(word), &word.replace('-', " "))) " " } }
 }
 
 /// A list of names and values.
@@ -141,7 +141,12 @@ pub fn error(error: &Error) -> Markup {
 
 /// A part of a page that is loaded from its own URL, at its own pace. That URL returns a `Page::fragment`.
 pub fn region(url: &str, every: Duration) -> Markup {
-    html! { div.region data-region=(url) data-every=(every.as_millis()) { p.muted.loading { "Loading…" } } }
+    html! {
+        div.region data-region=(url) data-every=(every.as_millis()) {
+            p.muted.loading { "Loading…" }
+            noscript { a href=(url) { "Show this part on a page of its own" } }
+        }
+    }
 }
 
 /// A link to a service or job. The page of a service leads on to that of a job.

@@ -5,7 +5,7 @@
 //! precedes the request by one round trip, because the calls of a server take no precondition.
 
 mod buttons;
-pub(crate) mod proposal;
+mod proposal;
 mod verb;
 
 mod effects;

@@ -1,7 +1,7 @@
 //! Proposals for the actions on nodes.
 //!
-//! Servers have no dry run of a drain. The forecast covers volumes, labels and paused rollouts, and says that it does
-//! not cover the room on other nodes.
+//! Servers have no dry run of a drain. The forecast covers volumes, required labels and paused rollouts. The room on
+//! other nodes and the other placement rules are left to the scheduler, and the forecast says so.
 
 use client::{
     Client, Error,
@@ -11,7 +11,7 @@ use client::{
     volumes::{self, Listing, VolumeView},
 };
 use maud::{Markup, html};
-use model::{Mode, Node, NodeReadiness, OnDrain, PlacementRules, Replica, RolloutPhase, Scheduling};
+use model::{Mode, NodeReadiness, OnDrain, Replica, RolloutPhase, Scheduling};
 use proto::v1::{
     self,
     change_node_request::{Change, Drain, Uncordon},
@@ -122,9 +122,11 @@ fn drain(status: &ClusterStatus, listing: &Listing, node: &NodeView, options: &D
         (total(|fate| matches!(fate, Fate::Moves(_))), total(|fate| matches!(fate, Fate::Stays(_))));
     let mut effect = Effect::of(format!("Moves {moving} of {}.", count(total(|_| true), "replica")));
     effect.sentences.push("The node gets no new replicas.".to_owned());
-    effect
-        .sentences
-        .extend((moving > 0).then(|| "A replica moves only if another node has room for it.".to_owned()));
+    effect.sentences.extend(
+        (moving > 0).then(|| {
+            "A replica moves only if another node has room and meets its placement rules.".to_owned()
+        }),
+    );
     let end = match options.within_ms {
         Some(ms) => format!("After {} min, all that remain stop without a replacement.", ms / 60_000),
         None => "Without a deadline, a replica that cannot move keeps running.".to_owned(),
@@ -175,16 +177,11 @@ fn fate(status: &ClusterStatus, listing: &Listing, node: &NodeView, found: &Serv
     let service = &found.service;
     let volumes = listing.volumes.iter().filter(|one| is_on(one, node) && is_used_by(one, &service.key));
     let volumes: Vec<&VolumeView> = volumes.collect();
-    let rules = &service.spec.placement;
     let can_take = |other: &NodeView| {
         other.node.info.id != node.node.info.id
             && other.node.scheduling == Scheduling::Open
             && other.readiness != NodeReadiness::Down
-            && [other.labels.get(Node::RESERVED_LABEL).map(String::as_str), Some(PlacementRules::ANY_NODE)]
-                .contains(&rules.reserved.as_deref())
-            && rules.nodes.iter().all(|(label, value)| other.labels.get(label) == Some(value))
-            && (rules.one_per.as_deref() != Some(Node::NAME_LABEL)
-                || replicas_on(found, other).next().is_none())
+            && service.spec.placement.lacking(&other.labels).is_none()
     };
     match service.spec.mode {
         Mode::Global => Fate::Ends("Stops after all other replicas have left."),
@@ -204,6 +201,6 @@ fn fate(status: &ClusterStatus, listing: &Listing, node: &NodeView, found: &Serv
         _ if !volumes.is_empty() => {
             Fate::Moves("Moves with its volumes, and stops for the last part of the copy.")
         }
-        Mode::Replicated | Mode::Job(_) => Fate::Moves("Is replaced on another node."),
+        Mode::Replicated | Mode::Job(_) => Fate::Moves("Is replaced if another node can take it."),
     }
 }

@@ -5,6 +5,7 @@ use std::{fmt::Debug, ops::RangeInclusive};
 use client::{
     Client, Error,
     amend::{self, Expected},
+    text::shell_word,
 };
 use maud::Markup;
 use model::{Declaration, Service};
@@ -106,14 +107,8 @@ impl Request {
 impl Plan {
     /// Returns the equivalent command for a POSIX shell.
     pub(super) fn command(&self) -> String {
-        self.arguments.iter().fold("wharf".to_owned(), |line, word| format!("{line} {}", quoted(word)))
+        self.arguments.iter().fold("wharf".to_owned(), |line, word| format!("{line} {}", shell_word(word)))
     }
-}
-
-/// Returns a word as a POSIX shell has to get it.
-pub(crate) fn quoted(word: &str) -> String {
-    let is_plain = !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// Returns a short text that changes with the value.
@@ -125,20 +120,4 @@ pub(super) fn fingerprint(value: impl Debug) -> String {
 pub(super) fn number(text: &str, what: &str, range: RangeInclusive<u32>) -> Result<u32, String> {
     let found = text.trim().parse().ok().filter(|number| range.contains(number));
     found.ok_or_else(|| format!("Enter {what} as a whole number from {} to {}.", range.start(), range.end()))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::process::Command;
-
-    use super::*;
-
-    #[test]
-    fn a_shell_reads_quoted_words_unchanged() {
-        for word in ["web", "", "new disk", "it's", "$HOME `id` \\ \" ! * ; # ~", "=a", "größer"] {
-            let script = format!("printf '[%s]' {}", quoted(word));
-            let output = Command::new("sh").args(["-c", &script]).output().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), format!("[{word}]"));
-        }
-    }
 }

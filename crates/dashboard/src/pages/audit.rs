@@ -1,6 +1,6 @@
 //! The audit log of all servers, the newest entries first.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use client::{
     Error,
@@ -10,7 +10,6 @@ use maud::{Markup, html};
 use proto::v1;
 
 use crate::{
-    actions::proposal::quoted,
     layout::Section,
     page::Page,
     urls,
@@ -75,13 +74,16 @@ fn row(Entry { time, server, line }: &Entry) -> [Markup; 5] {
         _ => Tone::Neutral,
     };
     let detail = |detail: Option<&str>| html! { @if let Some(detail) = detail { small { (text(detail)) } } };
+    let without_port =
+        |from: &String| from.parse().map_or(from.clone(), |from: SocketAddr| from.ip().to_string());
+    let address = line.from.as_ref().map(without_port);
     let (about, remarks) = (line.about_briefly(), line.remarks());
     [
         html! { (widgets::time(time.0)) (detail(server.as_deref())) },
         html! {
             @match line.caller() { Some(name) => strong { (text(name)) }, None => span.muted { "no valid token" } }
             (detail(line.job().as_deref()))
-            (detail(line.from.as_deref()))
+            (detail(address.as_deref()))
         },
         widgets::or_dash(line.verb.as_deref().map(text)),
         widgets::or_dash((!about.is_empty()).then(|| html! { span.long { (text(&about)) } })),
@@ -123,6 +125,6 @@ fn pager(visit: &Visit, page: &audit::Page) -> Markup {
 }
 
 fn command(visit: &Visit) -> String {
-    let option = |name: &str| Some(format!(" --{name}={}", quoted(visit.text(name)?)));
+    let option = |name: &str| Some(format!(" --{name}={}", client::text::shell_word(visit.text(name)?)));
     ["wharf audit".to_owned()].into_iter().chain(FILTERS.into_iter().filter_map(option)).collect()
 }

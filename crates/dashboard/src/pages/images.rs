@@ -1,24 +1,43 @@
 //! The list of the images on the nodes.
 
-use client::{Error, display, text::count};
+use std::time::Duration;
+
+use client::{
+    Error, display,
+    query::{self, StatusQuery},
+    status::NodeView,
+    text::count,
+};
+use futures_util::{StreamExt as _, stream};
 use maud::{Markup, html};
-use model::{Name, ServiceKey, Timestamp};
+use model::{Name, NodeReadiness, ServiceKey, Timestamp};
 use proto::v1;
 
 use crate::{
     layout::Section,
-    page::Page,
+    page::{Page, pace_of_asking},
     visit::Visit,
-    widgets::{self, text},
+    widgets::{self, Tone, text},
 };
 
 /// Beyond this number, the nodes of an image are counted instead of named.
 const NODES_NAMED: usize = 3;
 /// `sha256:` and twelve digits.
 const SHORT_DIGEST: usize = 19;
+/// The shortest pause between two listings, for each of which all nodes read their stores.
+const PACE: Duration = Duration::from_secs(5);
+/// The time after which a node counts as silent.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of nodes that are asked at a time.
+const CONCURRENT_CALLS: usize = 16;
 
 pub async fn show(visit: Visit) -> Result<Page, Error> {
-    let images = visit.client().list_images(v1::ListImagesRequest { node: None }).await?.into_inner().images;
+    let nodes = query::status(&mut visit.client(), StatusQuery::nodes()).await?.nodes;
+    let (mut images, silent) = list(&visit, &nodes).await;
+    // Nodes can have different images under one name.
+    images.sort_by(|a, b| {
+        (&a.reference, &a.digest, &a.node_name).cmp(&(&b.reference, &b.digest, &b.node_name))
+    });
     let is_same = |a: &v1::Image, b: &v1::Image| (&a.reference, &a.digest) == (&b.reference, &b.digest);
     let is_selected =
         |same: &&[v1::Image]| visit.finds(&[&same[0].reference, &same[0].digest, &same[0].used_by.join(" ")]);
@@ -26,7 +45,10 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let (shown, pager) = widgets::pager(&visit, &selected);
     let body = html! {
         (widgets::heading("Images", widgets::search(&visit)))
-        div.card {
+        @if !silent.is_empty() {
+            (widgets::notice(Tone::Warning, html! { "The list is incomplete. No answer from: " (silent.join(", ")) }))
+        }
+        div #images .card {
             @if shown.is_empty() {
                 (widgets::nothing(&visit, "images", "Nodes pull the images of services. `wharf image push IMAGE` adds one without a registry."))
             } @else {
@@ -35,7 +57,34 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
             }
         }
     };
-    Ok(Page::new(Section::Images, "Images", body))
+    Ok(Page::new(Section::Images, "Images", body).every(PACE.max(pace_of_asking(nodes.len()))))
+}
+
+/// Returns the images, and the names of the nodes that have not listed theirs.
+async fn list(visit: &Visit, nodes: &[NodeView]) -> (Vec<v1::Image>, Vec<String>) {
+    let ask = |node: Option<String>| {
+        let mut client = visit.client();
+        async move {
+            let answer =
+                tokio::time::timeout(ANSWER_TIMEOUT, client.list_images(v1::ListImagesRequest { node }));
+            Some(answer.await.ok()?.ok()?.into_inner().images)
+        }
+    };
+    if let Some(images) = ask(None).await {
+        return (images, Vec::new());
+    }
+    // One node can hold up or fail the call for all of them.
+    let up = nodes.iter().filter(|node| node.readiness != NodeReadiness::Down);
+    let names: Vec<String> = up.map(|node| node.name().to_owned()).collect();
+    let answers: Vec<_> =
+        stream::iter(names.clone()).map(Some).map(ask).buffered(CONCURRENT_CALLS).collect().await;
+    let silent = names
+        .into_iter()
+        .zip(&answers)
+        .filter(|(_, answer)| answer.is_none())
+        .map(|(name, _)| name)
+        .collect();
+    (answers.into_iter().flatten().flatten().collect(), silent)
 }
 
 /// `same` has one item for each node with the image.

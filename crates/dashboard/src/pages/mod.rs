@@ -1,7 +1,7 @@
 //! The table of all pages.
 
 mod overview;
-pub mod problems;
+mod problems;
 mod workloads;
 
 mod job;
@@ -10,11 +10,11 @@ pub(crate) mod service;
 
 mod audit;
 mod configs;
-pub mod events;
+mod events;
 mod images;
 mod nodes;
-pub mod routes;
-pub mod volumes;
+mod routes;
+mod volumes;
 
 use axum::Router;
 use client::Error;

@@ -108,7 +108,7 @@ fn share(overview: &Overview, part: u64, whole: u64, words: &str) -> Markup {
     let tone = if part < whole { Tone::Warning } else { Tone::Good };
     match workloads::knows_readiness(overview) {
         true => widgets::meter(tone, part, whole, format!("{part} of {whole} {words}")),
-        false => html! { "unknown without a leader" },
+        false => html! { "waiting for reports" },
     }
 }
 

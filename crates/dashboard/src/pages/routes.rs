@@ -12,7 +12,7 @@ use proto::v1::{self, certificate_status::State};
 
 use crate::{
     layout::Section,
-    page::Page,
+    page::{Page, pace_of_asking},
     visit::Visit,
     widgets::{self, Tone, text},
 };
@@ -37,7 +37,7 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
             (widgets::card("Proxies", widgets::table(["Node", "Address", "State"], all.proxies.iter().map(proxy))))
         }
     };
-    Ok(Page::new(Section::Routes, "Routes", body))
+    Ok(Page::new(Section::Routes, "Routes", body).every(pace_of_asking(all.proxies.len())))
 }
 
 /// `now` is the server's time of day.

@@ -54,9 +54,10 @@ async fn list(visit: &Visit, section: Section) -> Result<Page, Error> {
     Ok(Page::new(section, title, body))
 }
 
-/// Only a leader knows which replicas and nodes are ready.
+/// Only a leader knows which replicas and nodes are ready, and a new one only when they have reported.
 pub fn knows_readiness(overview: &Overview) -> bool {
-    overview.stale.as_ref().is_none_or(|stale| stale.leads)
+    let has_reports = overview.is_complete || overview.nodes.ready == overview.nodes.total;
+    has_reports && overview.stale.as_ref().is_none_or(|stale| stale.leads)
 }
 
 /// Returns the most urgent problem of each service and job that has one, or suffers from one.
@@ -146,4 +147,26 @@ fn last_run(found: &Workload, now: Timestamp) -> Markup {
     let Some((run, end)) = &found.last_run else { return widgets::dash() };
     let logs = urls::with_query(&format!("{}/logs", urls::job(&found.key)), [("run", run)]);
     html! { (widgets::state(end.result.as_str())) a href=(logs) { "run " (run) } ", " (widgets::age(end.at, now)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::v1::HostCount;
+
+    use super::*;
+
+    #[test]
+    fn readiness_is_unknown_until_the_nodes_have_reported_or_count_as_lost() {
+        let knows = |is_complete, ready| {
+            knows_readiness(&Overview {
+                is_complete,
+                nodes: HostCount { ready, total: 3 },
+                ..Overview::default()
+            })
+        };
+        assert_eq!(
+            [knows(false, 0), knows(false, 2), knows(false, 3), knows(true, 2)],
+            [false, false, true, true]
+        );
+    }
 }

@@ -8,6 +8,7 @@ use std::{
 use client::{
     Client,
     status::ClusterStatus,
+    text::shell_word,
     volumes::{self, VolumeView},
 };
 use compose::Translation;
@@ -101,13 +102,6 @@ pub fn shown(folder: &Path) -> String {
     let here = std::env::current_dir().unwrap_or_default();
     let folder = folder.strip_prefix(here).map_or(folder.to_owned(), |inner| Path::new(".").join(inner));
     shell_word(&folder.to_string_lossy())
-}
-
-fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 #[cfg(test)]

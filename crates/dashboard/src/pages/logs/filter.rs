@@ -6,7 +6,7 @@ use client::Error;
 use model::{Name, ReplicaId, ServiceKey};
 use proto::v1::{self, replica_selector::Replica};
 
-use crate::{actions::proposal::quoted, urls, visit::Visit};
+use crate::{urls, visit::Visit};
 
 #[derive(Clone, Debug)]
 pub(super) struct Filter {
@@ -101,7 +101,7 @@ impl Filter {
             revision.map(|revision| format!(" --revision {revision}")),
             run.map(|run| format!(" --run {run}")),
             container.as_ref().map(|container| format!(" --container {container}")),
-            (!search.is_empty()).then(|| format!(" --search={}", quoted(search))),
+            (!search.is_empty()).then(|| format!(" --search={}", client::text::shell_word(search))),
         ];
         parts.into_iter().flatten().collect()
     }

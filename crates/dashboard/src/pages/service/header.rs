@@ -50,6 +50,8 @@ pub(crate) struct Workload {
     pub(crate) found: ServiceView,
     /// The time of the server's clock.
     pub(crate) now: Timestamp,
+    /// The number of nodes in the cluster.
+    pub(super) nodes: usize,
     addresses: Vec<String>,
     buttons: Markup,
 }
@@ -76,6 +78,7 @@ impl Workload {
             buttons: actions::of_service(&visit.session, &found),
             found,
             now: answer.now,
+            nodes: answer.nodes.len(),
             addresses,
         })
     }
@@ -141,9 +144,12 @@ fn state(found: &ServiceView) -> Markup {
         };
     }
     let ready = format!("{} of {} ready", found.ready, found.wanted);
+    // A new leader has no reports yet, while the replicas serve.
+    let is_unknown = found.replicas.iter().any(|view| super::replicas::state(view).1 == "unknown");
     let (tone, words) = match (found.ready, found.wanted) {
         (_, 0) => (Tone::Neutral, "no replicas"),
         (ready_slots, wanted) if ready_slots >= wanted => (Tone::Good, ready.as_str()),
+        (0, _) if is_unknown => (Tone::Neutral, "waiting for reports"),
         _ if service.rollout.phase == RolloutPhase::Progressing => (Tone::Busy, ready.as_str()),
         (0, _) => (Tone::Bad, ready.as_str()),
         _ => (Tone::Warning, ready.as_str()),

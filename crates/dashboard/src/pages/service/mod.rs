@@ -31,7 +31,7 @@ pub(super) use rollout::waiting;
 use super::job;
 use crate::{
     charts,
-    page::{Page, page},
+    page::{Page, pace_of_asking, page},
     urls,
     visit::Visit,
     widgets,
@@ -39,7 +39,7 @@ use crate::{
 
 /// The most events that a server returns.
 const NEWEST_EVENTS: u32 = 1_000;
-/// For each listing of routes, the leader asks all proxies.
+/// The shortest pause between two listings of routes, for each of which the leader asks all proxies.
 const ROUTES_PACE: Duration = Duration::from_secs(2);
 
 pub fn router() -> Router {
@@ -61,6 +61,7 @@ async fn overview(visit: Visit) -> Result<Page, Error> {
     let (service, key) = (&found.service, &found.service.key);
     let problems = problems(&visit, found).await?;
     let volumes = volumes(&visit, found).await?;
+    let pace = ROUTES_PACE.max(pace_of_asking(workload.nodes));
     // The ids let the parts keep their place while others come and go.
     let body = html! {
         @if let Some(failed) = Failed::of(found) { (rollout::failure(&visit, found, &failed)) }
@@ -81,7 +82,7 @@ async fn overview(visit: Visit) -> Result<Page, Error> {
         div #usage { (widgets::card("Usage", charts::of_service(&visit, key))) }
         @if !service.spec.routes.is_empty() {
             div #routes {
-                (widgets::card("Routes", widgets::region(&format!("{}/routes", urls::service(key)), ROUTES_PACE)))
+                (widgets::card("Routes", widgets::region(&format!("{}/routes", urls::service(key)), pace)))
             }
         }
         @if let Some(volumes) = volumes { div #volumes { (widgets::card("Volumes", volumes)) } }

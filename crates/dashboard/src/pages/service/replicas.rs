@@ -38,6 +38,7 @@ pub(super) fn state(view: &ReplicaView) -> (Tone, &'static str) {
     match display::state(&view.replica, view.observed.as_ref()) {
         "running" if is_ready(view) => (Tone::Good, "ready"),
         "running" if view.replica.run.is_none() => (Tone::Warning, "not ready"),
+        "backing-off" => (Tone::Bad, "backing off"),
         word => (Tone::of_state(word), word),
     }
 }
@@ -50,7 +51,7 @@ fn row(found: &ServiceView, view: &ReplicaView, now: Timestamp) -> [Markup; 7] {
         None => logs_url(&found.service, "replica", replica.slot),
     };
     let (tone, word) = state(view);
-    let note = replica.stop_reason.as_ref().map(ToString::to_string).or_else(|| seen?.message.clone());
+    let note = stop_reason(view).or_else(|| seen?.message.clone());
     [
         html! {
             a.name href=(logs) title="Logs" { (replica.service.name) "." (replica.slot) }
@@ -69,6 +70,15 @@ fn row(found: &ServiceView, view: &ReplicaView, now: Timestamp) -> [Markup; 7] {
         widgets::or_dash(last_exit(containers, now)),
         html! { span.muted { (widgets::age(replica.created_at, now)) } },
     ]
+}
+
+/// The stored reason knows only the id of the node.
+fn stop_reason(view: &ReplicaView) -> Option<String> {
+    let reason = view.replica.stop_reason.as_ref()?.to_string();
+    Some(match view.replica.node.zip(view.node.as_deref()) {
+        Some((id, name)) => reason.replace(&id.to_string(), name),
+        None => reason,
+    })
 }
 
 /// Describes the latest exit of any container, except the regular end of an init container.

@@ -8,7 +8,7 @@ use client::{
     status::{ReplicaView, ServiceView, Waiting},
 };
 use maud::{Markup, html};
-use model::{Desired, RevisionNumber, RevisionStatus, RolloutPhase, RunCause, Timestamp};
+use model::{Desired, RevisionNumber, RevisionStatus, RolloutPhase, RunCause, Timestamp, WaitingOn};
 
 use super::{difference, logs_url, replicas, url_of};
 use crate::{
@@ -71,6 +71,10 @@ pub(super) fn card(found: &ServiceView, now: Timestamp) -> Markup {
 fn headline(found: &ServiceView, now: Timestamp) -> Markup {
     let rollout = &found.service.rollout;
     let (to, stage) = (rollout.to, display::stage(&found.service));
+    let stated = Failed::of(found).map(|failed| failed.reason);
+    // The card of a failed revision has its reason already.
+    let because =
+        |reason: &str| html! { @if stated == Some(reason) { "." } @else { ": " (widgets::message(reason)) } };
     html! {
         @match &rollout.phase {
             _ if found.service.deleting_since.is_some() => {
@@ -86,7 +90,7 @@ fn headline(found: &ServiceView, now: Timestamp) -> Markup {
                 "Revision " (to) " was rolled out " (widgets::age(*at, now)) "."
             }
             RolloutPhase::RollingBack { back_to, reason } => {
-                "Rolling back from revision " (to) " to " (back_to) ": " (widgets::message(reason))
+                "Rolling back from revision " (to) " to " (back_to) (because(reason))
             }
             RolloutPhase::RolledBack { back_to, at, .. } => {
                 "Rolled back " (widgets::age(*at, now)) ", from revision " (to) " to " (back_to) "."
@@ -94,7 +98,7 @@ fn headline(found: &ServiceView, now: Timestamp) -> Markup {
             RolloutPhase::Paused { reason, at } => {
                 "The rollout of revision " (to) " was paused " (widgets::age(*at, now))
                 @if let Some(stage) = &stage { " (" (stage) ")" }
-                ": " (widgets::message(reason))
+                (because(reason))
             }
         }
     }
@@ -163,8 +167,9 @@ fn revision(found: &ServiceView, number: RevisionNumber, all: &[&ReplicaView], s
 
 /// Lists what a service or job waits on, and the nodes that a global service leaves out.
 pub(crate) fn waiting(found: &ServiceView) -> Markup {
-    let (skipped, awaited): (Vec<&Waiting>, _) =
-        found.waiting_on.iter().partition(|one| one.is_skipped_node());
+    // The headline of the rollout describes a pause, and the buttons are the ways out of it.
+    let all = found.waiting_on.iter().filter(|one| !matches!(one.on, WaitingOn::Decision { .. }));
+    let (skipped, awaited): (Vec<&Waiting>, _) = all.partition(|one| one.is_skipped_node());
     html! {
         @for (heading, all) in [("Waiting on", awaited), ("Nodes that are left out", skipped)] {
             @if !all.is_empty() {
