@@ -82,6 +82,12 @@ fn sessions_of_the_dashboard_outlive_replicas_and_servers_but_not_their_token() 
     assert_eq!(bob.sign_in(&bobs, "//other.test/").location, "https://dash.test/");
     assert!(bob.request(&[], PAGE).expect(200).contains("bob"));
 
+    let deployer = Cli::with_token(&cluster.ok(&["token", "create", "eve", "--role", "deployer", "-q"]));
+    for command in [&["ui", "unpublish"][..], &["exec", SERVICE, "--", "/wharf", "version"]] {
+        let refused = deployer.run(command);
+        assert!(refused.stderr.contains("needs at least admin everywhere"), "{refused:?}");
+    }
+
     cluster.ok(&["token", "revoke", "bob"]);
     bob.curl.wait_for(401, &["--cookie", &bob.jar, "--header", "wharf-live: 1"], PAGE);
     bob.curl.wait_for(303, &["--cookie", &bob.jar], PAGE);
@@ -99,11 +105,13 @@ fn sessions_of_the_dashboard_outlive_replicas_and_servers_but_not_their_token() 
     of_ui.wait_for_nodes(&of_ui_address);
     ada.wait_for_nodes(PAGE);
     signal(server, Signal::CONT);
-    drop(ui);
 
     ada.request(&["--header", ORIGIN, "--data", ""], "https://dash.test/sign-out").expect(303);
     ada.request(&[], PAGE).expect(303);
     hosts.wait_until_all_answer();
+    cluster.ok(&["token", "revoke", "ada"]);
+    of_ui.curl.wait_for(403, &["--cookie", &of_ui.jar, "--location"], &of_ui_address);
+    drop(ui);
     cluster.ok(&["ui", "unpublish"]);
     assert_ne!(cluster.wharf(&["describe", SERVICE]).code, 0);
     hosts.end();

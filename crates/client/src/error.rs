@@ -16,7 +16,7 @@ pub struct Error {
     pub help: Option<String>,
     /// The reason of the server, if it refused the request.
     pub reason: Option<Reason>,
-    /// Whether the role of the caller lacks a permission.
+    /// Whether the token of the caller is not valid, or its role lacks a permission.
     pub is_denied: bool,
 }
 
@@ -76,7 +76,8 @@ impl From<tonic::Status> for Error {
                     .help("upgrade the servers; `wharf version` shows both versions")
             }
             None => {
-                let is_denied = status.code() == tonic::Code::PermissionDenied;
+                let is_denied =
+                    matches!(status.code(), tonic::Code::PermissionDenied | tonic::Code::Unauthenticated);
                 Error { is_denied, ..Error::new(status.message()) }
             }
         }

@@ -69,6 +69,15 @@ const USAGE: [Chart; 2] = [
     },
 ];
 
+/// Shows what sums and averages hide: the moment before an OOM kill, and one replica at its limit beside idle ones.
+const PEAK: Chart = Chart {
+    title: "Peak of memory limit",
+    class: "memory",
+    unit: Unit::Percent,
+    lines: &[Line { name: "", value: |values| values.memory_peak_percent }],
+    limit: |_| None,
+};
+
 const TRAFFIC: [Chart; 3] = [
     Chart {
         title: "Requests",
@@ -154,18 +163,23 @@ fn all(history: &History, subject: &Subject, range: Range) -> Markup {
     let has_traffic = history.has_routes || history.average.requests_per_second.is_some();
     let without_routes = match subject {
         Subject::Service(_) => "Requests, errors and latency appear here for services with `routes`.",
-        Subject::Node(_) => "Requests, errors and latency appear here when this node serves routes.",
+        Subject::Node(_) => {
+            "Requests, errors and latency appear here when this node serves routes, for users of all namespaces."
+        }
     };
     html! {
         @for warning in history.warnings() { (widgets::notice(Tone::Warning, html! { (warning) })) }
         @if has_records {
-            div.chart-row #usage-charts { @for chart in &USAGE { (chart.draw(history, range.ticks)) } }
+            div.chart-row #usage-charts {
+                @for chart in &USAGE { (chart.draw(history, range.ticks)) }
+                @if history.average.memory_peak_percent.is_some() { (PEAK.draw(history, range.ticks)) }
+            }
             @if has_traffic {
                 div.chart-row #traffic-charts { @for chart in &TRAFFIC { (chart.draw(history, range.ticks)) } }
             } @else {
                 p.muted { (widgets::message(without_routes)) }
             }
-        } @else {
+        } @else if history.warnings().is_empty() {
             (widgets::empty("No measurements yet", html! { "Nodes measure every 10 seconds. The first values appear within half a minute." }))
         }
     }
@@ -184,6 +198,7 @@ mod tests {
             let usage = Usage {
                 memory_bytes: mebibytes * 1_048_576.0,
                 memory_limit_bytes: 67_108_864.0,
+                memory_peak_share: mebibytes / 64.0,
                 ..Usage::default()
             };
             v1::HistorySample { usage: Some(usage), traffic: None }
@@ -198,7 +213,7 @@ mod tests {
             points: mebibytes.iter().map(point).collect(),
             current: mebibytes.last().copied().flatten().map(sample),
             deploys: vec![v1::HistoryDeploy { at_unix_ms: 10_000, revision: 7, is_rollback: true }],
-            missing_nodes: vec!["<b>".to_owned()],
+            missing_nodes: mebibytes[0].iter().map(|_| "<b>".to_owned()).collect(),
             ..Default::default()
         };
         let history = History::new(Metadata::without_namespace("vm"), response);
@@ -213,6 +228,7 @@ mod tests {
             r#"class="limit" d="M125 0h0L375 0M875 0h0""#,
             r#"<line class="deploy" x1="25.0%""#,
             "Memory: now 48 MiB, average 32 MiB, highest 48 MiB. Marked: rollback to revision 7.",
+            "Peak of memory limit: now 75%, highest 75%.",
             "did not answer: &lt;b&gt;",
             "when this node serves routes",
         ] {

@@ -118,6 +118,8 @@ impl FeatureLevel {
     pub const NOTIFICATIONS: FeatureLevel = FeatureLevel(21);
     /// Agents of lower levels keep no history of usage and traffic.
     pub const HISTORY: FeatureLevel = FeatureLevel(21);
+    /// Servers of lower levels do not reserve the namespace of the published dashboard for admins.
+    pub const DASHBOARD: FeatureLevel = FeatureLevel(21);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -3,13 +3,18 @@
 //! A permission is requested for one namespace or for the whole cluster ([`RequestScope`]). There are no deny rules:
 //! requests are denied unless the table allows them. The error names the missing permission and how to get it.
 //!
-//! The role `ci` has its permissions only within the grants of a namespace, which `manager::grants` checks.
+//! The role `ci` has its permissions only within the grants of a namespace, which `manager::grants` checks. In
+//! [`DASHBOARD_NAMESPACE`], everything but reading needs an admin of the whole cluster.
 //!
 //! Hosts are not part of this table. They authenticate with certificates ([`crate::identity`]).
 
 use std::fmt;
 
 use model::{AccessRole, Name, RoleBinding, Scope};
+
+/// The namespace of the published dashboard. Its replicas see the tokens of all users, so control over them implies
+/// every permission.
+pub const DASHBOARD_NAMESPACE: &str = "wharf-dashboard";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Permission {
@@ -135,23 +140,33 @@ pub fn authorize(
         ResourceScope::Namespace => requested,
         ResourceScope::Cluster | ResourceScope::Unrestricted => RequestScope::Everywhere,
     };
-    let in_scope = match (&held.scope, requested) {
-        (scope, RequestScope::Namespace(name)) => scope.contains(name),
-        (Scope::Everywhere, RequestScope::Everywhere) => true,
-        (Scope::Namespaces(_), RequestScope::Everywhere) => permission.scope() == ResourceScope::Unrestricted,
+    let namespace = match requested {
+        RequestScope::Namespace(name) => Some(name),
+        RequestScope::Everywhere => None,
     };
-    if in_scope && held.role >= permission.least_role() {
+    let (role, needed_in) = match namespace {
+        Some(name) if name.as_str() == DASHBOARD_NAMESPACE && permission != Permission::Read => {
+            (AccessRole::Admin, None)
+        }
+        _ => (permission.least_role(), namespace),
+    };
+    let in_scope = match needed_in {
+        Some(name) => held.scope.contains(name),
+        None => held.scope == Scope::Everywhere || permission.scope() == ResourceScope::Unrestricted,
+    };
+    if in_scope && held.role >= role {
         return Ok(());
     }
-    let (namespace, needed_scope) = match requested {
-        RequestScope::Namespace(name) => (Some(name.clone()), Scope::Namespaces([name.clone()].into())),
-        RequestScope::Everywhere => (None, Scope::Everywhere),
+    let scope = match needed_in {
+        Some(name) => Scope::Namespaces([name.clone()].into()),
+        None if in_scope => held.scope.clone(),
+        None => Scope::Everywhere,
     };
     Err(PermissionDenied {
         permission,
-        namespace,
+        namespace: namespace.cloned(),
         held: held.clone(),
-        needs: RoleBinding { role: permission.least_role(), scope: needed_scope },
+        needs: RoleBinding { role, scope },
     })
 }
 

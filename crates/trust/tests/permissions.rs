@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)] // Clippy's exemption of tests does not reach the helpers of an integration test.
 
 use model::{AccessRole, Name, RoleBinding, Scope};
-use trust::permissions::{Permission, RequestScope, authorize};
+use trust::permissions::{DASHBOARD_NAMESPACE, Permission, RequestScope, authorize};
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -64,4 +64,25 @@ fn denial_names_the_missing_permission_and_how_to_get_it() {
         "you may not manage nodes: your token is deployer in namespaces api, web, and this needs at least admin \
          everywhere; someone with a token for admin everywhere can make you one"
     );
+}
+
+#[test]
+fn only_admins_of_the_cluster_do_more_than_read_in_the_namespace_of_the_dashboard() {
+    let dashboard = name(DASHBOARD_NAMESPACE);
+    let place = RequestScope::Namespace(&dashboard);
+    for role in AccessRole::ALL {
+        for scope in [Scope::Everywhere, Scope::Namespaces([dashboard.clone()].into())] {
+            let is_cluster_admin = role == AccessRole::Admin && scope == Scope::Everywhere;
+            let held = RoleBinding { role, scope };
+            for right in Permission::ALL {
+                let expected = match right {
+                    Permission::Read | Permission::ReadCluster => true,
+                    Permission::ReadAudit => role == AccessRole::Admin,
+                    Permission::ManageImages => authorize(&held, right, RequestScope::Everywhere).is_ok(),
+                    _ => is_cluster_admin,
+                };
+                assert_eq!(authorize(&held, right, place).is_ok(), expected, "{held}: {right}");
+            }
+        }
+    }
 }

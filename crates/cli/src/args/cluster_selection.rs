@@ -18,7 +18,7 @@ use crate::{
     exit::{Failure, OrFail as _},
 };
 
-const TOKEN_VARIABLE: &str = "WHARF_TOKEN";
+pub const TOKEN_VARIABLE: &str = "WHARF_TOKEN";
 pub const CLUSTER_VARIABLE: &str = "WHARF_CLUSTER";
 
 type Rule = fn(&Settings<'_>) -> Result<Option<Selection>, Failure>;

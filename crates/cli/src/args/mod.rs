@@ -51,7 +51,7 @@ pub use self::{
         Waiting,
     },
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
-    cluster_selection::{CLUSTER_VARIABLE, SelectedCluster},
+    cluster_selection::{CLUSTER_VARIABLE, SelectedCluster, TOKEN_VARIABLE},
     compose::{Compose, ComposeOptions, ComposeVerb, Convert, Down, ProjectFiles, Pull, Up},
     container::{Cp, Exec, ForwardedPort, Logs, PortForward, Run, Variable},
     daemon::{Agent, Dev, Registries, Server},

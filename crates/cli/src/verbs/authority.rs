@@ -15,6 +15,7 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const REPUBLISH: &str = "if the dashboard is published, it needs `wharf ui publish` after the rotation";
 
 pub async fn run(client: &mut ClusterClient, verb: Authority) -> Result<Code, Failure> {
     match verb {
@@ -32,7 +33,10 @@ pub async fn run(client: &mut ClusterClient, verb: Authority) -> Result<Code, Fa
             client.rotate_authority(v1::RotateAuthorityRequest {}).await?;
             match no_wait {
                 true => {
-                    say("the rotation of the CA has started; follow it with `wharf cluster authority status`")
+                    say(
+                        "the rotation of the CA has started; follow it with `wharf cluster authority status`",
+                    );
+                    say(REPUBLISH);
                 }
                 false => follow(client, &before).await?,
             }
@@ -61,6 +65,7 @@ async fn follow(client: &mut ClusterClient, before: &v1::GetAuthorityResponse) -
                     "the new CA is {}; earlier join tokens, access tokens and values of WHARF_CLUSTER no longer work",
                     seen.ca
                 ));
+                say(REPUBLISH);
                 return Ok(());
             }
             Some(rotation) => step(rotation),

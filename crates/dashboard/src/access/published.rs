@@ -115,7 +115,9 @@ fn explain(refusal: &Refusal) -> (StatusCode, String) {
         Refusal::Unchecked(error) => {
             let parts = ["the token cannot be checked", &error.message].into_iter();
             let parts: Vec<&str> = parts.chain(error.causes.iter().map(String::as_str)).collect();
-            (StatusCode::SERVICE_UNAVAILABLE, parts.join(": "))
+            let help =
+                "if the CA or the servers have changed, an administrator has to run `wharf ui publish`";
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{}; {help}", parts.join(": ")))
         }
     };
     (status, printable(&reason))

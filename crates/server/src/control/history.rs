@@ -73,11 +73,13 @@ impl Control {
             end_age_ms: now_ms - steps.end_ms,
             max_age_ms: created_ms.map(|created_ms| now_ms.saturating_sub(created_ms)),
         };
+        // The traffic of a node is that of the routes of all namespaces.
+        let hides_traffic = service.is_none() && asked.visible_namespaces().is_some();
         let has_routes = match service {
             Some(service) => view.state.routes().any(|(key, _)| *key == service.key),
             None => {
                 let has_proxy = nodes.iter().any(|node| view.state.routing().settings().runs_on(node));
-                has_proxy && view.state.routes().next().is_some()
+                !hides_traffic && has_proxy && view.state.routes().next().is_some()
             }
         };
         let mut response = v1::GetHistoryResponse {
@@ -93,7 +95,9 @@ impl Control {
         let mut asking = JoinSet::new();
         for node in nodes {
             let (id, name) = (node.info.id, node.info.name.to_string());
-            if view.observed.node(id).is_some_and(|report| report.level < FeatureLevel::HISTORY) {
+            // A leader does not know the level of a node that has never had a session with it.
+            let report = view.observed.node(id).filter(|_| self.relays.is_responsive(id));
+            if report.is_some_and(|report| report.level < FeatureLevel::HISTORY) {
                 response.outdated_nodes.push(name);
                 continue;
             }
@@ -106,6 +110,7 @@ impl Control {
         }
         for (name, answer) in asking.join_all().await {
             match answer {
+                Some(history) if hides_traffic => merge(&mut response, &without_traffic(history)),
                 Some(history) => merge(&mut response, &history),
                 None => response.missing_nodes.push(name),
             }
@@ -138,6 +143,12 @@ fn resolve<'a>(
         }
         None => Err(invalid("the request names neither a service nor a node")),
     }
+}
+
+fn without_traffic(mut history: v1::NodeHistory) -> v1::NodeHistory {
+    let samples = history.points.iter_mut().filter_map(|point| point.sample.as_mut());
+    samples.chain(&mut history.current).for_each(|sample| sample.traffic = None);
+    history
 }
 
 /// Adds the answer of one node.

@@ -11,7 +11,7 @@ use tokio::signal::unix::SignalKind;
 
 use self::browser::Browser;
 use crate::{
-    args::{self, Global, UiVerb},
+    args::{self, CLUSTER_VARIABLE, Global, TOKEN_VARIABLE, UiVerb},
     connect::{self, connect_to},
     exit::{Code, Failure},
     output::{eprint, print, say},
@@ -68,7 +68,13 @@ pub async fn serve_in_background(client: &Client) {
 fn cluster_name(target: &ConnectionTarget) -> String {
     match target {
         ConnectionTarget::Socket(_) => host_name(),
-        ConnectionTarget::Remote(cluster) => cluster.selected_by.clone(),
+        ConnectionTarget::Remote(cluster) => {
+            match (cluster.selected_by.as_str(), cluster.addresses.first()) {
+                // Unlike the name of a context, that of a variable does not tell clusters apart.
+                (TOKEN_VARIABLE | CLUSTER_VARIABLE, Some(address)) => address.clone(),
+                (context, _) => context.to_owned(),
+            }
+        }
     }
 }
 

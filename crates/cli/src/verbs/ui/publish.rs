@@ -1,7 +1,7 @@
 //! `wharf ui publish` and `unpublish`: the published dashboard is an ordinary service with a route.
 //!
 //! Its image is the one that each agent makes of its own program (`demo::image`), so it needs no registry. It has a
-//! namespace of its own, because everybody who can change the service can collect the tokens of its users.
+//! namespace that only admins of the cluster can change, because the service sees the tokens of its users.
 //!
 //! Start at [`publish`].
 
@@ -11,10 +11,10 @@ use client::{
     Client,
     query::{self, StatusQuery},
 };
-use model::{EnvValue, ImageRef, Name, ObjectKey, Service, ServiceKey, ServiceSpec};
+use model::{EnvValue, FeatureLevel, ImageRef, Name, ObjectKey, Service, ServiceKey, ServiceSpec};
 use proto::v1;
 use serde_json::{Value as Json, json};
-use trust::token::login::Locator;
+use trust::{permissions::DASHBOARD_NAMESPACE, token::login::Locator};
 
 use super::replica::PORT;
 use crate::{
@@ -40,8 +40,7 @@ struct Facts {
 }
 
 pub async fn publish(client: &mut Client, args: Publish) -> Result<Code, Failure> {
-    // Servers that are too old for the dashboard fail this call, which each sign-in needs.
-    client::caller::get(client).await?;
+    check_servers(client).await?;
     let facts = facts(client, args.addresses.clone()).await?;
     let waiting = Waiting { wait: true, timeout: args.timeout };
     let Some(host) = &args.host else { return refresh(client, facts, &waiting).await };
@@ -62,17 +61,32 @@ pub async fn publish(client: &mut Client, args: Publish) -> Result<Code, Failure
 }
 
 pub async fn unpublish(client: &mut Client) -> Result<Code, Failure> {
-    if published(client).await?.is_none() {
+    let Some(service) = published(client).await? else {
         say("the dashboard is not published");
         return Ok(Code::Done);
-    }
+    };
     client.delete(v1::DeleteRequest::from_iter([&ObjectKey::Service(key())])).await?;
+    for host in service.spec.routes.iter().map(|route| &route.host) {
+        say(format_args!(
+            "another namespace can now claim {host}, to which browsers still send tokens; remove its DNS record"
+        ));
+    }
     wait::interruptible(client, vec![WaitTarget::Gone { service: key() }], REMOVAL_TIMEOUT).await
+}
+
+/// Every server may become the leader, and older ones let all deployers change the namespace of the dashboard.
+async fn check_servers(client: &Client) -> Result<(), Failure> {
+    let level = client.cluster().get_cluster(v1::GetClusterRequest {}).await?.into_inner().level;
+    if FeatureLevel::from_wire(level) < FeatureLevel::DASHBOARD {
+        let help = "upgrade all servers; `wharf cluster status` shows their levels";
+        return Err(Failure::new("some servers are too old for a published dashboard").help(help));
+    }
+    Ok(())
 }
 
 fn key() -> ServiceKey {
     let name = |text| Name::new(text).expect("the constants are names");
-    ServiceKey { namespace: name("wharf-dashboard"), name: name("dashboard") }
+    ServiceKey { namespace: name(DASHBOARD_NAMESPACE), name: name("dashboard") }
 }
 
 async fn published(client: &mut Client) -> Result<Option<Service>, Failure> {

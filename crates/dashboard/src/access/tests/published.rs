@@ -61,7 +61,7 @@ async fn a_failed_sign_in_gives_the_reason_but_neither_repeats_nor_dials_the_tok
         (&own[..90], 401, "mistyped"),
         (&token(2, 1, vec![]), 401, "another cluster"),
         (&token(1, 2, vec![]), 401, "different CAs"),
-        (&own, 503, "cannot be checked"),
+        (&own, 503, "run `wharf ui publish`"),
     ] {
         let refused = send(port, "POST /sign-in", &FORM, &format!("token={token}&next=/jobs")).await;
         assert_eq!((refused.status, refused.header("set-cookie")), (status, None));

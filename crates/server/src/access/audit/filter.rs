@@ -37,10 +37,8 @@ impl Filter {
         if texts(&entry["namespaces"]).next().is_none() || !texts(&entry["namespaces"]).all(is_visible) {
             return None;
         }
-        // The message of a refusal names the other namespaces of the refused token.
-        if entry["outcome"] == "refused" {
-            entry.as_object_mut()?.remove("reason");
-        }
+        // An error was written for its caller, and can name objects and namespaces that only that caller may see.
+        entry.as_object_mut()?.remove("reason");
         Some(entry)
     }
 }
@@ -88,7 +86,10 @@ mod tests {
             let selected = [&all, &of_shop].map(|filter| filter.select(entry.clone()).is_some());
             assert_eq!(selected, expected, "{entry}");
         }
-        let refused = json!({ "namespaces": ["shop"], "outcome": "refused", "reason": "admin in bank" });
-        assert_eq!(of_shop.select(refused).unwrap()["reason"], Json::Null);
+        for outcome in ["refused", "failed"] {
+            let entry =
+                json!({ "namespaces": ["shop"], "outcome": outcome, "reason": "bank/web has the host" });
+            assert_eq!(of_shop.select(entry).unwrap()["reason"], Json::Null);
+        }
     }
 }
