@@ -38,6 +38,12 @@ pub(crate) fn events(replica: &Replica, before: &Observed, seen: &Observed, at: 
     seen.containers.iter().flat_map(reached).map(|change| event(replica, at, change)).collect()
 }
 
+/// Whether a container has survived the OOM kill of a further process.
+pub(crate) fn has_new_oom_kill(before: &Observed, seen: &Observed) -> bool {
+    let known = |container| same_container(before, container).map_or(0, |known| known.limits.memory);
+    seen.containers.iter().any(|container| container.limits.memory > known(container))
+}
+
 /// An event about a replica, with a text for people.
 pub(crate) fn event(replica: &Replica, at: Timestamp, change: String) -> Event {
     Event { at, service: Some(replica.service.clone()), kind: EventKind::Applied { change } }

@@ -19,6 +19,8 @@ use crate::{ImageLocations, Refusals, ResponseCounts};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     replicas: OrdMap<ReplicaId, Arc<Observed>>,
+    /// When this leader last learned that a container of a replica has survived the OOM kill of one of its processes.
+    oom_kills: OrdMap<ReplicaId, Timestamp>,
     nodes: OrdMap<NodeId, NodeReport>,
     image_locations: ImageLocations,
     refusals: Refusals,
@@ -104,6 +106,14 @@ impl Observations {
         self.replicas.insert(observed.replica, Arc::new(observed));
     }
 
+    pub fn last_oom_kill(&self, id: ReplicaId) -> Option<Timestamp> {
+        self.oom_kills.get(&id).copied()
+    }
+
+    pub fn note_oom_kill(&mut self, id: ReplicaId, at: Timestamp) {
+        self.oom_kills.insert(id, at);
+    }
+
     /// Converts all times to another clock.
     pub fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
         let replicas = std::mem::take(&mut self.replicas).into_iter();
@@ -116,6 +126,7 @@ impl Observations {
         let nodes = std::mem::take(&mut self.nodes).into_iter();
         let nodes = nodes.map(|(id, report)| (id, NodeReport { since: to(report.since), ..report }));
         self.nodes = nodes.collect();
+        self.oom_kills = self.oom_kills.iter().map(|(id, at)| (*id, to(*at))).collect();
         self.refusals.translate(to);
     }
 
@@ -159,6 +170,7 @@ impl Observations {
 
     pub fn forget(&mut self, id: ReplicaId) {
         self.replicas.remove(&id);
+        self.oom_kills.remove(&id);
     }
 
     pub fn set_node(&mut self, id: NodeId, status: NodeStatus, since: Timestamp) {

@@ -68,12 +68,15 @@ impl Host {
         let volumes = self.config.volumes_dir();
         let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
         let has_own_disk = device(&volumes) != device(&self.config.images_dir());
-        let disk_blocks = rustix::fs::statvfs(&volumes).map_or(0, |disk| disk.f_blocks);
+        let (disk_blocks, free_blocks) =
+            rustix::fs::statvfs(&volumes).map_or((0, 0), |it| (it.f_blocks, it.f_bfree));
+        // A small disk always has little room, which the leader would take for a problem.
+        let is_filling = free_blocks < disk_blocks / 10;
         let copies = fs::read_dir(&volumes).into_iter().flatten().flatten();
         let full = copies.filter(|copy| is_near_limit(&copy.path(), disk_blocks));
         let full = full.filter_map(|copy| Some(VolumeKey::of_directory(copy.file_name().to_str()?)?.1));
         NodeHealth {
-            free_volume_disk: free_disk(&volumes).filter(|_| has_own_disk),
+            free_volume_disk: free_disk(&volumes).filter(|_| has_own_disk && is_filling),
             full_volumes: full.take(NodeHealth::MAX_FULL_VOLUMES).collect(),
             overdue_certificate: None,
         }

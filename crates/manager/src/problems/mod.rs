@@ -6,30 +6,22 @@
 //! - A consequence is part of its cause. The services that suffer from a lost node, a volume or a failed dependency are
 //!   listed as affected by that problem.
 //!
-//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `hosts` and `volumes`.
+//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `hosts`, `volumes` and `tokens`.
 
 mod hosts;
 mod replicas;
 mod runs;
+mod tokens;
 mod volumes;
 mod workloads;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use model::{
-    AccessToken, MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp, schedule::utc,
-};
+use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp};
 
 use crate::View;
 
 pub use hosts::{LOST_AFTER, network_obstacle, overdue_certificate};
-
-const DAY: u64 = 86_400_000;
-/// The time before its end from which a token is a problem, but at most a quarter of its lifetime. It stays one for as
-/// long after its end.
-const TOKEN_NOTICE: Millis = Millis(14 * DAY);
-/// Tokens with a shorter lifetime are meant to expire.
-const LASTING_TOKEN: Millis = Millis(7 * DAY);
 
 /// The knowledge of the leader that is not in its view.
 #[derive(Debug, Default)]
@@ -62,7 +54,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .chain(hosts::of_nodes(view))
         .chain(of_volumes)
         .chain(of_workloads)
-        .chain(view.state.access_tokens().filter_map(|token| expiring(token, now)))
+        .chain(tokens::problems(&view.state, now))
         .chain(failing_receivers(view, now))
         .chain(others);
     Findings { problems: merged(all), is_complete: hosts::have_reported(view, now) }
@@ -88,20 +80,6 @@ fn merged(all: impl Iterator<Item = Problem>) -> Vec<Problem> {
     problems
 }
 
-fn expiring(token: &AccessToken, now: Timestamp) -> Option<Problem> {
-    let end = token.expires_at.filter(|_| token.job.is_none())?;
-    let lifetime = end.since(token.created_at);
-    let notice = TOKEN_NOTICE.min(Millis(lifetime.0 / 4));
-    if lifetime < LASTING_TOKEN || now + notice < end || end + notice < now {
-        return None;
-    }
-    let (name, verb) = (&token.name, if now < end { "expires" } else { "expired" });
-    let reason =
-        format!("it {verb} at {}; replace it, and revoke it with `wharf token revoke {name}`", utc(end));
-    let (subject, command) = (Subject::Token(name.clone()), "wharf token ls".to_owned());
-    Some(Problem::new(ProblemKind::TokenExpiring, Severity::Warning, subject, reason, command))
-}
-
 fn failing_receivers(view: &View, now: Timestamp) -> impl Iterator<Item = Problem> {
     view.state.outboxes().filter_map(move |outbox| {
         let (failure, key) = (outbox.lasting_failure(now)?, &outbox.receiver);
@@ -120,31 +98,4 @@ fn failing_receivers(view: &View, now: Timestamp) -> impl Iterator<Item = Proble
 
 fn critical_if(is_critical: bool) -> Severity {
     if is_critical { Severity::Critical } else { Severity::Warning }
-}
-
-#[cfg(test)]
-mod tests {
-    use model::{AccessRole, JobIdentity, Name, RoleBinding, Scope, SecretHash, TokenId};
-
-    use super::*;
-
-    #[test]
-    fn only_lasting_tokens_are_problems_around_their_end() {
-        let token = |days: u64| AccessToken {
-            id: TokenId(1),
-            secret: SecretHash([0; 32]),
-            name: Name::new("deploy").unwrap(),
-            binding: RoleBinding { role: AccessRole::Ci, scope: Scope::Everywhere },
-            created_at: Timestamp(0),
-            expires_at: Some(Timestamp(days * DAY)),
-            job: None,
-        };
-        let days = |token: AccessToken| -> Vec<u64> {
-            (0..200).filter(|day| expiring(&token, Timestamp(day * DAY)).is_some()).collect()
-        };
-        assert_eq!(days(token(90)), Vec::from_iter(76..=104));
-        assert_eq!(days(token(8)), [6, 7, 8, 9, 10]);
-        assert!(days(token(1)).is_empty());
-        assert!(days(AccessToken { job: Some(JobIdentity::new("", "", "", "")), ..token(90) }).is_empty());
-    }
 }

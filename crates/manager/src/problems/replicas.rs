@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    ContainerObserved, ContainerState, Desired, Event, EventKind, ExitCause, Millis, Observed, OnFailure,
-    Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ServiceKey, Timestamp, waiting::roughly,
+    ContainerObserved, ContainerState, Desired, Event, EventKind, ExitCause, LimitHits, Millis, Observed,
+    OnFailure, Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ServiceKey, Timestamp,
+    waiting::roughly,
 };
 
 use super::{critical_if, hosts::LostNodes, workloads::Workload};
@@ -34,6 +35,8 @@ struct Trouble {
     since: Option<Timestamp>,
     /// Whether the replica serves at most for moments.
     is_out: bool,
+    /// Whether the program has ended by itself, so that its logs say why.
+    is_in_logs: bool,
 }
 
 /// Returns for each service the last failure of a replica that has crashed and was replaced just now. Such replicas are
@@ -75,7 +78,7 @@ impl Workload<'_> {
                 Some((replica, self.trouble(replica, self.view.observed.replica(replica.id)?)?))
             })
             .collect();
-        let Some((replica, worst)) = troubles.iter().min_by_key(|(_, trouble)| trouble.kind) else {
+        let Some((replica, worst)) = troubles.iter().min_by_key(|(_, it)| (!it.is_out, it.kind)) else {
             return self.replacement(replaced?);
         };
         let more = match troubles.len() - 1 {
@@ -87,15 +90,13 @@ impl Workload<'_> {
         let reason = format!("{}.{} on {node} {}{more}", service.key.name, replica.slot, worst.words);
         let is_out =
             |replica: &Replica| troubles.iter().any(|(it, trouble)| it.id == replica.id && trouble.is_out);
-        let serves = |replica: &Replica| {
-            let is_ready =
-                self.view.observed.replica(replica.id).is_some_and(|seen| seen.ready_since.is_some());
-            replica.fills_slot() && is_ready && !is_out(replica)
-        };
-        let severity = critical_if(worst.is_out && !self.replicas().any(|replica| serves(replica)));
+        let severity =
+            critical_if(worst.is_out && !self.replicas().any(|it| self.may_serve(it) && !is_out(it)));
         let mut problem = Problem { since: worst.since, ..self.problem(worst.kind, severity, reason) };
         if self.view.observed.replica(replica.id).is_some_and(|seen| seen.timeline.started.is_some()) {
             problem.logs = Some(ProblemLogs { replica: Some(replica.id), ..ProblemLogs::default() });
+        }
+        if worst.is_in_logs {
             problem.command = format!("wharf logs {} --replica {}", service.key, replica.id);
         }
         Some(problem)
@@ -117,7 +118,7 @@ impl Workload<'_> {
 
     fn trouble(&self, replica: &Replica, seen: &Observed) -> Option<Trouble> {
         let detail = || seen.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
-        let out = |kind, words, since| Some(Trouble { kind, words, since, is_out: true });
+        let out = |kind, words, since| Some(Trouble { kind, words, since, is_out: true, is_in_logs: false });
         if seen.phase <= Phase::Preparing {
             let is_stuck = seen.message.is_some() && self.now.since(replica.placed_at?) >= PREPARATION;
             return out(ProblemKind::NotReady, format!("cannot start{}", detail()), replica.placed_at)
@@ -129,17 +130,28 @@ impl Workload<'_> {
         if replica.run.is_some() || is_new && is_starting {
             return None;
         }
-        if let Some(trouble) = seen.containers.iter().find_map(|container| self.crash(seen, container)) {
-            return Some(trouble);
-        }
-        match seen.phase {
+        let crashes = seen.containers.iter().filter_map(|container| self.crash(seen, container));
+        let unready = match seen.phase {
             _ if is_new => None,
             Phase::Failed => out(ProblemKind::NotReady, format!("has failed{}", detail()), None),
             Phase::Running if self.is_overdue(seen) => {
-                out(ProblemKind::NotReady, format!("is not ready{}", detail()), None)
+                let since = seen.timeline.started.filter(|_| seen.timeline.ready.is_none());
+                out(ProblemKind::NotReady, format!("is not ready{}", detail()), since)
             }
             _ => None,
-        }
+        };
+        crashes.chain(unready).chain(self.killed_process(seen)).min_by_key(|trouble| !trouble.is_out)
+    }
+
+    /// Returns the trouble of a container that has survived an OOM kill, as servers with worker processes do.
+    fn killed_process(&self, seen: &Observed) -> Option<Trouble> {
+        let at =
+            self.view.observed.last_oom_kill(seen.replica).filter(|at| self.now.since(*at) < OOM_NOTICE)?;
+        let memory = seen.containers.iter().map(|container| container.limits.memory).sum();
+        let words =
+            format!("still runs, but {}", LimitHits { memory, ..LimitHits::default() }.descriptions().pop()?);
+        let since = (memory == 1).then_some(at);
+        Some(Trouble { kind: ProblemKind::OutOfMemory, words, since, is_out: false, is_in_logs: false })
     }
 
     /// Whether a running rollout has created the replica, and still waits for it.
@@ -191,8 +203,11 @@ impl Workload<'_> {
         let part = if name.as_str() == "main" { String::new() } else { format!("(container {name}) ") };
         let times = if exits > 1 { format!("{exits} times, last ") } else { String::new() };
         let words = format!("{part}ended {times}after {}: {}", roughly(exit.ran_for), exit.cause);
-        // The beginning of a loop is not known.
-        Some(Trouble { kind, words, since: (exits <= 1).then_some(exit.at), is_out })
+        let is_in_logs = matches!(exit.cause, ExitCause::Code(_) | ExitCause::Signal(_));
+        // The beginning of a loop is known only if the replica has never worked.
+        let looping_since = seen.timeline.started.filter(|_| !seen.was_ever_ready_for(STARTED, self.now));
+        let since = if exits <= 1 { Some(exit.at) } else { looping_since };
+        Some(Trouble { kind, words, since, is_out, is_in_logs })
     }
 
     /// Whether all exits were before the replica became available. Programs often exit until their database is there.

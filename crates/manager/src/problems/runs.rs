@@ -8,8 +8,13 @@ pub(super) fn failed(job: &Service) -> Option<Problem> {
     let decided = decided.filter(|(_, end)| end.result != RunResult::Cancelled);
     let failures: Vec<_> = decided.take_while(|(_, end)| end.result.is_failure()).collect();
     let ((run, end), (_, first_end)) = (failures.first()?, failures.last()?);
+    let key = &job.key;
+    let next = match job.spec.schedule().is_some_and(|schedule| !schedule.is_suspended) {
+        true => String::new(),
+        false => format!("; repeat it with `wharf job run {key}`, or give up with `wharf delete {key}`"),
+    };
     let (reason, command) =
-        (format!("{} {end}", run.label()), format!("wharf logs {} --run {}", job.key, run.number));
+        (format!("{} {end}{next}", run.label()), format!("wharf logs {key} --run {}", run.number));
     Some(Problem {
         since: Some(first_end.at),
         logs: Some(ProblemLogs { run: Some(run.number), ..ProblemLogs::default() }),

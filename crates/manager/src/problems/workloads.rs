@@ -100,10 +100,21 @@ impl Workload<'_> {
         in_slot().any(|new| new.revision == lost.revision) && in_slot().all(is_missing)
     }
 
+    /// Whether a replica is ready, or has not been reported to this leader by a node that may still do so.
+    pub(super) fn may_serve(&self, replica: &Replica) -> bool {
+        let Some(node) = replica.node.and_then(|node| self.view.state.node(node)) else { return false };
+        let is_ready = match self.view.observed.replica(replica.id) {
+            Some(seen) => seen.ready_since.is_some(),
+            None => !self.view.observed.is_ready(node.info.id),
+        };
+        is_ready && replica.fills_slot() && node.down_since.is_none()
+    }
+
     /// Critical if nothing serves, or if a job cannot run.
     pub(super) fn severity(&self) -> Severity {
-        let counts = self.view.counts(&self.service.key, self.now);
-        critical_if(counts.ready == 0 && (counts.wanted > 0 || self.service.spec.is_job()))
+        let is_wanted =
+            self.service.spec.is_job() || self.view.counts(&self.service.key, self.now).wanted > 0;
+        critical_if(is_wanted && !self.replicas().any(|replica| self.may_serve(replica)))
     }
 
     pub(super) fn problem(&self, kind: ProblemKind, severity: Severity, reason: String) -> Problem {
@@ -188,7 +199,8 @@ impl Workload<'_> {
                 ..self.problem(ProblemKind::RolloutWaiting, Severity::Warning, reason)
             })
         };
-        let (outcome, reason, since) = match &rollout.phase {
+        let image = revision.map(|it| format!(" ({})", it.template.main.image.reference)).unwrap_or_default();
+        let (reason, since) = match &rollout.phase {
             RolloutPhase::Progressing if self.service.awaits_promotion() => {
                 let reason = format!(
                     "revision {to} awaits promotion; continue with `wharf rollout promote {key}`, or go back with \
@@ -205,15 +217,20 @@ impl Workload<'_> {
                     Some(*at),
                 );
             }
-            RolloutPhase::Paused { reason, at } => ("failed and is paused".to_owned(), reason, Some(*at)),
+            RolloutPhase::Paused { reason, at } => {
+                let next =
+                    format!("apply a repaired manifest, or try again with `wharf rollout resume {key}`");
+                (format!("{reason}; revision {to}{image} is paused: {next}"), Some(*at))
+            }
             RolloutPhase::RollingBack { back_to, reason } => {
-                (format!("is rolling back to {back_to}"), reason, None)
+                (format!("revision {to}{image} is rolling back to {back_to}: {reason}"), None)
             }
             RolloutPhase::RolledBack { back_to, reason, at } => {
-                (format!("was rolled back to {back_to}"), reason, Some(*at))
+                let next =
+                    format!("deploy again, or accept this with `wharf rollout undo {key} --to {back_to}`");
+                (format!("revision {to}{image} was rolled back to {back_to}: {reason}; {next}"), Some(*at))
             }
         };
-        let image = revision.map(|it| format!(" ({})", it.template.main.image.reference)).unwrap_or_default();
         let last_run = self.service.runs.own().next_back().filter(|run| run.revision == to);
         let run = last_run.filter(|run| run.result().is_some_and(|it| it.is_failure())).map(|run| run.number);
         let (logs, option) = match run {
@@ -222,7 +239,6 @@ impl Workload<'_> {
                 (ProblemLogs { revision: Some(to), ..ProblemLogs::default() }, format!("--revision {to}"))
             }
         };
-        let reason = format!("revision {to}{image} {outcome}: {reason}");
         let problem = self.problem(ProblemKind::RolloutFailed, self.severity(), reason);
         Some(Problem { since, logs: Some(logs), command: format!("wharf logs {key} {option}"), ..problem })
     }

@@ -83,6 +83,7 @@ impl<C: Codec> Manager<C> {
                 events.extend(container_limits::events(replica, before, &one, now));
                 events.extend(lost_data::events(replica, before, &one, now));
             }
+            let has_oom_kill = seen.is_some_and(|before| container_limits::has_new_oom_kill(before, &one));
             let (is_first, had_ended) = (seen.is_none(), seen.is_some_and(|seen| seen.has_ended()));
             let progress = |seen: &Observed| (seen.timeline.started.is_some(), seen.ready_since.is_some());
             if seen.map(|seen| progress(seen)) != Some(progress(&one)) {
@@ -93,6 +94,10 @@ impl<C: Codec> Manager<C> {
                 self.request_placement();
             }
             self.note_refusal(node, &one);
+            if has_oom_kill {
+                let now = self.clock.now();
+                self.observed.change().note_oom_kill(one.replica, now);
+            }
             self.observed.change().observe(one);
             self.mark_dirty([service]);
         }

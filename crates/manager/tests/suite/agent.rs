@@ -167,6 +167,33 @@ impl Agent {
         seen.clone()
     }
 
+    /// Counts an OOM kill that the container of a replica has survived, and returns the report.
+    pub(crate) fn loses_process(&mut self, id: ReplicaId) -> Observed {
+        let seen = self.seen.get_mut(&id).unwrap();
+        seen.containers[0].limits.memory += 1;
+        seen.clone()
+    }
+
+    /// Returns a heartbeat with the facts of the command `uses`.
+    pub(crate) fn uses(&self, facts: &[&str]) -> manager::Event {
+        let free = |key: &str| {
+            facts.iter().find_map(|fact| Some(Bytes(fact.strip_prefix(key)?.parse::<u64>().ok()? << 20)))
+        };
+        let copies = self.volumes.inventory.copies.values().flatten().map(|held| held.id);
+        let usage = model::Usage {
+            free_disk: free("disk="),
+            obstacle: facts.contains(&"obstacle").then(|| "a firewall drops packets".to_owned()),
+            health: model::NodeHealth {
+                free_volume_disk: free("volumes="),
+                full_volumes: copies.filter(|_| facts.contains(&"full")).collect(),
+                overdue_certificate: facts.contains(&"overdue").then_some(Timestamp(0)),
+            },
+            cpu: model::MilliCpu(0),
+            memory: Bytes(0),
+        };
+        manager::Event::SessionHeartbeat { session: self.session.unwrap().1, number: 0, usage: Some(usage) }
+    }
+
     /// Sets the amount of data that a container has written, and returns the report of its replica.
     pub(crate) fn measures(&mut self, id: ReplicaId, mebibytes: u64) -> Observed {
         let seen = self.seen.get_mut(&id).unwrap();

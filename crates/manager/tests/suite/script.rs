@@ -50,6 +50,9 @@
 //! views on | directory on   prints published views, or directory updates
 //! problems                  discards the output so far, and prints the problems that the leader finds
 //! n1 restarts web.1@1 [oom] an agent reports that the container has ended and runs again
+//! n1 loses web.1@1          an agent reports that a process was OOM killed, and its container still runs
+//! n1 uses [disk=100] [volumes=100] [full] [obstacle] [overdue]    an agent reports its free space in MiB, that its
+//!                           volumes are at their limits, a firewall, or an overdue certificate
 //! show                      prints the last published view of the leader
 //! name hello:latest         prints whether a new leader would resolve this image name in the same way
 //! ```
@@ -182,6 +185,12 @@ impl Script {
                 let observed = vec![self.agent(node).restarts(id, cause, now)];
                 self.report(node, Report { observed, ..Report::default() })
             }
+            [node, "loses", label] => {
+                let id = self.cluster.printer.find(label).unwrap();
+                let observed = vec![self.agent(node).loses_process(id)];
+                self.report(node, Report { observed, ..Report::default() })
+            }
+            [node, "uses", facts @ ..] => self.agent(node).uses(facts),
             [node, "has", images] => {
                 let images = read_images(images);
                 self.agent(node).images.clone_from(&images);

@@ -141,7 +141,7 @@ impl Services<'_> {
         let authorizer = Authorizer::new(audit.clone());
         let audit_reader = AuditReader::new(audit.path(), member.map(LocalMember::find_endpoint));
         let (logins, rules) = login_services(event_loop, cluster, own, audit, authorizer.clone());
-        let finder = Finder::new(event_loop.clone(), relays.clone(), member);
+        let finder = Finder::new(event_loop.clone(), relays.clone(), member, data_dir.clone());
         let receivers = receiver_service(event_loop, authorizer.clone(), finder.clone());
         let requests = Requests::new();
         let name = member.map(|member| member.config.name.clone());

@@ -1,7 +1,7 @@
 //! The overview: the problems that the caller may see, and a summary of each service and job.
 
 use manager::{View, problems::LOST_AFTER};
-use model::{MemberPart, Mode, Name, Problem, Service, Subject, Timestamp};
+use model::{MemberPart, Mode, Name, Problem, RoleBinding, Service, Subject, Timestamp};
 use proto::v1;
 use tonic::Status;
 use trust::permissions::{Permission, RequestScope, authorize};
@@ -24,17 +24,15 @@ impl Control {
             visible.as_ref().is_none_or(|visible| visible.contains(namespace))
                 && asked.namespace.as_ref().is_none_or(|asked| asked == namespace.as_str())
         };
-        let sees_tokens =
-            authorize(asked.binding(), Permission::ManageTokens, RequestScope::Everywhere).is_ok();
-        let shown = |problem: &Problem| match problem.subject {
-            Subject::Token(_) if !sees_tokens => None,
-            _ if visible.is_none() && asked.namespace.is_none() => Some(problem.into()),
-            _ => problem.narrowed(is_meant).as_ref().map(v1::Problem::from),
+        let allowed = findings.problems.iter().filter(|problem| may_see(asked.binding(), &problem.subject));
+        let shown = |problem: &Problem| match visible.is_none() && asked.namespace.is_none() {
+            true => Some(problem.into()),
+            false => problem.narrowed(is_meant).as_ref().map(v1::Problem::from),
         };
         let now = view.clock.cluster_time(crate::clock::now());
         let services = view.state.services().filter(|it| !asked.only_problems && is_meant(&it.key.namespace));
         Ok(v1::GetOverviewResponse {
-            problems: findings.problems.iter().filter_map(shown).collect(),
+            problems: allowed.filter_map(shown).collect(),
             is_complete: findings.is_complete,
             workloads: services.map(|service| summary(&view, service, now)).collect(),
             nodes: Some(count(view.state.nodes().map(|node| view.observed.is_ready(node.info.id)))),
@@ -59,6 +57,12 @@ impl Control {
         let others = others.filter(|_| self.own.is_some()).map(|member| answers(member.id.0));
         count(others.chain([true]))
     }
+}
+
+/// Only callers who may list tokens learn their names.
+fn may_see(caller: &RoleBinding, subject: &Subject) -> bool {
+    !matches!(subject, Subject::Token(_))
+        || authorize(caller, Permission::ManageTokens, RequestScope::Everywhere).is_ok()
 }
 
 fn count(are_ready: impl Iterator<Item = bool>) -> v1::HostCount {
@@ -91,5 +95,22 @@ fn summary(view: &View, service: &Service, now: Timestamp) -> v1::WorkloadSummar
         active_runs: service.runs.active().count() as u32,
         last_run: last_run.map_or(0, |run| run.number.0),
         last_run_end: last_run.and_then(|run| run.end.as_ref()).map(Into::into),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{AccessRole, Scope};
+
+    use super::*;
+
+    #[test]
+    fn only_administrators_see_the_problems_of_tokens() {
+        let token = Subject::Token(Name::new("deploy").unwrap());
+        for role in [AccessRole::Viewer, AccessRole::Ci, AccessRole::Deployer, AccessRole::Admin] {
+            let caller = RoleBinding { role, scope: Scope::Everywhere };
+            assert_eq!(may_see(&caller, &token), role == AccessRole::Admin, "{role:?}");
+            assert!(may_see(&caller, &Subject::Cluster));
+        }
     }
 }

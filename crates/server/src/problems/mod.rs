@@ -8,6 +8,7 @@ mod routes;
 
 use std::{
     fmt,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -17,7 +18,7 @@ use manager::{
     View,
     problems::{self, Facts, LOST_AFTER, overdue_certificate},
 };
-use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Version};
+use model::{Bytes, MemberId, Millis, Problem, ProblemKind, Severity, Subject, Usage, Version};
 use tokio::sync::watch;
 use trust::validity::Validity;
 
@@ -37,6 +38,7 @@ struct Shared {
     event_loop: EventLoopHandle,
     /// The id and the certificate of this server; `None` if it is the only one.
     own: Option<(MemberId, watch::Receiver<Validity>)>,
+    data_dir: PathBuf,
     probes: Probes,
     findings: Cache<Arc<Findings>>,
     of_routes: Cache<Vec<Problem>>,
@@ -49,10 +51,16 @@ impl fmt::Debug for Finder {
 }
 
 impl Finder {
-    pub(crate) fn new(event_loop: EventLoopHandle, relays: Relays, member: Option<&LocalMember>) -> Finder {
+    pub(crate) fn new(
+        event_loop: EventLoopHandle,
+        relays: Relays,
+        member: Option<&LocalMember>,
+        data_dir: PathBuf,
+    ) -> Finder {
         Finder(Arc::new(Shared {
             event_loop,
             own: member.map(|member| (MemberId(member.id()), member.validity.subscribe())),
+            data_dir,
             probes: Probes::new(relays, member.map(LocalMember::find_endpoint)),
             findings: Cache::new(FINDINGS_LIFETIME),
             of_routes: Cache::new(CERTIFICATES_LIFETIME),
@@ -91,14 +99,25 @@ impl Finder {
         let member = self.0.own.as_ref().and_then(|(id, _)| view.state.member(*id));
         let subject =
             Subject::Server(member.map_or_else(|| "-".to_owned(), |member| member.name.to_string()));
-        let full = self.0.event_loop.disk_full().map(|reason| {
-            let (reason, command) =
-                (format!("the log cannot be written: {reason}"), "wharf cluster status".to_owned());
-            Problem::new(ProblemKind::DiskFull, Severity::Critical, subject.clone(), reason, command)
+        let full = self.0.event_loop.disk_full();
+        let full = full.map(|reason| (Severity::Critical, format!("the log cannot be written: {reason}")));
+        // The only server has no name by which its problem could be joined with that of its node, which sees the same disk.
+        let low = || Some((Severity::Warning, low_disk(&self.0.data_dir).filter(|_| member.is_some())?));
+        let full = full.or_else(low).map(|(severity, reason)| {
+            let command = format!("df -h {}", self.0.data_dir.display());
+            Problem::new(ProblemKind::DiskFull, severity, subject.clone(), reason, command)
         });
         let end = self.0.own.as_ref().and_then(|(_, validity)| validity.borrow().overdue_end(clock::wall()));
         full.into_iter().chain(end.map(|end| overdue_certificate(subject, end))).collect()
     }
+}
+
+/// Returns the reason if a disk has little room, and not merely because it is small.
+fn low_disk(path: &Path) -> Option<String> {
+    let disk = rustix::fs::statvfs(path).ok()?;
+    let free = Bytes(disk.f_bfree * disk.f_frsize);
+    let is_low = free < Usage::LOW_DISK && disk.f_bfree < disk.f_blocks / 10;
+    is_low.then(|| format!("{} free for the log of the server", free.roughly()))
 }
 
 fn no_leader(view: &View) -> Option<Problem> {

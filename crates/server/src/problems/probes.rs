@@ -36,7 +36,7 @@ const REFRESH_AFTER: Duration = Duration::from_secs(5);
 const LIFETIME: Duration = Duration::from_secs(10);
 /// The time that a caller without usable answers waits for new ones. Hosts that work take less.
 const CALLER_WAIT: Duration = Duration::from_millis(200);
-const SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Probes {
     relays: Relays,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use model::{Millis, Name, Problem, ProblemKind, Route, Severity, Subject, Timestamp, schedule::utc};
 use proto::v1::{self, certificate_status::State as Phase};
 use store::State;
-use trust::bundle::TrustBundle;
+use trust::{bundle::TrustBundle, validity::Validity};
 
 use crate::{certificates, control::routes as status};
 
@@ -43,7 +43,8 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
         }
     }
     problems.extend(of_all_proxies(state).map(|reason| of_proxy(state, Subject::Proxy(None), reason)));
-    problems.extend(authority(state, now));
+    let bundle = state.trust().and_then(|trust| TrustBundle::from_pem(&trust.bundle).ok());
+    problems.extend(bundle.and_then(|bundle| authority(bundle.signer().validity(), now)));
     problems
 }
 
@@ -75,10 +76,15 @@ fn certificate(state: &State, namespace: &Name, route: &Route, now: Timestamp) -
         && end.is_some_and(|end| end.since(now) < CERTIFICATE_NOTICE);
     // The problem lasts during further attempts.
     let is_retried = certificates::has_failed_before(state, &route.host);
+    // A certificate of the previous CA may still serve.
+    let missing = match end.is_some_and(|end| now < end) {
+        true => (Severity::Warning, "no new certificate".to_owned()),
+        false => (Severity::Critical, "no certificate".to_owned()),
+    };
     let end = end.map(utc).unwrap_or_default();
     let (severity, what) = match status.state() {
-        Phase::Failed => (Severity::Critical, "no certificate".to_owned()),
-        Phase::Pending if is_retried => (Severity::Critical, "no certificate".to_owned()),
+        Phase::Failed => missing,
+        Phase::Pending if is_retried => missing,
         // The reasons of own certificates state their end.
         Phase::Expired if status.renew_at_unix_ms.is_none() => {
             return Some((Severity::Critical, status.reason?));
@@ -95,8 +101,7 @@ fn certificate(state: &State, namespace: &Name, route: &Route, now: Timestamp) -
     Some((severity, what + &status.reason.map(|reason| format!(": {reason}")).unwrap_or_default()))
 }
 
-fn authority(state: &State, now: Timestamp) -> Option<Problem> {
-    let validity = TrustBundle::from_pem(&state.trust()?.bundle).ok()?.signer().validity();
+fn authority(validity: Validity, now: Timestamp) -> Option<Problem> {
     if validity.not_after.since(now) >= AUTHORITY_NOTICE.min(Millis(validity.lifetime().0 / 4)) {
         return None;
     }
@@ -105,4 +110,20 @@ fn authority(state: &State, now: Timestamp) -> Option<Problem> {
         format!("the CA of the hosts expires at {end}; replace it with `wharf cluster authority rotate`");
     let command = "wharf cluster authority status".to_owned();
     Some(Problem::new(ProblemKind::Certificate, Severity::Warning, Subject::Cluster, reason, command))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_notice_of_certificates_of_the_cluster_depends_on_their_lifetime() {
+        let lasting = |days: u64| Validity { not_before: Timestamp(0), not_after: Timestamp(days * DAY) };
+        let first_day =
+            |is_due: &dyn Fn(Timestamp) -> bool| (0..4_000).find(|day| is_due(Timestamp(day * DAY)));
+        assert_eq!(first_day(&|now| authority(lasting(3_650), now).is_some()), Some(3_471));
+        assert_eq!(first_day(&|now| authority(lasting(100), now).is_some()), Some(76));
+        // Hosts renew theirs by day 68.
+        assert_eq!(first_day(&|now| lasting(90).overdue_end(now).is_some()), Some(76));
+    }
 }

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use model::ProblemKind;
 use proto::v1;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tempfile::TempDir;
@@ -15,6 +16,7 @@ use crate::{
     agent::Agent,
     cluster::{Cluster, leader},
     fixture::{Control, Home, Server, apply_of, declaration, eventually, generations, in_time},
+    problems::wait_for_problem,
 };
 
 /// Room for a few segments of the log.
@@ -103,7 +105,8 @@ async fn a_full_disk_refuses_writes_answers_reads_and_recovers() {
     assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     assert!(status.message().contains("running services are not affected"), "{}", status.message());
 
-    crate::problems::wait_for_problem(&server, model::ProblemKind::DiskFull, "leader").await;
+    let listed = wait_for_problem(&server, ProblemKind::DiskFull, "server").await;
+    assert!(listed.reason.starts_with("the log cannot be written"), "{listed:?}");
 
     // Reads, dry runs and sessions continue.
     let names = |generations: Vec<(String, u64)>| -> Vec<String> {
@@ -173,18 +176,6 @@ async fn the_leader_lists_the_full_disk_of_a_follower() {
     let cluster = Cluster::of(1..=3);
     let disk = SmallDisk::at(&cluster.home(3).data);
     let servers = cluster.start_three().await;
-    let _agent = Agent::start(&servers[&leader(&servers).await], 1).await;
     disk.fill();
-    let request = || crate::founded::with(v1::GetOverviewRequest::default(), &[("wharf-read", "stale")]);
-    // The limit is a number of writes and not a time, because the disks of the other servers may be slow.
-    for round in 0..500 {
-        eventually("a write", || async { servers[&1].control().await.change_node(relabelled(round)).await })
-            .await;
-        let own = servers[&3].control().await.get_overview(request()).await.unwrap().into_inner().problems;
-        if own.iter().any(|problem| problem.kind == "disk-full") {
-            break;
-        }
-    }
-    let full = crate::problems::wait_for_problem(&servers[&1], model::ProblemKind::DiskFull, "leader").await;
-    assert_eq!(full.subject, model::Subject::Server("server-3".to_owned()));
+    wait_for_problem(&servers[&1], ProblemKind::DiskFull, "server server-3").await;
 }

@@ -50,6 +50,7 @@ pub(crate) struct Home {
     pub(crate) socket: PathBuf,
     pub(crate) unlock: UnlockSource,
     pub(crate) remote: Option<MemberConfig>,
+    pub(crate) loopback: bool,
     _folder: Option<Arc<TempDir>>,
 }
 
@@ -63,7 +64,7 @@ impl Home {
     /// A home in a folder that the caller removes.
     pub(crate) fn at(folder: &Path) -> Home {
         let (data, socket) = (folder.join("data"), folder.join("wharf.sock"));
-        Home { data, socket, unlock: UnlockSource::Beside, remote: None, _folder: None }
+        Home { data, socket, unlock: UnlockSource::Beside, remote: None, loopback: false, _folder: None }
     }
 
     /// Makes the server one of several.
@@ -82,7 +83,7 @@ impl Home {
             unlock: self.unlock.clone(),
             audit_log: None,
             member: self.remote.clone(),
-            loopback: false,
+            loopback: self.loopback,
         }
     }
 }
@@ -177,9 +178,18 @@ pub(crate) async fn in_time<T>(what: &str, waits: impl Future<Output = T>) -> T 
 /// Repeats a request until it succeeds. Panics with the last error if that takes too long.
 pub(crate) async fn eventually<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
     what: &str,
+    ask: impl FnMut() -> F,
+) -> T {
+    within(PATIENCE, what, ask).await
+}
+
+/// Like [`eventually`], for conditions that take long by design.
+pub(crate) async fn within<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
+    patience: Duration,
+    what: &str,
     mut ask: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + patience;
     loop {
         match ask().await {
             Ok(answer) => return answer,

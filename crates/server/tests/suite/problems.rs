@@ -1,12 +1,12 @@
 //! The overview: who sees which problems, and the problems of servers. `manager` has scripts for those of services.
 
-use model::{Problem, ProblemKind, Subject};
+use model::{Problem, ProblemKind};
 use proto::v1::{self, AccessRole, control_client::ControlClient};
 
 use crate::{
     agent::Agent,
     cluster::{Cluster, leader},
-    fixture::{Server, apply_of, declaration, eventually, everything},
+    fixture::{PATIENCE, Server, apply_of, declaration, eventually, everything, within},
     founded::{Founded, bearer, with},
 };
 
@@ -14,14 +14,17 @@ fn problems(answer: v1::GetOverviewResponse) -> Vec<Problem> {
     answer.problems.into_iter().map(|problem| problem.try_into().unwrap()).collect()
 }
 
-/// Waits until a server lists a problem of this kind, and returns it.
-pub(crate) async fn wait_for_problem(server: &Server, kind: ProblemKind, read: &str) -> Problem {
-    eventually(kind.as_str(), || async {
+/// Waits until a server lists a problem of this kind whose subject reads so, and returns it.
+pub(crate) async fn wait_for_problem(server: &Server, kind: ProblemKind, subject: &str) -> Problem {
+    // Hosts are lost after 10 s, which begin again with each election.
+    within(PATIENCE * 3, kind.as_str(), || async {
+        let read = if kind == ProblemKind::NoLeader { "stale" } else { "leader" };
         let request = with(v1::GetOverviewRequest::default(), &[("wharf-read", read)]);
         let answer =
             server.control().await.get_overview(request).await.map_err(|status| status.to_string())?;
         let found = problems(answer.into_inner());
-        found.iter().find(|problem| problem.kind == kind).cloned().ok_or(format!("{found:?}"))
+        let is_meant = |problem: &&Problem| problem.kind == kind && problem.subject.to_string() == subject;
+        found.iter().find(is_meant).cloned().ok_or(format!("{found:?}"))
     })
     .await
 }
@@ -47,7 +50,7 @@ async fn a_viewer_of_one_namespace_sees_its_lost_node_and_nothing_of_others() {
         assert_eq!(control.status(request).await.unwrap().into_inner().services.len(), services);
     }
     drop(agent);
-    let lost = wait_for_problem(&founded.server, ProblemKind::NodeLost, "leader").await;
+    let lost = wait_for_problem(&founded.server, ProblemKind::NodeLost, "node n1").await;
     assert_eq!(lost.affected.len(), 2, "{lost:?}");
 
     let (users, shown) = (ControlClient::new(founded.over_tls(&viewer).await), bearer(&viewer));
@@ -71,8 +74,8 @@ async fn a_lost_server_puts_the_quorum_at_risk_and_the_last_one_reports_that_the
     let leading = leader(&servers).await;
     let follower = if leading == 1 { 2 } else { 1 };
     servers.remove(&follower).unwrap().stop().await;
-    let risk = wait_for_problem(&servers[&leading], ProblemKind::QuorumAtRisk, "leader").await;
-    assert_eq!(risk.subject, Subject::Server(format!("server-{follower}")));
+    wait_for_problem(&servers[&leading], ProblemKind::QuorumAtRisk, &format!("server server-{follower}"))
+        .await;
     servers.pop_first().unwrap().1.stop().await;
-    wait_for_problem(servers.values().next().unwrap(), ProblemKind::NoLeader, "stale").await;
+    wait_for_problem(servers.values().next().unwrap(), ProblemKind::NoLeader, "cluster").await;
 }

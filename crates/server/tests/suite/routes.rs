@@ -207,6 +207,9 @@ async fn a_port_that_an_earlier_revision_publishes_or_lacks_is_reported() {
     let told =
         "service shop/web still publishes port 80 and gets its connections instead of the proxy; deploy";
     assert!(listed.proxies[0].problem().contains(told), "{listed:?}");
+    crate::problems::wait_for_problem(&founded.server, model::ProblemKind::RouteFailed, "route shop.test")
+        .await;
+    crate::problems::wait_for_problem(&founded.server, model::ProblemKind::ProxyFailed, "proxy").await;
     let hidden = list(&narrow).await.proxies.remove(0);
     assert!(hidden.problem().contains("a service of another namespace still publishes"), "{hidden:?}");
 }

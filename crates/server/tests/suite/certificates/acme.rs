@@ -3,12 +3,13 @@
 use std::{fs, sync::atomic::Ordering};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use model::Issuer;
+use model::{Issuer, ProblemKind, Severity};
 
 use super::{Ca, Phase, Site};
 use crate::{
     fixture::eventually,
     founded::now,
+    problems::wait_for_problem,
     rescue::{restored, taken},
 };
 
@@ -72,6 +73,11 @@ async fn failed_validations_alternate_and_back_off_until_a_user_retries() {
          reports for TLS-ALPN-01: the mock refuses (connection)"
     );
     assert!(failed.retry_at_unix_ms.unwrap() > now().0 + 60_000);
+    let listed = wait_for_problem(&site.server, ProblemKind::Certificate, "route shop.invalid").await;
+    assert_eq!(
+        (listed.severity, listed.reason),
+        (Severity::Critical, format!("no certificate: {}", failed.reason()))
+    );
 
     // Neither of these resets the backoff.
     site.apply("").await;
