@@ -21,9 +21,10 @@ use mock::{Mock, SECRET_PATH, signing_secret};
 const SOON: Duration = Duration::from_secs(150);
 
 fn add_receiver(hosts: &Hosts, mock: &Mock, kind: &str, options: &[&str]) {
+    let format = if kind == "gone" { "slack" } else { kind };
     let file = hosts.cluster.folder().join("address");
     fs::write(&file, mock.address(kind)).expect("a file");
-    let add = ["notify", "add", kind, "--format", kind, "--address-file", &file.to_string_lossy()];
+    let add = ["notify", "add", kind, "--format", format, "--address-file", &file.to_string_lossy()];
     hosts.cluster.ok(&[&add, options].concat());
 }
 
@@ -66,23 +67,29 @@ fn each_problem_has_one_beginning_and_one_end_whatever_fails() {
     let (mock, hosts) = (Mock::start(), Hosts::start(3));
     let secret = hosts.cluster.folder().join("secret");
     fs::write(&secret, signing_secret()).expect("a file");
-    add_receiver(&hosts, &mock, "discord", &["--deploys"]);
+    for kind in ["ntfy", "gone", "discord"] {
+        add_receiver(&hosts, &mock, kind, &["--deploys"]);
+    }
     add_receiver(
         &hosts,
         &mock,
         "webhook",
         &["--deploys", "--signing-secret-file", &secret.to_string_lossy()],
     );
-    add_receiver(&hosts, &mock, "slack", &["-n", "shop"]);
+    add_receiver(&hosts, &mock, "slack", &["-n", "shop", "--deploys"]);
     add_receiver(&hosts, &mock, "ping", &["--every", "1s"]);
 
     deploy(&hosts, "web", "replicas: 6\n  env: {HELLO_MODE: worker}");
     let deployed = wait_for_events(&mock, "shop/web", &["deploy.completed"]);
     assert_eq!(deployed[0].1["author"]["name"], "root");
 
-    let killed = a_message_survives_its_leader(&hosts, &mock);
-    let lost = hosts.all().find(|host| ![1, hosts.leader(), killed].contains(host));
-    a_lost_host_is_one_problem(&hosts, &mock, lost.unwrap_or(if hosts.leader() == 2 { 3 } else { 2 }));
+    let lost = if hosts.leader() == 2 { 3 } else { 2 };
+    a_lost_host_is_one_problem(&hosts, &mock, lost);
+    // The next problem begins while the leader waits whether this one has ended.
+    hosts.reconnect(lost);
+    a_message_survives_its_leader(&hosts, &mock, lost);
+    wait_for_events(&mock, &format!("lost/host/host-{lost}"), &["problem.began", "problem.ended"]);
+    failing_receivers_are_reported(&hosts, &mock);
 
     // Nothing was repeated, and the replicas of the lost host caused no message of their own.
     assert_eq!(notices(&mock, "shop/web").len(), 1, "{:#?}", mock.seen());
@@ -96,19 +103,18 @@ fn each_problem_has_one_beginning_and_one_end_whatever_fails() {
     hosts.end();
 }
 
-/// Returns the host whose server was killed.
-fn a_message_survives_its_leader(hosts: &Hosts, mock: &Mock) -> u8 {
+fn a_message_survives_its_leader(hosts: &Hosts, mock: &Mock, returned: u8) {
     mock.seen().is_webhook_down = true;
     deploy(hosts, "worker", "env: {HELLO_MODE: worker, HELLO_EXIT_AFTER: 3s, HELLO_EXIT_CODE: '7'}");
-    // Slack has asked for a pause, and Discord hangs.
-    let text = wait_for("a message in Slack", SOON, || {
+    let text = wait_for("the messages in Slack", SOON, || {
         let seen = mock.seen();
-        let text = seen.slack.iter().find(|text| text.contains("shop/worker"));
-        text.filter(|_| !seen.refused.is_empty()).cloned().ok_or_else(|| format!("{seen:#?}"))
+        let in_slack = |words: &str| seen.slack.iter().find(|text| text.contains(words));
+        let is_ready =
+            !seen.refused.is_empty() && in_slack(&format!("resolved: node host-{returned}")).is_some();
+        in_slack("exit code 7").filter(|_| is_ready).cloned().ok_or_else(|| format!("{seen:#?}"))
     });
-    assert!(text.contains("exit code 7") && text.contains("$ wharf "), "{text}");
-    let leader = hosts.leader();
-    kill_9(hosts.server(leader));
+    assert!(text.contains("shop/worker") && text.contains("$ wharf "), "{text}");
+    kill_9(hosts.server(hosts.leader()));
     let refused = mock.seen().refused[0].clone();
     mock.seen().is_webhook_down = false;
     wait_for_events(mock, "shop/worker", &["deploy.completed", "problem.began"]);
@@ -119,7 +125,6 @@ fn a_message_survives_its_leader(hosts: &Hosts, mock: &Mock) -> u8 {
     let events = ["deploy.completed", "deploy.completed", "problem.began", "problem.ended"];
     let notices = wait_for_events(mock, "shop/worker", &events);
     assert_eq!(notices[2].1["problem"]["id"], notices[3].1["problem"]["id"]);
-    leader
 }
 
 fn a_lost_host_is_one_problem(hosts: &Hosts, mock: &Mock, lost: u8) {
@@ -129,12 +134,17 @@ fn a_lost_host_is_one_problem(hosts: &Hosts, mock: &Mock, lost: u8) {
     wait_for_events(mock, &name, &["problem.began"]);
     let in_slack = || mock.seen().slack.iter().filter(|text| text.contains(&title)).count();
     wait_for("the message of the namespace", SOON, || if in_slack() == 1 { Ok(()) } else { Err(in_slack()) });
-    hosts.reconnect(lost);
-    wait_for_events(mock, &name, &["problem.began", "problem.ended"]);
-    // By now, the hanging receiver is a problem itself.
-    wait_for_events(mock, "receiver/discord", &["problem.began"]);
-    assert!(hosts.cluster.wharf(&["status"]).stdout.contains("wharf notify test discord"));
-    assert!(hosts.cluster.ok(&["notify", "ls"]).contains("did not answer"));
+}
+
+fn failing_receivers_are_reported(hosts: &Hosts, mock: &Mock) {
+    wait_for_events(mock, "receiver/gone", &["problem.began"]);
+    wait_for("the message in Discord", SOON, || {
+        let texts = mock.seen().discord.clone();
+        if texts.iter().any(|text| text.contains("$ wharf notify test gone")) { Ok(()) } else { Err(texts) }
+    });
+    assert!(hosts.cluster.wharf(&["status"]).stdout.contains("wharf notify test gone"));
+    let list = hosts.cluster.ok(&["notify", "ls"]);
+    assert!(list.contains("410 Gone") && list.contains("did not answer"), "{list}");
 }
 
 fn periodic_requests_stop_without_a_quorum(hosts: &Hosts, mock: &Mock) {

@@ -33,6 +33,7 @@ pub struct Seen {
     /// The accepted webhooks with their ids, without repetitions.
     pub webhooks: Vec<(String, Value)>,
     pub slack: Vec<String>,
+    pub discord: Vec<String>,
     /// The time of the 429 with which Slack answers the first request.
     throttled_at: Option<Instant>,
     pub hanging: usize,
@@ -66,7 +67,7 @@ impl Mock {
         mock
     }
 
-    /// `kind` is `webhook`, `slack`, `ping`, or `discord`, which never answers.
+    /// `kind` is `webhook`, `slack`, `discord`, `ping`, `ntfy`, which never answers, or `gone`, which refuses.
     pub fn address(&self, kind: &str) -> String {
         format!("http://{}/{kind}/{SECRET_PATH}", self.listener.local_addr().expect("its address"))
     }
@@ -97,6 +98,10 @@ fn serve(mut stream: &TcpStream, seen: &Mutex<Seen>) -> io::Result<()> {
         lock(seen).pings += 1;
         Some("200 OK")
     } else if is("POST /discord") {
+        discord(&request, &mut lock(seen))
+    } else if is("POST /gone") {
+        Some("410 Gone")
+    } else if is("POST /ntfy") {
         lock(seen).hanging += 1;
         return stream.read_to_end(&mut Vec::new()).map(drop);
     } else {
@@ -176,6 +181,18 @@ fn slack(request: &Request, seen: &mut Seen) -> Option<&'static str> {
     };
     (throttled_at.elapsed() >= RETRY_AFTER).then(|| {
         seen.slack.push(text);
+        "200 OK"
+    })
+}
+
+/// Without `wait=true`, Discord confirms messages that it drops. Without `allowed_mentions`, their text can alert users.
+fn discord(request: &Request, seen: &mut Seen) -> Option<&'static str> {
+    let body = json(request)?;
+    let content = body["content"].as_str().filter(|text| (1..=2_000).contains(&text.chars().count()))?;
+    let is_safe =
+        request.line.contains("?wait=true ") && body["allowed_mentions"]["parse"].as_array()?.is_empty();
+    (is_safe && request.headers.contains_key("user-agent")).then(|| {
+        seen.discord.push(content.to_owned());
         "200 OK"
     })
 }

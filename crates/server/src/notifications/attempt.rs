@@ -1,8 +1,12 @@
 //! One attempt to deliver a message, the meaning of its result, and the pause before the next one.
 //!
-//! Reasons are stored, logged and listed. So they contain no part of the address, not even its host.
+//! Reasons are stored, logged and listed. So they contain no part of the address, not even its host. They also lack
+//! the body of an answer, which may be private, and may differ each time.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    fmt,
+    time::{Duration, SystemTime},
+};
 
 use bytes::Bytes;
 use hyper::{Response, StatusCode, header::RETRY_AFTER};
@@ -22,7 +26,24 @@ const HOUR: Duration = Duration::from_secs(3_600);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
     pub(super) reason: String,
+    /// The body of the answer, if it may be quoted.
+    pub(super) body: Option<String>,
     pub(super) cause: Cause,
+}
+
+impl Failure {
+    fn new(cause: Cause, reason: impl Into<String>) -> Failure {
+        Failure { reason: reason.into(), body: None, cause }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.body {
+            Some(body) => write!(f, "{} (its answer: {body})", self.reason),
+            None => f.write_str(&self.reason),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,9 +57,10 @@ pub(super) enum Cause {
 }
 
 impl Cause {
-    /// Returns the pause after this number of consecutive failures.
-    pub(super) fn pause(self, failures: u32) -> Duration {
-        let doubled = |first: u64| Duration::from_secs(first << failures.saturating_sub(1).min(16));
+    /// Returns the pause after this number of consecutive failures. Only the receiver can ask for more than `limit`.
+    pub(super) fn pause(self, failures: u32, limit: Duration) -> Duration {
+        let doubled =
+            |first: u64| Duration::from_secs(first << failures.saturating_sub(1).min(16)).min(limit);
         match self {
             Cause::Unavailable(stated) => doubled(1).min(HOUR / 12).max(stated.unwrap_or_default().min(HOUR)),
             // A reverse proxy also answers 404 for the moment in which its application restarts.
@@ -53,7 +75,7 @@ pub(super) async fn attempt(
     receiver: &Receiver,
     message: &Notification,
 ) -> Result<String, Failure> {
-    let refused = |reason| Failure { reason, cause: Cause::Refused };
+    let refused = |reason: String| Failure::new(Cause::Refused, reason);
     let request =
         formats::request(receiver, message, clock::wall()).map_err(|invalid| refused(invalid.to_string()))?;
     let http = reach::client(&state, receiver, Timeouts::default()).map_err(refused)?;
@@ -61,25 +83,23 @@ pub(super) async fn attempt(
     match tokio::time::timeout(DEADLINE, http.send(request, MAX_BODY_BYTES)).await {
         Ok(Ok(response)) => judge(receiver, &response, SystemTime::now()),
         Ok(Err(problem)) => Err(unanswered(&problem)),
-        Err(_) => Err(Failure {
-            reason: format!("it did not answer within {} s", DEADLINE.as_secs()),
-            cause: Cause::Unavailable(None),
-        }),
+        Err(_) => Err(Failure::new(
+            Cause::Unavailable(None),
+            format!("it did not answer within {} s", DEADLINE.as_secs()),
+        )),
     }
 }
 
 fn judge(receiver: &Receiver, response: &Response<Bytes>, now: SystemTime) -> Result<String, Failure> {
-    let status = response.status();
-    let answer = match quotable(receiver, response.body()) {
-        Some(body) => format!("{status}: {body}"),
-        None => status.to_string(),
-    };
+    let (status, body) = (response.status(), quotable(receiver, response.body()));
+    if status.is_success() {
+        return Ok(body.map_or_else(|| status.to_string(), |body| format!("{status}: {body}")));
+    }
     let stated = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     // Discord may state fractions of a second.
     let seconds = stated.and_then(|value| Duration::try_from_secs_f64(value.parse().ok()?).ok());
     let stated = seconds.or_else(|| registry::parse_retry_after(stated?, now));
     let (cause, advice) = match status {
-        _ if status.is_success() => return Ok(answer),
         StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => (Cause::Unavailable(stated), ""),
         _ if status.is_server_error() => (Cause::Unavailable(stated), ""),
         StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY => {
@@ -90,7 +110,7 @@ fn judge(receiver: &Receiver, response: &Response<Bytes>, now: SystemTime) -> Re
         }
         _ => (Cause::Refused, "; check its address and credentials, and declare it again"),
     };
-    Err(Failure { reason: format!("it answered {answer}{advice}"), cause })
+    Err(Failure { reason: format!("it answered {status}{advice}"), body, cause })
 }
 
 /// Returns the body of a response, unless it repeats any word of the address or of a secret, as error pages often do.
@@ -112,8 +132,8 @@ fn quotable(receiver: &Receiver, body: &[u8]) -> Option<String> {
 
 /// Describes a request without a response. The texts of the crate `registry` name the host, and options of agents.
 fn unanswered(problem: &Problem) -> Failure {
-    let unavailable = |reason: &str| Failure { reason: reason.to_owned(), cause: Cause::Unavailable(None) };
-    let refused = |reason: &str| Failure { reason: reason.to_owned(), cause: Cause::Refused };
+    let unavailable = |reason: &str| Failure::new(Cause::Unavailable(None), reason);
+    let refused = |reason: &str| Failure::new(Cause::Refused, reason);
     let Problem::Connect { source, .. } = problem else {
         return unavailable("the connection ended without a complete answer");
     };
@@ -147,6 +167,8 @@ fn unanswered(problem: &Problem) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use model::{DeliveryFailure, Outbox, Timestamp};
+
     use super::*;
     use crate::notifications::examples::receiver;
 
@@ -176,11 +198,31 @@ mod tests {
 
     #[test]
     fn pauses_grow_up_to_a_limit_and_honour_the_receiver() {
-        let pauses = |cause: Cause| [1, 2, 5, u32::MAX].map(|failures| cause.pause(failures).as_secs());
+        let pauses =
+            |cause: Cause| [1, 2, 5, u32::MAX].map(|failures| cause.pause(failures, Duration::MAX).as_secs());
         assert_eq!(pauses(Cause::Unavailable(None)), [1, 2, 16, 300]);
         assert_eq!(pauses(Cause::Unavailable(Some(Duration::from_secs(9)))), [9, 9, 16, 300]);
         assert_eq!(pauses(Cause::Unavailable(Some(Duration::MAX))), [3_600; 4]);
         assert_eq!(pauses(Cause::Refused), [10, 20, 160, 3_600]);
+        let of_ping = |stated| Cause::Unavailable(Some(Duration::from_secs(stated))).pause(99, HOUR / 60);
+        assert_eq!([1, 90].map(|stated| of_ping(stated).as_secs()), [60, 90]);
+    }
+
+    #[test]
+    fn a_refusal_is_a_problem_at_once_and_an_outage_after_a_minute() {
+        let is_problem = |(is_refusal, seconds): (bool, u64)| {
+            let failure = Some(DeliveryFailure { since: Timestamp(0), reason: String::new(), is_refusal });
+            let outbox = Outbox { failure, ..Outbox::new(receiver(ReceiverFormat::Slack).key) };
+            outbox.lasting_failure(Timestamp(seconds * 1_000)).is_some()
+        };
+        assert_eq!([(true, 0), (false, 59), (false, 60)].map(is_problem), [true, false, true]);
+    }
+
+    #[test]
+    fn the_stored_reason_lacks_the_body() {
+        let failure = answer(&receiver(ReceiverFormat::Slack), 503, "", "request 7").unwrap_err();
+        assert_eq!(failure.reason, "it answered 503 Service Unavailable");
+        assert!(failure.to_string().contains("request 7"));
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, RequestError};
-use model::{DeliveryFailure, Notification, Outbox, Receiver, ReceiverFormat, ReceiverKey, Timestamp};
+use model::{DeliveryFailure, Notification, Outbox, Receiver, ReceiverFormat, Timestamp};
 use tokio::{
-    sync::{broadcast, watch},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::{Instant, sleep, sleep_until},
 };
@@ -42,17 +42,17 @@ enum Event {
     Surveyed(Arc<Survey>),
     /// `None` if no request was made, because this server could not confirm that it leads.
     Attempted(Option<Result<String, Failure>>),
-    TestPassed,
+    TestPassed(oneshot::Sender<()>),
     Due,
 }
 
 impl Courier {
-    /// Runs until it is cancelled.
+    /// Runs until it is cancelled. Each item of `tested` is a successful test, and is dropped when that is stored.
     pub(super) async fn run(
         event_loop: EventLoopHandle,
         receiver: Arc<Receiver>,
         mut surveys: watch::Receiver<Option<Arc<Survey>>>,
-        mut tested: broadcast::Receiver<ReceiverKey>,
+        mut tested: mpsc::Receiver<oneshot::Sender<()>>,
     ) {
         let mut courier = Courier::load(event_loop, receiver).await;
         let mut attempts = JoinSet::new();
@@ -69,10 +69,7 @@ impl Courier {
                     None => continue,
                 },
                 Some(ended) = attempts.join_next() => Event::Attempted(ended.ok().flatten()),
-                Ok(key) = tested.recv() => match key == courier.receiver.key {
-                    true => Event::TestPassed,
-                    false => continue,
-                },
+                Some(stored) = tested.recv() => Event::TestPassed(stored),
                 () = sleep_until(due), if is_waiting || !may_send => Event::Due,
                 else => return,
             };
@@ -81,9 +78,12 @@ impl Courier {
                 Event::Attempted(Some(Ok(_))) => courier.succeeded(),
                 Event::Attempted(Some(Err(failure))) => courier.failed(failure),
                 Event::Attempted(None) => courier.not_before = Instant::now() + STATE_PAUSE,
-                Event::TestPassed if courier.failures > 0 => courier.not_before = Instant::now(),
+                Event::TestPassed(_stored) => {
+                    courier.passed_test();
+                    courier.save().await;
+                }
                 Event::Due if may_send => drop(attempts.spawn(courier.attempt())),
-                Event::TestPassed | Event::Due => {}
+                Event::Due => {}
             }
         }
     }
@@ -135,6 +135,7 @@ impl Courier {
             problems: survey.problems(receiver),
             deploys: deploys.unwrap_or_default(),
             is_in_doubt: &|open| survey.is_in_doubt(open),
+            is_deleted: &|key| survey.is_deleted(key),
         };
         plan(&mut self.outbox, &mut self.memory, facts, (id, at));
     }
@@ -170,7 +171,19 @@ impl Courier {
         }
     }
 
-    fn succeeded(&mut self) {
+    fn passed_test(&mut self) {
+        if std::mem::take(&mut self.failures) > 0 {
+            self.not_before = Instant::now() + SPACING;
+        }
+        // A receiver that accepts a test may still reject the message that waits.
+        if self.outbox.queue.is_empty() {
+            self.record_success();
+        } else {
+            self.outbox.delivered_at = Some(self.cluster_time());
+        }
+    }
+
+    fn record_success(&mut self) {
         let had_failed = self.outbox.failure.take().is_some();
         if had_failed {
             tracing::info!(receiver = %self.receiver.key, "a receiver accepts notifications again");
@@ -179,6 +192,10 @@ impl Courier {
         if !self.is_ping() || had_failed || self.outbox.delivered_at.is_none() {
             self.outbox.delivered_at = Some(self.cluster_time());
         }
+    }
+
+    fn succeeded(&mut self) {
+        self.record_success();
         self.remove_first();
         self.failures = 0;
         if let ReceiverFormat::Ping { every } = self.receiver.format {
@@ -186,11 +203,12 @@ impl Courier {
         }
     }
 
-    fn failed(&mut self, Failure { reason, cause }: Failure) {
+    fn failed(&mut self, failure: Failure) {
         let known = self.outbox.failure.take();
-        if known.as_ref().is_none_or(|known| known.reason != reason) {
-            tracing::warn!(receiver = %self.receiver.key, reason, "a notification was not delivered");
+        if known.as_ref().is_none_or(|known| known.reason != failure.reason) {
+            tracing::warn!(receiver = %self.receiver.key, reason = %failure, "a notification was not delivered");
         }
+        let Failure { reason, cause, body: _ } = failure;
         self.failures = self.failures.saturating_add(1);
         self.rejections = if cause == Cause::Rejected { self.rejections.saturating_add(1) } else { 0 };
         self.outbox.failure = Some(DeliveryFailure {
@@ -198,14 +216,11 @@ impl Courier {
             reason,
             is_refusal: !matches!(cause, Cause::Unavailable(_)),
         });
-        let pause = match (&self.receiver.format, cause) {
-            (_, Cause::Unavailable(Some(_))) => cause.pause(self.failures),
-            (ReceiverFormat::Ping { every }, _) => {
-                cause.pause(self.failures).min(Duration::from_millis(every.0))
-            }
-            _ => cause.pause(self.failures),
+        let limit = match self.receiver.format {
+            ReceiverFormat::Ping { every } => Duration::from_millis(every.0),
+            _ => Duration::MAX,
         };
-        self.not_before = Instant::now() + pause;
+        self.not_before = Instant::now() + cause.pause(self.failures, limit);
     }
 
     /// Drops a message that the receiver keeps rejecting, once it blocks another one.

@@ -6,9 +6,14 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use model::{DeployCursor, Millis, Notice, NoticeEvent, Notification, Outbox, Timestamp};
+use model::{
+    DeployCursor, Millis, Notice, NoticeEvent, Notification, Outbox, ProblemKind, ServiceKey, Timestamp,
+};
 
 use super::text::one_line;
 
@@ -46,11 +51,12 @@ pub(super) struct Facts<'a> {
     /// By the monotonic clock.
     pub(super) now: Timestamp,
     /// All problems of the cluster, the most urgent first.
-    pub(super) problems: Vec<(&'a Notice, Interest)>,
+    pub(super) problems: Vec<(Cow<'a, Notice>, Interest)>,
     /// The deploys after the cursor of the outbox, oldest first.
     pub(super) deploys: Vec<(DeployCursor, Notice)>,
     /// Whether a problem that is not listed may still exist.
     pub(super) is_in_doubt: &'a dyn Fn(&Notice) -> bool,
+    pub(super) is_deleted: &'a dyn Fn(&ServiceKey) -> bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +65,7 @@ pub(super) enum Interest {
     /// A rollout is under way, whose failure will be the one message about it.
     AfterRollout,
     /// The problem does not concern the namespace of the receiver now. It is announced if it did a moment ago, as does
-    /// a lost node whose replicas were replaced quickly.
+    /// a lost node whose replicas were replaced quickly. The message then has the text of that moment.
     Elsewhere,
     /// The problem is not announced. If it was, it has not ended.
     Unwanted,
@@ -68,8 +74,8 @@ pub(super) enum Interest {
 /// What a leader remembers about one receiver beyond its outbox.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
-    /// For problems that are not announced yet.
-    present_since: BTreeMap<String, Timestamp>,
+    /// The problems that are not announced yet, since when they exist, and their latest notice for this receiver.
+    waiting: BTreeMap<String, (Timestamp, Notice)>,
     /// For open problems.
     absent_since: BTreeMap<String, Timestamp>,
     ended_at: BTreeMap<String, Timestamp>,
@@ -88,7 +94,7 @@ struct Gathering {
 /// Adds a message with this id and time of day to the outbox, if one is due.
 pub(super) fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (id, at): (u64, Timestamp)) {
     let begun = memory.begun(outbox, &facts);
-    let ended = memory.ended(outbox, &facts);
+    let ended = memory.ended(outbox, &facts, &begun);
     let is_complete = memory.has_gathered(begun.len() + ended.len() + facts.deploys.len(), facts.now);
     let queued: usize = outbox.queue.iter().map(|message| message.notices.len()).sum();
     if !is_complete || outbox.queue.len() >= MAX_QUEUED_MESSAGES || queued >= MAX_QUEUED_NOTICES {
@@ -112,35 +118,67 @@ pub(super) fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (
     outbox.queue.push(Notification { id, at, notices, omitted });
 }
 
+/// Whether a problem needs a second message. The outbox keeps the highest severity, so there is no third one.
+fn is_worse(notice: &Notice, announced: &Notice) -> bool {
+    // Their severity changes with each restart of a failing replica.
+    let fluctuates = matches!(
+        ProblemKind::named(&notice.kind),
+        ProblemKind::CrashLoop
+            | ProblemKind::OutOfMemory
+            | ProblemKind::NotReady
+            | ProblemKind::RolloutFailed
+    );
+    notice.severity > announced.severity && !fluctuates
+}
+
+fn end_of(open: &Notice, facts: &Facts<'_>) -> Notice {
+    let mut end = Notice { event: NoticeEvent::Ended, ..open.clone() };
+    if let Some(key) = open.service.as_ref().filter(|key| (facts.is_deleted)(key)) {
+        end.text += &format!("; it ended because {key} was deleted");
+        end.command = format!("wharf events -n {}", key.namespace);
+    }
+    end
+}
+
 impl Memory {
     fn begun(&mut self, outbox: &Outbox, facts: &Facts<'_>) -> Vec<Notice> {
-        let open: BTreeSet<&str> = outbox.open.iter().map(|open| open.problem.as_str()).collect();
-        let known = std::mem::take(&mut self.present_since);
+        let open: BTreeMap<&str, &Notice> = outbox.open.iter().map(|it| (it.problem.as_str(), it)).collect();
+        let known = std::mem::take(&mut self.waiting);
         let mut begun = Vec::new();
-        for (notice, interest) in facts.problems.iter().filter(|(it, _)| !open.contains(it.problem.as_str()))
-        {
-            let delay = match interest {
-                Interest::Wanted => SETTLE,
-                Interest::AfterRollout => MAX_HOLD,
-                Interest::Elsewhere if known.contains_key(&notice.problem) => SETTLE,
-                Interest::Elsewhere | Interest::Unwanted => continue,
+        for (notice, interest) in &facts.problems {
+            let announced = open.get(notice.problem.as_str());
+            if announced.is_some_and(|announced| !is_worse(notice, announced)) {
+                continue;
+            }
+            let known = known.get(&notice.problem);
+            let (delay, notice) = match (interest, known) {
+                (Interest::Wanted, _) => (SETTLE, &**notice),
+                (Interest::AfterRollout, _) => (MAX_HOLD, &**notice),
+                (Interest::Elsewhere, Some((_, earlier))) => (SETTLE, earlier),
+                (Interest::Elsewhere, None) | (Interest::Unwanted, _) => continue,
             };
-            let since = known.get(&notice.problem).copied().unwrap_or(facts.now);
-            self.present_since.insert(notice.problem.clone(), since);
+            let since = known.map_or(facts.now, |(since, _)| *since);
+            self.waiting.insert(notice.problem.clone(), (since, notice.clone()));
             if facts.now.since(since) >= delay && open.len() + begun.len() < MAX_OPEN {
-                begun.push(Notice::clone(notice));
+                let change = if announced.is_some() { "now critical: " } else { "" };
+                begun.push(Notice { text: format!("{change}{}", notice.text), ..notice.clone() });
             }
         }
         begun
     }
 
-    fn ended(&mut self, outbox: &Outbox, facts: &Facts<'_>) -> Vec<Notice> {
+    fn ended(&mut self, outbox: &Outbox, facts: &Facts<'_>, begun: &[Notice]) -> Vec<Notice> {
         let present: BTreeSet<&str> = facts.problems.iter().map(|(it, _)| identity(&it.problem)).collect();
         let deployed: BTreeSet<_> = facts.deploys.iter().filter_map(|(_, it)| it.service.as_ref()).collect();
         let known = std::mem::take(&mut self.absent_since);
         let mut ended = Vec::new();
         for open in &outbox.open {
-            if present.contains(identity(&open.problem)) || (facts.is_in_doubt)(open) {
+            // Otherwise "resolved" would be the last word about a rollout that has failed.
+            let has_failed = open.kind == ProblemKind::RolloutWaiting.as_str()
+                && begun
+                    .iter()
+                    .any(|it| it.kind == ProblemKind::RolloutFailed.as_str() && it.service == open.service);
+            if present.contains(identity(&open.problem)) || (!has_failed && (facts.is_in_doubt)(open)) {
                 continue;
             }
             let since = known.get(&open.problem).copied().unwrap_or(facts.now);
@@ -148,8 +186,8 @@ impl Memory {
             let quiet = if self.relapsed.contains(&open.problem) { QUIET_AFTER_RELAPSE } else { QUIET };
             // The message about a deploy also says which problems it has repaired.
             let is_repaired = open.service.as_ref().is_some_and(|service| deployed.contains(service));
-            if is_repaired || facts.now.since(since) >= quiet {
-                ended.push(Notice { event: NoticeEvent::Ended, ..open.clone() });
+            if is_repaired || has_failed || facts.now.since(since) >= quiet {
+                ended.push(end_of(open, facts));
             }
         }
         ended

@@ -66,6 +66,11 @@ impl User {
         answer.receivers.into_iter().map(|one| key(one.receiver)).collect()
     }
 
+    async fn count_successes(&self) -> usize {
+        let answer = self.client().list_receivers(self.sends(Default::default())).await.unwrap().into_inner();
+        answer.receivers.iter().filter(|one| one.last_success_at_unix_ms.is_some()).count()
+    }
+
     /// Returns the numbers of deleted and kept receivers.
     async fn clear_shop(&self) -> (u32, u32) {
         let request = self.sends(v1::ClearNamespaceRequest { name: "shop".to_owned(), dry_run: false });
@@ -132,7 +137,9 @@ async fn the_admin_of_a_namespace_manages_only_its_receivers_and_reaches_no_priv
     assert_eq!(connections.load(Ordering::SeqCst), 0);
 
     assert_eq!(admin.put(&team).await, Ok(true));
+    assert_eq!(admin.count_successes().await, 0);
     assert_eq!(admin.test(&team).await.unwrap(), format!("200 OK: {PRIVATE_ANSWER}"));
+    assert_eq!(admin.count_successes().await, 1);
     assert!(!shop.test(&team).await.unwrap().contains(PRIVATE_ANSWER));
     let ops = receiver(None, "ops", &by_number);
     assert_eq!(admin.put(&ops).await, Ok(false));

@@ -119,3 +119,17 @@ proptest! {
         prop_assert!(ntfy.body().len() < 4_096 && !ntfy.headers()["x-title"].to_str().unwrap().contains("=?"));
     }
 }
+
+proptest! {
+    #[test]
+    fn a_request_goes_to_the_server_that_was_checked_and_has_no_login_in_its_address(
+        address in r"https?://([a-z%:@.]{0,6}@)?(a\.test|10\.0\.0\.1|\[::1\])(:[0-9]{1,5})?[/?#]?[!-~]{0,12}",
+    ) {
+        let Some(checked) = registry::parse_url(&address) else { return Ok(()) };
+        let receiver = Receiver { address: SecretText(address), ..receiver(ReceiverFormat::Discord) };
+        let request = request(&receiver, &message(vec![problem("web")]), AT).unwrap();
+        let place = |uri: &Uri| (uri.host().map(str::to_owned), uri.port_u16(), uri.path().to_owned());
+        prop_assert_eq!(place(request.uri()), place(&checked));
+        prop_assert!(!request.uri().authority().unwrap().as_str().contains('@'));
+    }
+}

@@ -1,6 +1,6 @@
 //! Sequences of problems, with one survey per second, and the messages that they cause.
 
-use model::ReceiverFormat;
+use model::{ReceiverFormat, Severity};
 use proptest::prelude::*;
 
 use super::*;
@@ -12,6 +12,8 @@ struct Script {
     now: Timestamp,
     interest: Interest,
     is_in_doubt: bool,
+    /// The kind and the severity of all problems.
+    trouble: (ProblemKind, Severity),
     /// The service of a deploy that is not announced yet.
     deployed: Option<&'static str>,
 }
@@ -20,20 +22,25 @@ impl Script {
     fn new() -> Script {
         let outbox = Outbox::new(receiver(ReceiverFormat::Slack).key);
         let (memory, now) = (Memory::default(), Timestamp(0));
-        Script { outbox, memory, now, interest: Interest::Wanted, is_in_doubt: false, deployed: None }
+        let (interest, trouble) = (Interest::Wanted, (ProblemKind::CrashLoop, Severity::Critical));
+        Script { outbox, memory, now, interest, is_in_doubt: false, trouble, deployed: None }
     }
 
+    /// The reasons of the problems change every second.
     fn pass(&mut self, seconds: u32, problems: &[&str]) -> &mut Script {
-        let problems: Vec<Notice> = problems.iter().map(|id| problem(id)).collect();
+        let (kind, severity) = (self.trouble.0.as_str(), Some(self.trouble.1));
         for _ in 0..seconds {
             self.now = self.now + Millis(1_000);
             let deploy = self.deployed.filter(|_| self.outbox.deploys.is_none());
             let deploy = deploy.map(|name| Notice { event: NoticeEvent::Deployed, ..problem(name) });
+            let text = format!("second {}", self.now.0 / 1_000);
+            let notice = |id| Notice { kind: kind.to_owned(), severity, text: text.clone(), ..problem(id) };
             let facts = Facts {
                 now: self.now,
-                problems: problems.iter().map(|notice| (notice, self.interest)).collect(),
+                problems: problems.iter().map(|id| (Cow::Owned(notice(id)), self.interest)).collect(),
                 deploys: deploy.into_iter().map(|notice| (DeployCursor::default(), notice)).collect(),
                 is_in_doubt: &|_| self.is_in_doubt,
+                is_deleted: &|key| key.name.as_str() == "deleted",
             };
             plan(&mut self.outbox, &mut self.memory, facts, (self.now.0, self.now));
         }
@@ -122,10 +129,57 @@ fn a_problem_that_no_longer_concerns_the_receiver_has_not_ended() {
 }
 
 #[test]
-fn a_problem_that_concerned_a_namespace_for_a_moment_is_announced() {
+fn a_problem_that_concerned_a_namespace_for_a_moment_is_announced_with_the_text_of_that_moment() {
     let mut script = Script::new();
     script.pass(1, &["a"]).interest = Interest::Elsewhere;
     assert_eq!(script.pass(60, &["a", "b"]).deliver(), ["+a"]);
+    assert_eq!(script.outbox.open[0].text, "second 1");
+}
+
+#[test]
+fn a_warning_that_becomes_critical_has_one_further_message_unless_replicas_fail() {
+    for (kind, expected) in
+        [(ProblemKind::DiskFull, &["+a", "+a", "-a"][..]), (ProblemKind::CrashLoop, &["+a", "-a"])]
+    {
+        let mut script = Script::new();
+        for severity in [Severity::Warning, Severity::Critical].repeat(3) {
+            script.trouble = (kind, severity);
+            script.pass(30, &["a"]).memory = Memory::default();
+        }
+        assert_eq!(script.pass(30, &[]).deliver(), expected);
+    }
+}
+
+#[test]
+fn a_waiting_rollout_ends_in_the_message_about_its_failure() {
+    let mut script = Script::new();
+    script.trouble.0 = ProblemKind::RolloutWaiting;
+    script.pass(10, &["web"]).deliver();
+    script.outbox.open[0].problem = "waiting".to_owned();
+    (script.trouble.0, script.is_in_doubt) = (ProblemKind::RolloutFailed, true);
+    assert_eq!(script.pass(60, &["web\t2"]).deliver(), ["+web -waiting"]);
+}
+
+#[test]
+fn the_end_of_a_problem_says_if_its_service_was_deleted() {
+    let mut script = Script::new();
+    let ends = &script.pass(10, &["deleted", "web"]).pass(30, &[]).outbox.queue[1].notices;
+    assert!(ends[0].text.ends_with("shop/deleted was deleted") && !ends[1].text.contains("deleted"));
+    assert_eq!([&ends[0].command, &ends[1].command], ["wharf events -n shop", "wharf logs shop/web"]);
+}
+
+#[test]
+fn neither_a_new_reason_nor_a_problem_beyond_a_full_queue_changes_the_outbox() {
+    let mut script = Script::new();
+    let announced = script.pass(10, &["a"]).outbox.clone();
+    assert_eq!(script.pass(600, &["a"]).outbox, announced);
+    let mut outbox_after = |names: std::ops::Range<u32>| {
+        for number in names {
+            script.pass(30, &[&format!("s{number}")]);
+        }
+        script.outbox.clone()
+    };
+    assert_eq!(outbox_after(0..20), outbox_after(20..100));
 }
 
 #[test]
