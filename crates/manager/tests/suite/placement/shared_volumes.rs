@@ -170,6 +170,30 @@ fn a_dependent_that_does_not_end_delays_the_stop_of_a_service_only_for_a_while()
 }
 
 #[test]
+fn a_switch_that_is_cancelled_or_loses_its_node_does_not_stop_the_service_that_waited() {
+    for is_cancelled in [true, false] {
+        let mut test = switching_with_dependents();
+        let app = |test: &Test| {
+            let (state, app) = (test.view().state.clone(), key("app"));
+            state
+                .replicas_of(&app)
+                .map(|one| (one.id, one.desired))
+                .min_by_key(|(_, it)| *it != Desired::Running)
+        };
+        let before = app(&test);
+        if is_cancelled {
+            test.send_for_volume(VolumeRequest::Cancel { volume: volume("x") });
+        } else {
+            test.run("bye n1; advance 60s; advance 60s; hello n1");
+        }
+        test.script.cluster.agents.get_mut(&NodeId(1)).unwrap().stops_slowly = false;
+        test.run("advance 60s; advance 60s; advance 60s");
+        assert_eq!((test.placed("front").as_str(), test.volumes().as_str()), ("1@1:n1", "x.1:n1"));
+        assert_eq!(app(&test), before, "cancelled: {is_cancelled}");
+    }
+}
+
+#[test]
 fn a_drain_moves_the_group_which_returns_after_a_failure() {
     let mut test = Test::on_first_node(CHAIN);
     test.set_last_pass(2, LastPass::Fails);
