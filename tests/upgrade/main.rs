@@ -71,6 +71,8 @@ spec:
     - |
       echo 'version {version}, replica' > /tmp/index.html
       echo started
+      echo started again
+      echo listening
       exec /bin/busybox httpd -f -p 8080 -h /tmp
   ports: [{{name: http, port: 8080{publish}}}]
   mounts: [{{target: /tmp, tmpfs: {{size: 1Mi}}}}]

@@ -4,6 +4,7 @@ use std::{net::Ipv4Addr, path::Path, time::Duration};
 
 use tests::{
     ProcessCluster,
+    jobs::expect,
     load::Load,
     program,
     registers::{Pace, Registers, Servers},
@@ -69,6 +70,16 @@ fn check_user_operations(cluster: &ProcessCluster, round: u32) {
     }
 }
 
+/// Checks that old servers and agents cause no silently wrong answer to a search, or about the history.
+fn check_search_and_history(cluster: &ProcessCluster, of_history: &str) {
+    for server in SERVERS {
+        let found = ok(cluster, &program(), server, &["logs", "web", "--search", "STARTED", "--tail", "1"]);
+        let last_matches = found.lines().filter(|line| line.ends_with("started again")).count();
+        assert_eq!([found.lines().count(), last_matches], [REPLICAS; 2], "at {server}: {found}");
+        expect(&cluster.ask_by(&program(), server, &["top", "service", "web"]), 1, &[of_history]);
+    }
+}
+
 #[test]
 fn hosts_are_upgraded_one_by_one_without_downtime() {
     let (old, new) = (previous(), program());
@@ -94,6 +105,8 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     }
     replace_agent(&mut cluster, "agent1", &new, 3);
     check_user_operations(&cluster, 1);
+    check_search_and_history(&cluster, "upgrade");
+    expect(&cluster.ask_by(&new, followers[0], &["audit"]), 1, &["incomplete", "too old"]);
     jobs::check_refusals(&cluster, &SERVERS);
     routes::check_refusals(&cluster, &SERVERS, &web);
     access::check_refusals(&cluster, &SERVERS);
@@ -116,6 +129,7 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
         wait_for_level(&cluster, server);
     }
     jobs::check_after_servers(&cluster, last, "agent2");
+    check_search_and_history(&cluster, "to keep a history: agent2");
     replace_agent(&mut cluster, "agent2", &new, 3);
     check_user_operations(&cluster, 3);
     routes::check_after_upgrade(&cluster, last, &web);

@@ -27,7 +27,7 @@ pub struct History {
     pub has_routes: bool,
     /// The latest measurements.
     pub current: Values,
-    /// The averages of the whole range, and its percentiles.
+    /// The averages of the whole range, its percentiles and its peak.
     pub average: Values,
     /// One for each step, oldest first.
     pub points: Vec<Point>,
@@ -60,6 +60,8 @@ pub struct Values {
     pub cpu_limit_millicores: Option<f64>,
     pub memory_bytes: Option<u64>,
     pub memory_limit_bytes: Option<u64>,
+    /// The highest share of its own memory limit that a container has used. `None` without limits.
+    pub memory_peak_percent: Option<f64>,
     pub requests_per_second: Option<f64>,
     pub server_errors_per_second: Option<f64>,
     pub server_error_percent: Option<f64>,
@@ -184,6 +186,9 @@ impl Values {
                 .filter(|it| *it > 0.0),
             memory_bytes: usage.map(|usage| whole_pages(usage.memory_bytes)),
             memory_limit_bytes: usage.map(|usage| whole_pages(usage.memory_limit_bytes)).filter(|it| *it > 0),
+            memory_peak_percent: usage
+                .map(|it| rounded(f64::from(it.memory_peak_share) * 100.0))
+                .filter(|it| *it > 0.0),
             requests_per_second: traffic.as_ref().map(|_| rate(requests)),
             server_errors_per_second: errors.map(rate),
             server_error_percent: errors

@@ -24,7 +24,7 @@ pub const LATENCY_BOUNDS_US: [u64; 14] = [
 impl HistorySample {
     /// Adds `other` multiplied by `weight`: 1 for a sum over services or nodes, or a share of the time for an average.
     ///
-    /// If one of the two has no limit, the result has none.
+    /// If one of the two has no limit, the result has none. The peak is the higher one.
     pub fn add(&mut self, other: &HistorySample, weight: f32) {
         if let Some(more) = &other.usage {
             let is_first = self.usage.is_none();
@@ -35,6 +35,7 @@ impl HistorySample {
             let usage = self.usage.get_or_insert_default();
             usage.cpu_millicores += more.cpu_millicores * weight;
             usage.memory_bytes += more.memory_bytes * weight;
+            usage.memory_peak_share = usage.memory_peak_share.max(more.memory_peak_share);
             usage.cpu_limit_millicores = limit(usage.cpu_limit_millicores, more.cpu_limit_millicores);
             usage.memory_limit_bytes = limit(usage.memory_limit_bytes, more.memory_limit_bytes);
         }

@@ -1,5 +1,22 @@
 //! The meaning of `LogsRequest::search`, which nodes and clients have to agree on.
 
+use crate::v1::LogsRequest;
+
+impl LogsRequest {
+    /// Returns the request as it has to be sent, so that an older server or agent hides no matches.
+    pub fn with_search_tail(mut self) -> LogsRequest {
+        if !self.search.is_empty() {
+            self.search_tail = self.tail.take_if(|tail| *tail > 0);
+        }
+        self
+    }
+
+    /// Reverses [`LogsRequest::with_search_tail`].
+    pub fn without_search_tail(self) -> LogsRequest {
+        LogsRequest { tail: self.tail.or(self.search_tail), search_tail: None, ..self }
+    }
+}
+
 /// A text that log lines must contain, ignoring case and terminal escapes.
 #[derive(Clone, Debug)]
 pub struct LogSearch {

@@ -28,7 +28,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
             never = ipv6::report(&host, &id, &events) => match never {},
         };
         host.forget_answers(&id);
-        host.history.containers.remove(&host.runtime, &id);
+        host.history.containers.remove(&host.runtime, &id, &exit.cause);
         // Fails only while the agent ends. The next agent then finds the exit record.
         let _ = events.send(LoopEvent::Core(Event::Exited { id, exit }));
     });

@@ -5,6 +5,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
+use model::ExitCause;
 use proto::v1::{HistorySample, history_sample::Usage};
 use runtime::{Runtime, UsageMeter};
 
@@ -20,8 +21,8 @@ pub(crate) struct Containers(Mutex<Known>);
 #[derive(Debug, Default)]
 struct Known {
     running: BTreeMap<ContainerId, Container>,
-    /// For each service, the processor time of containers that have ended since the last measurement, and the limits of
-    /// one of them. Short jobs and crash loops would be invisible without it.
+    /// For each service, the processor time of containers that have ended since the last measurement, their peak and the
+    /// limits of one of them. Short jobs and crash loops would be invisible without it.
     ended: BTreeMap<Key, (u64, Usage)>,
 }
 
@@ -57,11 +58,15 @@ impl Containers {
     }
 
     /// Removes a container that has ended. Its cgroups should still exist.
-    pub(crate) fn remove(&self, runtime: &Runtime, id: &ContainerId) {
+    pub(crate) fn remove(&self, runtime: &Runtime, id: &ContainerId, cause: &ExitCause) {
         let mut known = self.known();
         let Some(mut container) = known.running.remove(id) else { return };
-        if let Some((cpu_ns, _)) = container.read(runtime, id) {
-            known.ended.entry(container.service).or_insert((0, container.limits)).0 += cpu_ns;
+        let (cpu_ns, usage) = known.ended.entry(container.service).or_insert((0, container.limits));
+        *cpu_ns += container.read(runtime, id).map_or(0, |(cpu_ns, _)| cpu_ns);
+        // Measurements rarely see the growth before a kill. Older kernels do not know the peak.
+        if let ExitCause::OutOfMemory { limit, peak } = cause {
+            let peak = if peak.0 > 0 { peak } else { limit };
+            usage.memory_peak_share = usage.memory_peak_share.max(container.share_of_limit(peak.0));
         }
     }
 
@@ -75,14 +80,19 @@ impl Containers {
             let mut known = self.known();
             let Some(container) = known.running.get_mut(&id) else { continue };
             let Some((cpu_ns, memory)) = container.read(runtime, &id) else { continue };
-            let usage =
-                Usage { cpu_millicores: millicores(cpu_ns), memory_bytes: memory as f32, ..container.limits };
+            let usage = Usage {
+                cpu_millicores: millicores(cpu_ns),
+                memory_bytes: memory as f32,
+                memory_peak_share: container.share_of_limit(memory),
+                ..container.limits
+            };
             let sample = HistorySample { usage: Some(usage), traffic: None };
             samples.entry(container.service).or_default().add(&sample, 1.0);
         }
-        for (service, (cpu_ns, limits)) in std::mem::take(&mut self.known().ended) {
-            samples.entry(service).or_default().usage.get_or_insert(limits).cpu_millicores +=
-                millicores(cpu_ns);
+        for (service, (cpu_ns, ended)) in std::mem::take(&mut self.known().ended) {
+            let usage = samples.entry(service).or_default().usage.get_or_insert(ended);
+            usage.cpu_millicores += millicores(cpu_ns);
+            usage.memory_peak_share = usage.memory_peak_share.max(ended.memory_peak_share);
         }
         samples
     }
@@ -94,6 +104,12 @@ impl Containers {
 }
 
 impl Container {
+    /// Returns 0 if there is no memory limit.
+    fn share_of_limit(&self, bytes: u64) -> f32 {
+        let limit = self.limits.memory_limit_bytes;
+        if limit > 0.0 { (bytes as f32 / limit).min(1.0) } else { 0.0 }
+    }
+
     /// Returns the processor time since the previous call, and the memory in bytes. The kernel returns the values from
     /// memory, so this does not block.
     fn read(&mut self, runtime: &Runtime, id: &ContainerId) -> Option<(u64, u64)> {

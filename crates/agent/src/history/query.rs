@@ -24,7 +24,8 @@ pub(super) fn answer(store: &Store, request: &v1::ReadHistory, now_ms: u64) -> v
     let count = end.saturating_sub(start).div_ceil(step).min(MAX_POINTS);
     let mut sums = vec![(HistorySample::default(), 0); count as usize];
     let mut current = None;
-    for record in store.records_after(start.max(created)).filter(|record| record.start_ms() >= created) {
+    // The record in which a service was created counts, because it may have the only run of a job.
+    for record in store.records_after(start.max(created)) {
         let sample = record.sample(key);
         let (mut from, to) = (record.start_ms().max(start), record.end_ms.min(end));
         while from < to {

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
 use proto::v1::{self, HistorySample, history_sample::Usage};
 use tempfile::TempDir;
 
@@ -39,8 +40,12 @@ impl Node {
     fn run(&mut self, ms: u64, cpu_millicores: f32) {
         for _ in 0..ms / 10_000 {
             self.pass(10_000);
-            let sample =
-                HistorySample { usage: Some(Usage { cpu_millicores, ..Usage::default() }), traffic: None };
+            let usage = Usage {
+                cpu_millicores,
+                memory_peak_share: (cpu_millicores / 10.0).floor() / 10.0,
+                ..Usage::default()
+            };
+            let sample = HistorySample { usage: Some(usage), traffic: None };
             let end_ms = self.store.time_at(self.now.uptime_ms);
             self.store.append(&Record::new(end_ms, 10_000, self.now, [(key_of("shop", "web"), sample)]));
         }
@@ -86,9 +91,11 @@ fn a_day_is_kept_with_its_averages_and_older_records_are_deleted() {
     node.restart();
     assert_eq!(node.cpu(4, 6 * HOUR), "20 20 50 50");
     assert!(node.ask(4, 6 * HOUR, None).points.iter().all(|point| point.recorded_ms == 6 * HOUR));
+    let peak = |point: &v1::HistoryPoint| point.sample.as_ref().unwrap().usage.unwrap().memory_peak_share;
+    assert_eq!(node.ask(4, 6 * HOUR, None).points.iter().map(peak).collect::<Vec<_>>(), [0.3, 0.5, 0.5, 0.6]);
     assert!(node.cpu(30, HOUR).starts_with("- - - - - 7 20"));
     assert_eq!(node.cpu(3, 10_000), "50 40 60");
-    assert!(node.files().len() < 150 && node.bytes() < 80_000, "{} bytes", node.bytes());
+    assert!(node.files().len() < 150 && node.bytes() < 90_000, "{} bytes", node.bytes());
 }
 
 #[test]
@@ -108,8 +115,9 @@ fn a_new_service_does_not_get_the_records_of_its_name() {
     let mut node = Node::new(MAX_BYTES);
     node.run(30_000, 900.0);
     node.run(10_000, 1.0);
-    assert_eq!(text(&node.ask(4, 10_000, Some(15_000))), "- - - 1");
-    assert_eq!(node.ask(4, 10_000, Some(5_000)).current, None);
+    assert_eq!(text(&node.ask(4, 10_000, Some(10_000))), "- - - 1");
+    assert_eq!(text(&node.ask(4, 10_000, Some(5_000))), "- - - 1", "its first seconds count");
+    assert_eq!(node.ask(4, 10_000, Some(0)).current, None);
 }
 
 #[test]
@@ -168,4 +176,31 @@ fn oldest_files_are_deleted_at_the_size_limit() {
     node.run(HOUR, 1.0);
     assert_eq!(node.cpu(2, 30 * MINUTE), "- 1");
     assert!(node.bytes() <= 10_100, "{} bytes", node.bytes());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 500, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+    /// A short fuzz run with a fixed seed. The damaged record gets a valid checksum, so that it reaches the decoder.
+    #[test]
+    fn damaged_files_cause_no_panic_and_later_records_are_answered(
+        changes in prop::collection::vec(any::<(Index, u8)>(), 1..4),
+        rest: Vec<u8>,
+    ) {
+        let mut node = Node::new(MAX_BYTES);
+        node.run(20_000, 1.0);
+        let path = node.files()[0].path();
+        let bytes = fs::read(&path).unwrap();
+        let (first, second) = bytes.split_at(bytes.len() / 2);
+        let mut body = second[8..].to_vec();
+        changes.iter().for_each(|(at, byte)| *at.get_mut(&mut body) = *byte);
+        fs::write(&path, [first, &second[..4], &crc32fast::hash(&body).to_be_bytes(), &body, &rest].concat()).unwrap();
+        node.restart();
+        node.ask(200, 10_000, None);
+        // The damaged file is coarsened or deleted.
+        node.pass(2 * HOUR);
+        node.run(20_000, 2.0);
+        node.ask(200, 8 * MINUTE, None);
+        prop_assert_eq!(node.cpu(1, 10_000), "2");
+    }
 }

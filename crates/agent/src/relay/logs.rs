@@ -64,6 +64,7 @@ pub(super) async fn serve(
     let replica = ReplicaId(request.replica);
     let request =
         request.request.ok_or_else(|| StreamError::Failed("the request names no service".to_owned()))?;
+    let request = request.without_search_tail();
     let observed = observed(events, replica).await?;
     let service = service(&request)?;
     let dir = host.log_dir(&service, replica);

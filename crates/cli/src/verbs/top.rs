@@ -29,7 +29,10 @@ type Used = BTreeMap<ReplicaId, v1::ReplicaUse>;
 
 /// Updates the list until Ctrl-C on a terminal; otherwise prints it once.
 pub async fn run(client: &mut Client, global: &Global, args: args::Top) -> Result<Code, Failure> {
-    let is_live = !args.once && args.name.is_none() && !args.list.output().is_data();
+    if args.name.is_some() {
+        return history::run(client, global, &args).await;
+    }
+    let is_live = !args.once && !args.list.output().is_data();
     let Some(mut live) = Live::on_terminal().filter(|_| is_live) else {
         print(&render(client, global, &args).await?)?;
         return Ok(Code::Done);
@@ -43,8 +46,7 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Top) -> Resul
 
 async fn render(client: &mut Client, global: &Global, args: &args::Top) -> Result<String, Failure> {
     let list = match args.kind {
-        TopKind::Service => return history::render(client, global, args).await,
-        _ if args.name.is_some() => return history::render(client, global, args).await,
+        TopKind::Service => return Err(history::needs_a_name()),
         TopKind::Nodes => nodes(&query::status(client, StatusQuery::nodes()).await?, &args.list)?,
         TopKind::Replicas => {
             let (query, namespaces) = match args.all_namespaces {

@@ -186,7 +186,7 @@ impl Reader {
     }
 
     async fn open(&mut self) -> Result<Streaming<v1::LogLine>, Status> {
-        let request = resumed(self.request.clone(), &self.position);
+        let request = resumed(self.request.clone(), &self.position).with_search_tail();
         let (lost, mut reported) = (Instant::now(), String::new());
         loop {
             match self.client.logs(request.clone()).await {

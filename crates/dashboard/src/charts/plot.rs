@@ -125,10 +125,12 @@ impl Chart {
     /// Returns the text that replaces the picture for screen readers.
     fn summary(&self, history: &History) -> String {
         let of_line = |line: &Line| {
+            let highest = highest(history, line.value);
             let values = [
                 ("now", (line.value)(&history.current)),
-                ("average", (line.value)(&history.average)),
-                ("highest", highest(history, line.value)),
+                // Peaks are never averaged.
+                ("average", (line.value)(&history.average).filter(|average| Some(*average) != highest)),
+                ("highest", highest),
             ];
             let known = values.into_iter().filter_map(|(name, value)| Some((name, self.unit.text(value?))));
             let texts: Vec<String> = known.map(|(name, value)| format!("{name} {value}")).collect();

@@ -38,7 +38,7 @@ impl Unit {
 
     pub(super) fn text(self, value: f64) -> String {
         let (value, unit) = match self {
-            Unit::Millicores if value < 999.5 => ((value * 10.0).round() / 10.0, "m"),
+            Unit::Millicores if value < 999.5 => ((value * 10.0).round() / 10.0, " mCPU"),
             Unit::Millicores if value < 1_005.0 => (1.0, " core"),
             Unit::Millicores => (value / 1e3, " cores"),
             Unit::Bytes if value < MIB => (value / 1_024.0, " KiB"),
@@ -69,8 +69,8 @@ mod tests {
     #[test]
     fn axes_have_round_values_with_units() {
         for (unit, highest, expected) in [
-            (Unit::Millicores, 0.0, "0m, 2.5m, 5m, 7.5m, 10m"),
-            (Unit::Millicores, 1_900.0, "0m, 500m, 1 core, 1.5 cores, 2 cores"),
+            (Unit::Millicores, 0.0, "0 mCPU, 2.5 mCPU, 5 mCPU, 7.5 mCPU, 10 mCPU"),
+            (Unit::Millicores, 1_900.0, "0 mCPU, 500 mCPU, 1 core, 1.5 cores, 2 cores"),
             (Unit::Bytes, 1.4 * GIB, "0 KiB, 512 MiB, 1 GiB, 1.5 GiB"),
             (Unit::PerSecond, 41_000.0, "0/s, 20k/s, 40k/s, 60k/s"),
             (Unit::Percent, 100.0, "0%, 25%, 50%, 75%, 100%"),

@@ -3780,6 +3780,9 @@ pub mod history_sample {
         pub cpu_limit_millicores: f32,
         #[prost(float, tag = "4")]
         pub memory_limit_bytes: f32,
+        /// The highest share of its own memory limit that a container has used, from 0 to 1. Not an average.
+        #[prost(float, tag = "5")]
+        pub memory_peak_share: f32,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Traffic {
@@ -3815,7 +3818,7 @@ pub struct ReadHistory {
     /// Later times are left out, so that all nodes answer for the same time.
     #[prost(uint64, tag = "4")]
     pub end_age_ms: u64,
-    /// Records that began earlier are left out. They belong to a deleted service with the same name.
+    /// Records that ended earlier are left out. They belong to a deleted service with the same name.
     #[prost(uint64, optional, tag = "5")]
     pub max_age_ms: ::core::option::Option<u64>,
 }
@@ -5888,10 +5891,14 @@ pub struct LogsRequest {
     /// Returns the access log of the routes from all proxies, instead of the output of containers.
     #[prost(bool, tag = "21")]
     pub access: bool,
-    /// Only lines that contain this text, ignoring case and terminal escapes. `tail` counts these lines. Older servers and
-    /// agents ignore the field, so clients check the lines again.
+    /// Only lines that contain this text, ignoring case and terminal escapes. Older servers and agents ignore the field,
+    /// so clients check the lines again.
     #[prost(string, tag = "22")]
     pub search: ::prost::alloc::string::String,
+    /// Replaces `tail` in a search, and counts the matching lines. Older servers and agents would apply `tail` to all lines,
+    /// which hides matches. They ignore this field and send everything.
+    #[prost(uint64, optional, tag = "25")]
+    pub search_tail: ::core::option::Option<u64>,
     /// With `follow` and `since_unix_ms`: continues a broken stream, so it includes replicas that were removed since then.
     #[prost(bool, tag = "23")]
     pub resumes: bool,

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! `outcome` is `done`, `failed` (authorized, but not executed), `refused` (not authorized), or `unknown` (the caller
-//! disconnected before the answer). Requests without a valid token have `who: null` and are limited to a few lines per
-//! minute; `unreported` counts the omitted ones. The log contains no secrets: a failure has only its reason code,
-//! because error messages quote the request.
+//! disconnected or the leader changed before the answer). Requests without a valid token have `who: null` and are
+//! limited to a few lines per minute; `unreported` counts the omitted ones. The log contains no secrets: a failure has
+//! only its reason code, because error messages quote the request.
 //!
 //! `namespaces` is present if the request is about nothing else. It decides which administrators may `read` the line.
 //!
@@ -132,7 +132,8 @@ impl PendingEntry {
                 };
             }
             Outcome::Failed(status) => {
-                line["outcome"] = "failed".into();
+                let may_be_done = proto::reason::reason(status) == Some(proto::v1::Reason::OutcomeUnknown);
+                line["outcome"] = if may_be_done { "unknown" } else { "failed" }.into();
                 line["reason"] = reason(status).into();
             }
             Outcome::Unknown => line["outcome"] = "unknown".into(),
@@ -320,6 +321,13 @@ mod tests {
     fn read(path: &Path) -> Vec<Json> {
         let text = std::fs::read_to_string(path).unwrap();
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    #[test]
+    fn a_write_that_may_have_been_done_is_not_recorded_as_failed() {
+        let outcome = |status| PendingEntry(json!({})).finish(Outcome::Failed(&status))["outcome"].clone();
+        assert_eq!(outcome(proto::reason::refuse(proto::v1::Reason::OutcomeUnknown, "lost")), "unknown");
+        assert_eq!(outcome(Status::internal("broken")), "failed");
     }
 
     #[test]

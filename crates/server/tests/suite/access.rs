@@ -257,8 +257,17 @@ async fn lists_are_limited_to_the_namespaces_of_the_token_and_name_them() {
         ..everything()
     };
     ask(scoped.clone(), named("web")).await.unwrap();
-    let refused = ask(scoped, named("other")).await.unwrap_err();
+    let refused = ask(scoped.clone(), named("other")).await.unwrap_err();
     assert!(refused.message().contains("you may not read services in namespace other"), "{refused:?}");
+
+    let mut users = ControlClient::new(founded.over_tls(&scoped).await);
+    for (namespace, expected) in [("shop", Code::NotFound), ("other", Code::PermissionDenied)] {
+        let key = v1::ServiceKey { namespace: namespace.to_owned(), name: "x".to_owned() };
+        let subject = Some(v1::get_history_request::Subject::Service(key));
+        let request =
+            with(v1::GetHistoryRequest { subject, range_ms: 60_000 }, &[("authorization", &bearer(&scoped))]);
+        assert_eq!(users.get_history(request).await.unwrap_err().code(), expected, "{namespace}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -225,6 +225,13 @@ async fn following_a_revision_includes_removed_replicas_and_names_silent_nodes()
     let server = Server::start().await;
     let (mut control, mut agent) = running(&server, 1).await;
     let of_revision = v1::LogsRequest { revision: Some(2), report_silent: true, ..request(true) };
+    let slot = v1::ReplicaSelector { replica: Some(v1::replica_selector::Replica::Slot(9)) };
+    for typo in [
+        v1::LogsRequest { container: Some("typo".to_owned()), ..of_revision.clone() },
+        v1::LogsRequest { revision: Some(1), replica: Some(slot), ..of_revision.clone() },
+    ] {
+        assert_eq!(proto::reason::reason(&control.logs(typo).await.unwrap_err()), Some(Reason::NotFound));
+    }
     let mut lines = logs(&mut control, of_revision).await;
     keeps(&mut agent, vec![(ReplicaId(7), 5, 2, 0), (ReplicaId(8), 1, 3, 0)]).await;
     assert_eq!(asked_for(&mut agent).await, (ReplicaId(7), false));

@@ -5,6 +5,8 @@
 
 mod style;
 
+use std::collections::HashMap;
+
 use client::{
     Client,
     log_stream::{LogEvent, LogStream},
@@ -31,13 +33,15 @@ pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> 
     if args.access {
         check_access(client, global, &args).await?;
     }
-    let lines = match client.logs(request.clone()).await {
+    let sent = request.clone().with_search_tail();
+    let search_tail = sent.search_tail;
+    let lines = match client.logs(sent).await {
         Ok(lines) => lines.into_inner(),
         Err(status) => return Err(refused(client, global, &args, status).await),
     };
     let style = Style::new(&args, &global.namespace);
     let lines = LogStream::start(client, request, Some(lines));
-    if args.follow { follow(lines, &style).await } else { read(lines, &style).await }
+    if args.follow { follow(lines, &style).await } else { read(lines, search_tail, &style).await }
 }
 
 /// Servers of earlier versions would ignore the run, and return other lines.
@@ -119,14 +123,16 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
         run: args.run,
         access: args.access,
         search: args.search.clone().unwrap_or_default(),
+        search_tail: None,
         resumes: false,
-        report_silent: !args.access,
+        // Otherwise a silent node is an error.
+        report_silent: !args.access && (args.follow || args.revision.is_some()),
         labels: args.selector.labels.iter().cloned().collect(),
     })
 }
 
 /// Prints all lines, sorted by time, because the lines of several replicas arrive interleaved.
-async fn read(mut lines: LogStream, style: &Style) -> Result<Code, Failure> {
+async fn read(mut lines: LogStream, search_tail: Option<u64>, style: &Style) -> Result<Code, Failure> {
     let mut all = Vec::new();
     let ended = loop {
         match next_line(&mut lines).await {
@@ -136,8 +142,19 @@ async fn read(mut lines: LogStream, style: &Style) -> Result<Code, Failure> {
     };
     // Print the received lines also if the stream broke.
     all.sort_by_key(|line| line.unix_ns);
+    if let Some(tail) = search_tail {
+        keep_last(&mut all, tail);
+    }
     all.iter().try_for_each(|line| print_raw(&style.render(line)))?;
     ended.map(|_| Code::Done)
+}
+
+/// Keeps the last lines of each container. Older servers and agents answer a search with all lines.
+fn keep_last(lines: &mut Vec<v1::LogLine>, tail: u64) {
+    let origin = |line: &v1::LogLine| (line.replica, line.container.clone());
+    let mut following: HashMap<_, u64> = HashMap::new();
+    lines.iter().for_each(|line| *following.entry(origin(line)).or_default() += 1);
+    lines.retain(|line| *following.entry(origin(line)).and_modify(|count| *count -= 1).or_default() < tail);
 }
 
 /// Prints lines as they arrive.

@@ -1,7 +1,7 @@
 //! All stored lines that the filters select, as a text file.
 //!
-//! Replicas send their logs at the same time, so the lines are sorted in parts of [`PART_BYTES`]. If lines are missing,
-//! the last line says why, and the response is aborted, so that browsers and `curl` report a failed download.
+//! Replicas send their logs at the same time, so the lines are sorted in parts of [`PART_BYTES`]. If lines may be
+//! missing, the last line says why, and the response is aborted, so that browsers and `curl` report a failure.
 
 use std::{io, time::Duration};
 
@@ -32,12 +32,7 @@ async fn start(visit: &Visit) -> Result<Response, Error> {
     let filter = Filter::read(visit)?;
     let opened = visit.client().logs(filter.request()).await?.into_inner();
     let events = LogStream::start(&visit.session.client, filter.request(), Some(opened));
-    let parts = Parts {
-        service: filter.key.name.to_string(),
-        events: Some(events),
-        silent: Vec::new(),
-        failure: None,
-    };
+    let parts = Parts { service: filter.key.name.to_string(), events: Some(events), failure: None };
     let body =
         futures_util::stream::unfold(parts, |mut parts| async move { Some((parts.next().await?, parts)) });
     let attachment = format!("attachment; filename=\"{}-{}.log\"", filter.key.namespace, filter.key.name);
@@ -50,7 +45,6 @@ struct Parts {
     service: String,
     /// `None` after its end.
     events: Option<LogStream>,
-    silent: Vec<String>,
     failure: Option<String>,
 }
 
@@ -69,11 +63,14 @@ impl Parts {
                     bytes += text.len();
                     lines.push((line.unix_ns, text));
                 }
-                Ok(Some(LogEvent::Silent(nodes))) => self.silent = nodes,
+                Ok(Some(LogEvent::Silent(nodes))) => {
+                    self.failure = Some(format!("no answer from node {}", nodes.join(", ")))
+                }
                 Ok(Some(LogEvent::Interrupted | LogEvent::Resumed)) => {}
                 ended => {
-                    (self.events, self.failure) =
-                        (None, ended.err().map(|status| Error::from(status).message));
+                    self.failure =
+                        ended.err().map(|status| Error::from(status).message).or(self.failure.take());
+                    self.events = None;
                     break;
                 }
             }
@@ -82,12 +79,9 @@ impl Parts {
         Some(Ok(lines.into_iter().map(|(_, text)| text).chain(self.last_line()).collect()))
     }
 
-    /// A silent node alone does not abort the download, because it may have no lines at all.
     fn last_line(&self) -> Option<String> {
-        let silent =
-            (!self.silent.is_empty()).then(|| format!("no answer from node {}", self.silent.join(", ")));
-        let why = self.failure.clone().or(silent).filter(|_| self.events.is_none())?;
-        Some(format!("wharf: THIS LOG IS INCOMPLETE: {}\n", one_line(&why)))
+        let why = self.failure.as_ref().filter(|_| self.events.is_none())?;
+        Some(format!("wharf: THIS LOG IS INCOMPLETE: {}\n", one_line(why)))
     }
 }
 

@@ -51,8 +51,19 @@ async fn show(visit: Visit) -> Result<Page, Error> {
         filter.run = Some(last.number.0);
     }
     let replicas = if filter.replica.is_some() { 1 } else { slots(&workload.found).len().max(1) };
-    let tail = (FIRST_LINES / replicas as u64).clamp(20, stream::MAX_TAIL);
+    let tail = [stream::MAX_TAIL, 1_000, 500, 200, 100, 50]
+        .into_iter()
+        .find(|tail| tail * replicas as u64 <= FIRST_LINES)
+        .unwrap_or(20);
+    let has_no_lines = workload.found.replicas.is_empty() && !service.spec.is_job() && filter.run.is_none();
+    let pre_deploy = service.runs.iter().rev().find(|run| !run.is_attached()).filter(|_| has_no_lines);
     let body = html! {
+        p #pre-deploy hidden[pre_deploy.is_none()] {
+            @if let Some(number) = pre_deploy.map(|run| run.number.0) {
+                "This service has no replicas. See the "
+                a href={ (visit.path) "?run=" (number) } { "lines of preDeploy run " (number) } "."
+            }
+        }
         section #logs .card.logs aria-label="Logs" data-stream=(filter.url("stream")) data-tail=(tail) {
             div.log-tools.flush {
                 (filters)

@@ -163,7 +163,7 @@ mod tests {
     use std::fs;
 
     use model::Scope;
-    use proptest::prelude::*;
+    use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
     use serde_json::json;
 
     use super::{super::AuditLog, *};
@@ -220,16 +220,33 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
+        #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
+        /// A short fuzz run with a fixed seed, over a damaged line and any position.
         #[test]
-        fn damaged_bytes_hide_no_other_entries(damage: Vec<u8>) {
+        fn a_damaged_line_hides_no_other_entries_and_stays_in_its_namespace(
+            changes in prop::collection::vec(any::<(Index, u8)>(), 0..3),
+            cut: Option<Index>,
+            offset in 0..400u64,
+        ) {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("audit.log");
-            AuditLog::new(path.clone()).write(json!({ "n": 1 }));
-            fs::write(&path, [fs::read(&path).unwrap(), damage].concat()).unwrap();
-            AuditLog::new(path.clone()).write(json!({ "n": 2 }));
-            prop_assert_eq!(numbers(&page(&path, &of_verb(""), None, 10).unwrap()), [2, 1]);
+            let write = |n: u64, namespace: &str| {
+                let entry = json!({ "n": n, "who": { "token": "ci" }, "namespaces": [namespace], "outcome": "refused" });
+                AuditLog::new(path.clone()).write(entry);
+                fs::read(&path).unwrap()
+            };
+            let first = write(1, "shop");
+            let mut damaged = write(2, "bank").split_off(first.len());
+            changes.iter().for_each(|(at, byte)| *at.get_mut(&mut damaged) = *byte);
+            damaged.truncate(cut.map_or(usize::MAX, |cut| cut.index(damaged.len())));
+            fs::write(&path, [first, damaged].concat()).unwrap();
+            write(3, "shop");
+            let of_shop = Filter { scope: Scope::Namespaces([model::Name::new("shop").unwrap()].into()), ..of_verb("") };
+            let found = page(&path, &of_shop, None, 10).unwrap();
+            prop_assert_eq!(numbers(&found), [3, 1]);
+            let before = Position { offset, ..found.entries[0].older.parse().unwrap() };
+            prop_assert!(page(&path, &of_verb(""), Some(before), 10).unwrap().entries.len() <= 3);
         }
     }
 }

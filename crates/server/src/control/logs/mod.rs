@@ -33,7 +33,7 @@ impl Control {
         &self,
         asked: Authorized<v1::LogsRequest>,
     ) -> Result<Outbound<v1::LogLine>, Status> {
-        let request = asked.into_inner();
+        let request = asked.into_inner().without_search_tail();
         let selection = Selection::read(&request)?;
         let views = self.event_loop.views();
         let view = self.leaders_view().await?;

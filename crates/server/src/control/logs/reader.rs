@@ -84,7 +84,8 @@ impl Reader {
 
     /// Sends the lines after `position`. Cancel safe: `position` contains exactly the lines that were sent.
     pub(super) async fn read_on(&self, source: &Source, position: &mut LogPosition) -> Result<(), Status> {
-        let wanted = v1::open::NodeLogs { replica: source.replica.0, request: Some(self.request.clone()) };
+        let request = Some(self.request.clone().with_search_tail());
+        let wanted = v1::open::NodeLogs { replica: source.replica.0, request };
         let mut relay = self.relays.open(source.node, v1::open::Request::Logs(wanted)).await?;
         let mut again = position.clone();
         while let Some(frame) = relay.next().await? {

@@ -98,11 +98,15 @@ impl Selection {
         self.check_container(view, &chosen)
     }
 
-    /// Like [`Selection::check`], but a revision may have had slots and containers that no longer exist.
+    /// Like [`Selection::check`], but a revision may have had slots that no longer exist.
     pub(super) fn check_to_follow(&self, view: &View) -> Result<(), Status> {
         let chosen = self.chosen(view);
-        match self.revision.is_some() && !chosen.is_empty() {
-            true => chosen.iter().try_for_each(|chosen| Chosen::service(chosen.key().clone()).check(view)),
+        let is_other_revision = |chosen: &Chosen| {
+            let wanted_now = view.state.service(chosen.key()).map(|service| service.revision);
+            wanted_now.zip(self.revision).is_some_and(|(now, selected)| now != selected)
+        };
+        match !chosen.is_empty() && chosen.iter().all(is_other_revision) {
+            true => self.check_container(view, &chosen),
             false => self.check(view),
         }
     }
@@ -115,7 +119,8 @@ impl Selection {
             let wanted_now = view.state.revision(key, service.revision);
             let running =
                 view.state.replicas_of(key).filter_map(|one| view.state.revision(key, one.revision));
-            for revision in wanted_now.into_iter().chain(running) {
+            let selected = self.revision.and_then(|number| view.state.revision(key, number));
+            for revision in wanted_now.into_iter().chain(running).chain(selected) {
                 known.extend(revision.template.containers().map(|container| container.name.to_string()));
             }
         }
