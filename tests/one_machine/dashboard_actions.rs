@@ -126,7 +126,7 @@ impl Scene {
             let states = NAMESPACES.map(|namespace| {
                 if object.starts_with(JOB) { self.runs(namespace) } else { self.web(namespace) }
             });
-            if states.iter().all(|state| state == expected) { Ok(()) } else { Err(states) }
+            if states.iter().all(|state| state == expected) { Ok(()) } else { Err(states.to_vec()) }
         });
     }
 
@@ -187,9 +187,10 @@ fn rollouts(scene: &Scene) {
     scene.browser.read("/charts/services/page/web", &["<h1>Details</h1>"]);
     let (removed, added) = (format!("<del>− {TWO}"), format!("<ins>+ {ONE}"));
     scene.browser.read("/services/page/web/history?from=3&to=1", &[&removed, &added]);
+    check("undo", &[("to", "2")], "Keeps revision 2", json!([7, 2, "completed", 1, null]));
     scene.deploy(TWO);
-    check("promote", &[("full", "on")], "Completes the rollout", json!([7, 3, "completed", 1, null]));
-    check("undo", &[("to", "1")], &added, json!([8, 1, "completed", 1, null]));
+    check("promote", &[("full", "on")], "Completes the rollout", json!([8, 3, "completed", 1, null]));
+    check("undo", &[("to", "1")], &added, json!([9, 1, "completed", 1, null]));
 }
 
 fn refusals(scene: &Scene) {

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use model::{RevisionNumber, Run};
 use trust::permissions::Permission;
 
-use super::verb::{NodeVerb, ServiceVerb};
+use super::verb::{NodeVerb, ServiceVerb, is_undo_target};
 use crate::{session::Session, urls};
 
 /// Returns the buttons in the header of a service or job.
@@ -24,8 +24,9 @@ pub fn of_service(session: &Session, found: &ServiceView) -> Markup {
 
 pub fn undo_to(session: &Session, found: &ServiceView, to: RevisionNumber) -> Markup {
     let url =
-        url(session, found, ServiceVerb::Undo, Some(("to", to.0))).filter(|_| to != found.service.revision);
-    html! { @if let Some(url) = url { a.button.small href=(url) { "Undo to " (to) } } }
+        url(session, found, ServiceVerb::Undo, Some(("to", to.0))).filter(|_| is_undo_target(found, to));
+    let words = if to == found.service.revision { "Keep revision " } else { "Undo to " };
+    html! { @if let Some(url) = url { a.button.small href=(url) { (words) (to) } } }
 }
 
 pub fn cancel(session: &Session, found: &ServiceView, run: &Run) -> Markup {

@@ -56,6 +56,9 @@ pub(super) fn restart(found: &ServiceView) -> Effect {
 
 pub(super) fn undo(found: &ServiceView, to: &Revision) -> Effect {
     let (service, number) = (&found.service, to.number);
+    if let Some(failed) = found.rolled_back.filter(|_| number == service.revision) {
+        return Effect::of(format!("Keeps revision {number}, and ends the warning about revision {failed}."));
+    }
     let effect = match service.spec.is_job() {
         true => Effect::of(format!("New runs use revision {number} instead of {}.", service.revision)).and(
             service

@@ -133,6 +133,11 @@ fn drain(status: &ClusterStatus, listing: &Listing, node: &NodeView, options: &D
     };
     effect.sentences.push(end);
     effect.warnings.extend((staying > 0).then(|| format!("{} cannot move.", count(staying, "replica"))));
+    effect.warnings.extend(
+        node.node
+            .down_since
+            .map(|_| "The node is down. Its volumes can be moved only when it is back.".to_owned()),
+    );
     let volumes: Vec<&VolumeView> = listing.volumes.iter().filter(|one| is_on(one, node)).collect();
     let row = |(fate, found, here): &(Fate, &ServiceView, Vec<&Replica>)| {
         let (Fate::Stays(words) | Fate::Moves(words) | Fate::Ends(words)) = fate;

@@ -16,7 +16,7 @@ use proto::v1::{self, Reason};
 use super::{
     effects,
     proposal::{Effect, Input, Plan, Proposal, Request, fingerprint, number},
-    verb::{ServiceVerb, way_back},
+    verb::{ServiceVerb, is_undo_target, way_back},
 };
 use crate::{
     pages::service::{missing, url_of},
@@ -87,9 +87,10 @@ fn plan(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Result<Plan, S
         }
         ServiceVerb::Undo => {
             let to = undo_target(found, input).and_then(|number| found.revision(number));
-            let to = to.filter(|to| to.number != found.service.revision).ok_or("Choose another revision.")?;
+            let to = to.filter(|to| is_undo_target(found, to.number)).ok_or("Choose another revision.")?;
             let request = Request::Undo(v1::UndoRequest { service, to_revision: Some(to.number.0) });
-            let button = format!("Go to revision {}", to.number);
+            let verb = if to.number == found.service.revision { "Keep" } else { "Go to" };
+            let button = format!("{verb} revision {}", to.number);
             plan("rollout undo", &format!("--to {}", to.number), button, effects::undo(found, to), request)
         }
         ServiceVerb::Pause => plan(
@@ -151,7 +152,7 @@ fn controls(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Option<Mar
                 "Revision"
                 select name="to" required {
                     option value="" { "Choose…" }
-                    @for revision in found.revisions.iter().rev().filter(|one| one.number != found.service.revision) {
+                    @for revision in found.revisions.iter().rev().filter(|one| is_undo_target(found, one.number)) {
                         option value=(revision.number) selected[undo_target(found, input) == Some(revision.number)] {
                             (revision.number) " · " (text(&revision.template.main.image.reference))
                             " · " (display::revision_status(&revision.status).0)

@@ -109,6 +109,11 @@ impl ServiceVerb {
     }
 }
 
+/// Whether an undo to a revision changes anything. After a rollback, that to the running one withdraws the failed one.
+pub(super) fn is_undo_target(found: &ServiceView, to: RevisionNumber) -> bool {
+    to != found.service.revision || found.rolled_back.is_some()
+}
+
 /// Returns the revision that served before the present one: the baseline of a stage, or else a stable one.
 pub(super) fn way_back(found: &ServiceView) -> Option<RevisionNumber> {
     let service = &found.service;

@@ -70,20 +70,19 @@ async fn list(visit: &Visit, nodes: &[NodeView]) -> (Vec<v1::Image>, Vec<String>
             Some(answer.await.ok()?.ok()?.into_inner().images)
         }
     };
+    let names = |is_ready: bool| {
+        let meant = nodes.iter().filter(|node| (node.readiness == NodeReadiness::Ready) == is_ready);
+        meant.map(|node| node.name().to_owned()).collect::<Vec<_>>()
+    };
+    let (ready, mut silent) = (names(true), names(false));
     if let Some(images) = ask(None).await {
-        return (images, Vec::new());
+        return (images, silent);
     }
     // One node can hold up or fail the call for all of them.
-    let up = nodes.iter().filter(|node| node.readiness != NodeReadiness::Down);
-    let names: Vec<String> = up.map(|node| node.name().to_owned()).collect();
     let answers: Vec<_> =
-        stream::iter(names.clone()).map(Some).map(ask).buffered(CONCURRENT_CALLS).collect().await;
-    let silent = names
-        .into_iter()
-        .zip(&answers)
-        .filter(|(_, answer)| answer.is_none())
-        .map(|(name, _)| name)
-        .collect();
+        stream::iter(ready.clone()).map(Some).map(ask).buffered(CONCURRENT_CALLS).collect().await;
+    silent
+        .extend(ready.into_iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(name, _)| name));
     (answers.into_iter().flatten().flatten().collect(), silent)
 }
 

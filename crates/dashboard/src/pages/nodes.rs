@@ -3,11 +3,11 @@
 use client::{
     Error, display, overview,
     query::{self, StatusQuery},
-    status::{NodeView, ReplicaView, ServiceView},
+    status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
     views,
 };
 use maud::{Markup, html};
-use model::{Bytes, Scheduling, Subject, Timestamp};
+use model::{Bytes, NodeReadiness, Scheduling, Subject, Timestamp};
 use proto::v1;
 
 use super::problems;
@@ -20,22 +20,37 @@ use crate::{
     widgets::{self, Tone, text},
 };
 
+const WITHOUT_LEADER: &str =
+    "Only a leader knows the state of the nodes. `wharf cluster status` shows what this server knows.";
+
 pub async fn list(visit: Visit) -> Result<Page, Error> {
-    let answer = query::status(&mut visit.client(), StatusQuery::nodes()).await?;
     let cluster = visit.client().cluster().get_cluster(v1::GetClusterRequest {}).await?.into_inner();
+    let views::Cluster { leader, voters, members: mut servers, .. } = views::cluster(&cluster);
+    let lacks_leader = leader.is_none() && voters.total > 1;
+    let nodes = match lacks_leader {
+        true => Vec::new(),
+        false => {
+            let mut answer = query::status(&mut visit.client(), StatusQuery::nodes()).await?;
+            forget_reports_of_lost_nodes(&mut answer);
+            answer.nodes
+        }
+    };
     let is_selected = |found: &&NodeView| {
         let labels: Vec<String> =
             found.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
         visit.finds(&[found.name(), &found.node.info.address.to_string(), &labels.join(" ")])
     };
-    let selected: Vec<&NodeView> = answer.nodes.iter().filter(is_selected).collect();
+    let selected: Vec<&NodeView> = nodes.iter().filter(is_selected).collect();
     let (shown, pager) = widgets::pager(&visit, &selected);
-    let mut servers = views::cluster(&cluster).members;
+    let silent = voters.unreachable.unwrap_or_default();
+    let server_row = |member| server_row(member, &silent);
     servers.retain(|member| member.role != Some("removed"));
     let body = html! {
         (widgets::heading("Nodes", widgets::search(&visit)))
         div.card {
-            @if shown.is_empty() {
+            @if lacks_leader {
+                (widgets::empty("No leader", widgets::message(WITHOUT_LEADER)))
+            } @else if shown.is_empty() {
                 (widgets::nothing(&visit, "nodes", "`wharf join` adds a host to the cluster."))
             } @else {
                 (widgets::table(["Node", "State", "Replicas", "Cores reserved", "Memory reserved", "Disk"], shown.iter().copied().map(node_row)))
@@ -49,9 +64,18 @@ pub async fn list(visit: Visit) -> Result<Page, Error> {
     Ok(Page::new(Section::Nodes, "Nodes", body))
 }
 
+/// The last report of a node that is down would show its replicas as ready.
+pub(super) fn forget_reports_of_lost_nodes(answer: &mut ClusterStatus) {
+    for lost in answer.nodes.iter_mut().filter(|found| found.readiness == NodeReadiness::Down) {
+        lost.used = None;
+        let all = answer.services.iter_mut().flat_map(|of| of.replicas.iter_mut().chain(&mut of.attempts));
+        all.filter(|view| view.replica.node == Some(lost.node.info.id)).for_each(|view| view.observed = None);
+    }
+}
+
 fn node_row(found: &NodeView) -> [Markup; 6] {
     [
-        html! { strong { (widgets::node_link(found.name())) } small { (found.node.info.address) } },
+        html! { strong { (widgets::node_link(found.name())) } small.address { (found.node.info.address) } },
         html! {
             (widgets::state(&display::node_state(found)))
             @if let Some(reason) = found.reason.as_ref().or(found.isolated.as_ref()) { small { (widgets::message(reason)) } }
@@ -63,12 +87,13 @@ fn node_row(found: &NodeView) -> [Markup; 6] {
     ]
 }
 
-fn server_row(member: &views::Member) -> [Markup; 3] {
+fn server_row(member: &views::Member, silent: &[String]) -> [Markup; 3] {
     [
         html! { strong { (text(&member.name)) } },
         html! {
             @if member.leader { (widgets::badge(Tone::Good, "leader")) }
             @else { (widgets::badge(Tone::Neutral, member.role.unwrap_or("joining"))) }
+            @if silent.contains(&member.name) { " " (widgets::badge(Tone::Bad, "unreachable")) }
             @if let Some(reason) = &member.waiting_on { small { (widgets::message(reason)) } }
         },
         html! { code { (text(&member.address)) } },
@@ -104,7 +129,8 @@ fn disk(found: &NodeView) -> Markup {
 
 pub async fn show(visit: Visit) -> Result<Page, Error> {
     let name = visit.segment("name");
-    let answer = query::status(&mut visit.client(), StatusQuery::on_node(name)).await?;
+    let mut answer = query::status(&mut visit.client(), StatusQuery::on_node(name)).await?;
+    forget_reports_of_lost_nodes(&mut answer);
     let found = query::require_node(&answer, name).map_err(not_found)?;
     let mut own = overview::problems(&mut visit.client(), None).await?.problems;
     own.retain(|problem| matches!(&problem.subject, Subject::Node(node) | Subject::Proxy(Some(node)) if node.as_str() == name));

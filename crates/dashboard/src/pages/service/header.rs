@@ -6,10 +6,10 @@ use client::{
     Error, display,
     query::{self, StatusQuery},
     routes, runs,
-    status::{ClusterStatus, ServiceView},
+    status::{ClusterStatus, NodeView, ServiceView},
 };
 use maud::{Markup, html};
-use model::{RolloutPhase, Service, ServiceKey, Timestamp};
+use model::{NodeReadiness, RolloutPhase, Service, ServiceKey, Timestamp};
 
 use crate::{
     actions,
@@ -53,6 +53,7 @@ pub(crate) struct Workload {
     /// The number of nodes in the cluster.
     pub(super) nodes: usize,
     addresses: Vec<String>,
+    state: Markup,
     buttons: Markup,
 }
 
@@ -64,6 +65,7 @@ impl Workload {
 
     /// `answer` is that of a query for the key in the path.
     pub(super) async fn of(visit: &Visit, mut answer: ClusterStatus) -> Result<Workload, Error> {
+        crate::pages::nodes::forget_reports_of_lost_nodes(&mut answer);
         let Some(found) = answer.services.pop() else { return Err(missing(&visit.key()?)) };
         let (mut addresses, declared) = (Vec::new(), &found.service.spec.routes);
         if !declared.is_empty() {
@@ -75,6 +77,7 @@ impl Workload {
             addresses.extend(all.filter(|url| !url.contains('*')).take(MAX_LINKS));
         }
         Ok(Workload {
+            state: state(&found, &answer.nodes),
             buttons: actions::of_service(&visit.session, &found),
             found,
             now: answer.now,
@@ -91,7 +94,7 @@ impl Workload {
         let tabs = Tab::ALL.map(Tab::name_and_path).map(|(name, path)| (name, url_of(service) + path));
         let title = html! {
             @if key.namespace.as_str() != "default" { span.muted { (key.namespace) "/" } }
-            (key.name) " " (state(&self.found))
+            (key.name) " " (self.state)
         };
         let body = html! {
             div #workload .workload {
@@ -128,7 +131,7 @@ pub(crate) fn logs_url(service: &Service, filter: &str, value: impl Display) -> 
 }
 
 /// Shows whether the service serves, and beside that a rollout that has not completed.
-fn state(found: &ServiceView) -> Markup {
+fn state(found: &ServiceView, nodes: &[NodeView]) -> Markup {
     let service = &found.service;
     if service.deleting_since.is_some() {
         return widgets::state(display::rollout(service));
@@ -145,7 +148,10 @@ fn state(found: &ServiceView) -> Markup {
     }
     let ready = format!("{} of {} ready", found.ready, found.wanted);
     // A new leader has no reports yet, while the replicas serve.
-    let is_unknown = found.replicas.iter().any(|view| super::replicas::state(view).1 == "unknown");
+    let is_unknown = nodes
+        .iter()
+        .filter(|one| one.readiness == NodeReadiness::Unknown)
+        .any(|one| found.replicas.iter().any(|view| view.replica.node == Some(one.node.info.id)));
     let (tone, words) = match (found.ready, found.wanted) {
         (_, 0) => (Tone::Neutral, "no replicas"),
         (ready_slots, wanted) if ready_slots >= wanted => (Tone::Good, ready.as_str()),

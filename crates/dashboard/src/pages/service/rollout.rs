@@ -41,7 +41,7 @@ pub(super) fn failure(visit: &Visit, found: &ServiceView, failed: &Failed<'_>) -
             @if !changes.is_empty() { (difference(&changes)) }
             div.controls {
                 a.button.primary href=(logs) { "Logs of revision " (number) }
-                @if let Some(runs) = failed.instead.filter(|runs| runs.number != service.revision) {
+                @if let Some(runs) = failed.instead {
                     (actions::undo_to(&visit.session, found, runs.number))
                 }
                 a.button href=(format!("{}/history", url_of(service))) { "History" }
