@@ -91,6 +91,8 @@ pub(super) fn well_known(address: &str) -> Option<Format> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     const ADDRESS: &str = "https://chat.test/hunter2";
@@ -113,6 +115,29 @@ mod tests {
         for bytes in texts.map(String::into_bytes).into_iter().chain([latin1]) {
             let error = word(&bytes[..], "it", "address").unwrap_err().render();
             assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_input_is_one_word_or_an_error_that_does_not_repeat_it(
+            before in prop::collection::vec(any::<u8>(), 0..4),
+            after in prop::collection::vec(any::<u8>(), 0..4),
+        ) {
+            match word(&[&before, ADDRESS.as_bytes(), &after].concat()[..], "it", "address") {
+                Ok(word) => prop_assert!(!word.0.is_empty() && !word.0.contains(char::is_whitespace)),
+                Err(error) => prop_assert!(!error.render().contains("hunter2")),
+            }
+        }
+
+        #[test]
+        fn quotes_and_spaces_around_an_address_are_removed(
+            address in "https://[!-~]{0,40}",
+            quote in "[\"']?",
+            [before, after] in ["\u{feff}?[ \t\r\n]{0,3}", "[ \t\r\n]{0,3}"],
+        ) {
+            let text = format!("{before}{quote}{address}{quote}{after}");
+            prop_assert_eq!(word(text.as_bytes(), "it", "address").unwrap().0, address);
         }
     }
 
