@@ -185,12 +185,17 @@ impl Agent {
 
     /// Waits until the server asks for a stream, and opens it.
     pub(crate) async fn relay(&mut self) -> Relay {
+        self.try_relay().await.unwrap()
+    }
+
+    /// Like [`Agent::relay`]. Fails if the server has stopped waiting for the stream.
+    pub(crate) async fn try_relay(&mut self) -> Result<Relay, tonic::Status> {
         let open = self.asked().await;
         let (outbound, frames) = mpsc::channel(QUEUE);
         let first = Frame::Open(v1::relay_frame::RelayOpen { stream: open.stream });
         outbound.send(v1::RelayFrame { frame: Some(first) }).await.unwrap();
-        let inbound = self.client.relay(ReceiverStream::new(frames)).await.unwrap().into_inner();
-        Relay { request: open.request.unwrap(), outbound, inbound }
+        let inbound = self.client.relay(ReceiverStream::new(frames)).await?.into_inner();
+        Ok(Relay { request: open.request.unwrap(), outbound, inbound })
     }
 
     /// Stops sending and receiving, but keeps the connection open.
@@ -246,6 +251,14 @@ async fn send_heartbeats(outbound: mpsc::Sender<v1::AgentMessage>) {
 }
 
 impl Relay {
+    /// Sends the only frame and the end, unless the server has stopped waiting for them.
+    pub(crate) async fn answer(mut self, frame: Frame) {
+        for frame in [frame, Frame::End(v1::relay_frame::End {})] {
+            let _ = self.outbound.send(v1::RelayFrame { frame: Some(frame) }).await;
+        }
+        self.closed().await;
+    }
+
     pub(crate) async fn send(&self, frame: Frame) {
         self.outbound.send(v1::RelayFrame { frame: Some(frame) }).await.unwrap();
     }

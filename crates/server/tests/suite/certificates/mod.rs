@@ -116,13 +116,13 @@ fn web(routes: &str) -> v1::ServiceDeclaration {
 
 async fn answer_as_proxy(mut agent: Agent, ca: Arc<Ca>, control: Arc<SecondProxy>) {
     loop {
-        let Ok(relay) = tokio::time::timeout(PATIENCE / 2, agent.relay()).await else { continue };
+        // The server gives up on a proxy that answers late, as one on a busy machine does, and asks again.
+        let Ok(Ok(relay)) = tokio::time::timeout(PATIENCE / 2, agent.try_relay()).await else { continue };
         let challenges =
             if control.lacks_challenges.load(Ordering::SeqCst) { Vec::new() } else { ca.tokens() };
         let routes = vec!["plain.test/".to_owned()];
         let status = v1::ProxyStatus { is_listening: true, routes, challenges, ..Default::default() };
-        relay.send(Frame::ProxyStatus(status)).await;
-        relay.end().await;
+        relay.answer(Frame::ProxyStatus(status)).await;
         control.requests.fetch_add(1, Ordering::SeqCst);
     }
 }
