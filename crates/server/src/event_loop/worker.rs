@@ -340,10 +340,12 @@ impl Worker {
         // Sending a reply fails only if the caller has disconnected.
         match effect {
             Effect::Persist(persist) => writes.push(persist),
-            Effect::Send(messages) => match &self.peers {
-                Some(peers) => peers.send(messages),
-                None => assert!(messages.is_empty(), "a cluster of one server has no peers"),
-            },
+            Effect::Send(messages) => {
+                // Without a port, the only messages are removal notices for the server of a restored `wharf dev`.
+                if let Some(peers) = &self.peers {
+                    peers.send(messages);
+                }
+            }
             Effect::Reply { id, result } => {
                 if let Some(reply) = self.requests.remove(&id) {
                     let _ = reply.send(result);

@@ -69,6 +69,31 @@ pub(crate) fn restored(backup: &Backup) -> Home {
     home
 }
 
+/// The leader sends removal notices to the former server once per election timeout, and has no peers to send them to.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_development_cluster_runs_without_a_port() {
+    const OBSERVED: std::time::Duration = std::time::Duration::from_secs(4);
+    let mut home = Home::new();
+    home.loopback = true;
+    let server = Server::start_in(home).await;
+    crate::fixture::eventually("it is a member", || async {
+        let cluster = members_of(&server).await.get_cluster(v1::GetClusterRequest {}).await.unwrap();
+        if cluster.get_ref().members.is_empty() { Err("no member") } else { Ok(()) }
+    })
+    .await;
+    // Only recent removals cause notices.
+    let now = Timestamp(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
+    let home = Home::new();
+    restore(&home.data, UnlockSource::Beside, &taken(&server).await, new_server(&home), now).unwrap();
+    let copy = Server::start_in(home).await;
+    let (began, mut pace) = (std::time::Instant::now(), tokio::time::interval(OBSERVED / 20));
+    while began.elapsed() < OBSERVED {
+        pace.tick().await;
+        let status = copy.control().await.status(crate::fixture::everything()).await;
+        assert!(status.is_ok(), "{status:?}");
+    }
+}
+
 /// A backup contains all writes that were acknowledged before it, and the state of a single moment.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_consistent_while_the_cluster_is_written_to() {
