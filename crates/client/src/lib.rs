@@ -11,12 +11,12 @@ mod methods;
 mod retry;
 mod server_pool;
 
+pub mod amend;
 pub mod audit;
 pub mod caller;
-pub mod amend;
 pub mod exec_stream;
-pub mod log_stream;
 pub mod history;
+pub mod log_stream;
 pub mod namespaces;
 pub mod nodes;
 pub mod overview;

@@ -2,7 +2,7 @@
 //!
 //! There are two forms. [`Loopback`] serves one user on this machine, with the credentials of the command line.
 //! [`Published`] runs behind a route and has no credentials: each visitor brings an access token. Both put a
-//! [`crate::session::Session`] into the requests for pages, and both pass all requests through `guards`.
+//! `Session` into the requests for pages, and both pass all requests through `guards`.
 //!
 //! Start at [`Loopback::serve`].
 

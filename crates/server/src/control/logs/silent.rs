@@ -18,11 +18,11 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
     if !request.report_silent {
         return;
     }
-    let message = |names| Ok(v1::LogLine { silent: Some(v1::SilentNodes { names }), ..Default::default() });
+    let message = |names| v1::LogLine { silent: Some(v1::SilentNodes { names }), ..Default::default() };
     if !request.follow {
         let names = silent(selection, view, &relays);
         // The queue is still empty.
-        let _ = (!names.is_empty()).then(|| to_user.try_send(message(names)));
+        let _ = (!names.is_empty()).then(|| to_user.try_send(Ok(message(names))));
         return;
     }
     // A weak sender lets the stream end with its last line.
@@ -33,7 +33,7 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
             let Some(to_user) = to_user.upgrade().filter(|to_user| !to_user.is_closed()) else { return };
             let view = views.borrow().clone();
             let names = silent(&selection, &view, &relays);
-            if names != reported && to_user.send(message(names.clone())).await.is_ok() {
+            if names != reported && to_user.send(Ok(message(names.clone()))).await.is_ok() {
                 reported = names;
             }
         }
