@@ -274,13 +274,18 @@ fn pure_crates_use_no_io_clock_or_randomness() {
 /// certificates and tokens depends on the wall clock, because hosts have to agree on it.
 const USES_MONOTONIC_CLOCK: &[&str] = &[
     "event_loop/worker.rs",
+    "control/history.rs",
     "control/logs/sources.rs",
     "control/namespaces.rs",
+    "control/overview.rs",
     "control/read.rs",
     "control/value_sets.rs",
     "control/volumes.rs",
     "monitoring/cluster.rs",
+    "notifications/courier.rs",
     "preview_expiry.rs",
+    "problems/mod.rs",
+    "receivers/mod.rs",
 ];
 
 #[test]

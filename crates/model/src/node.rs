@@ -42,7 +42,8 @@ pub struct Usage {
 /// Facts about a host that only matter when they become problems. Agents below feature level 21 report none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeHealth {
-    /// Free space of the file system that stores the volumes. `None` if that is the one of the images.
+    /// Free space of the file system that stores the volumes. `None` if that is the one of the images, and while at
+    /// least a tenth of it is free.
     pub free_volume_disk: Option<Bytes>,
     /// The copies of volumes that have nearly reached their size limit, at most [`NodeHealth::MAX_FULL_VOLUMES`].
     pub full_volumes: Vec<CopyId>,

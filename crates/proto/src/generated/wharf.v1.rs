@@ -1704,7 +1704,7 @@ pub struct Usage {
     /// The reason why clients or other hosts cannot reach the node's replicas, and its remedy, as text.
     #[prost(string, optional, tag = "4")]
     pub obstacle: ::core::option::Option<::prost::alloc::string::String>,
-    /// The free space of the file system that contains the volumes, if that is another one.
+    /// The free space of the file system that contains the volumes, if that is another one with less than a tenth free.
     #[prost(uint64, optional, tag = "5")]
     pub free_volume_disk_bytes: ::core::option::Option<u64>,
     /// The copies of volumes that have nearly reached their size limit.

@@ -21,8 +21,10 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
     let message = |names| v1::LogLine { silent: Some(v1::SilentNodes { names }), ..Default::default() };
     if !request.follow {
         let names = silent(selection, view, &relays);
-        // The queue is still empty.
-        let _ = (!names.is_empty()).then(|| to_user.try_send(Ok(message(names))));
+        if !names.is_empty() {
+            // The queue is still empty.
+            let _ = to_user.try_send(Ok(message(names)));
+        }
         return;
     }
     // A weak sender lets the stream end with its last line.
