@@ -85,7 +85,7 @@ fn failing_receivers(view: &View, now: Timestamp) -> impl Iterator<Item = Proble
         let (failure, key) = (outbox.lasting_failure(now)?, &outbox.receiver);
         let namespace = key.namespace.as_ref().map(|name| format!(" -n {name}")).unwrap_or_default();
         let command = format!("wharf notify test {}{namespace}", key.name);
-        // Viewers see problems, and the stored reason may quote the answer of a server in a private network.
+        // Viewers see problems, and only administrators may learn how a receiver answers.
         let reason = match failure.is_refusal {
             true => "messages are not delivered until its address or its settings are corrected".to_owned(),
             false => "messages are not delivered, because it is unavailable".to_owned(),
