@@ -48,6 +48,7 @@ impl Founded {
             contacts: Default::default(),
         }))
         .await;
+        server.newest_level_in_use().await;
         Founded { server, identity, address, folder }
     }
 

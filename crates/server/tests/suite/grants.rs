@@ -167,7 +167,7 @@ async fn after_a_withdrawal_ci_replaces_or_deletes_its_services_but_cannot_retur
     let mut agent = Agent::start_for_ci(&founded.server, 1).await;
     let admin = User::new(&founded, "admin", AccessRole::Admin, &[]).await;
     let granted = [shop("{grants: {hostPid: true}}"), service("plain", "replicas: 0")].concat();
-    eventually("the level is in use", || admin.apply(&granted)).await;
+    admin.apply(&granted).await.unwrap();
     let ci = User::new(&founded, "ci", AccessRole::Ci, &["shop"]).await;
     let common = "mounts: [{target: /key, secret: key}], ports: [{name: http, port: 80}]";
     let web = |fields: &str| service("web", &format!("{common}, {fields}"));

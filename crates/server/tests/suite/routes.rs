@@ -74,7 +74,7 @@ pub(crate) async fn cluster() -> (Founded, Agent, User) {
     let agent = Agent::start_for_routes(&founded.server, 1).await;
     let (admin, bank) =
         (User::new(&founded, "admin", AccessRole::Admin, &[]).await, routed("bank", "bank.test"));
-    eventually("the level is in use", || admin.apply(&bank)).await;
+    admin.apply(&bank).await.unwrap();
     (founded, agent, admin)
 }
 
@@ -197,7 +197,7 @@ async fn a_port_that_an_earlier_revision_publishes_or_lacks_is_reported() {
     // The agent starts no further replica, so the rollout fails at its deadline.
     let second = web("{image: hello, ports: [{name: http, port: 80}, {name: admin, port: 81}], \
          update: {progressDeadline: 1s, minReady: 0s}, routes: [{host: shop.test, port: admin, tls: none}]}");
-    eventually("the level is in use", || admin.apply(&second)).await;
+    admin.apply(&second).await.unwrap();
     let listed = eventually("the rollback", || async {
         let listed = list(&admin).await;
         if listed.routes[0].problem.is_some() { Ok(listed) } else { Err(listed) }
