@@ -84,7 +84,8 @@ impl World {
         world
     }
 
-    /// Creates the token of a column, and in its namespace the services `plain` and `agent`, which mounts a host path.
+    /// Creates the token of a column, and in its namespace the services `plain`, `agent` and `reader`. The last two
+    /// mount a host path. They are separate because a change of the config makes its author the deployer of `reader`.
     fn holder(&self, number: usize, role: &str) -> Holder {
         let namespace = format!("team{number}");
         let scope: &[&str] = if role == "cluster admin" { &[] } else { &["--namespace", &namespace] };
@@ -92,15 +93,13 @@ impl World {
         let cli = Cli::with_token(self.root.ok(&[&create, scope].concat()).trim());
         self.root.ok(&["image", "push", "-n", &namespace, "--name", "agent:1", &self.path("box.tar")]);
         let plain = format!("image: box:1, {SERVER}, extraHosts: {{host: host-gateway}}");
-        let agent = format!(
-            "image: agent:1, {SERVER}, mounts: [{}, {{target: /data, volume: data}}, {{target: /conf, config: conf}}]",
-            self.host_path()
-        );
+        let mounting = |image: &str, mount: &str| {
+            format!("image: {image}, {SERVER}, mounts: [{}, {mount}]", self.host_path())
+        };
+        let agent = service(&namespace, "agent", &mounting("agent:1", "{target: /data, volume: data}"));
+        let reader = service(&namespace, "reader", &mounting("box:1", "{target: /conf, config: conf}"));
         let config = document("Config", &namespace, "conf", "data: {key: old}");
-        self.deploy(
-            &namespace,
-            &[config, service(&namespace, "plain", &plain), service(&namespace, "agent", &agent)],
-        );
+        self.deploy(&namespace, &[config, service(&namespace, "plain", &plain), agent, reader]);
         Holder { cli, namespace, number }
     }
 

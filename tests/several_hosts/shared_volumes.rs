@@ -36,7 +36,7 @@ kind: Service
 metadata: {name: relay}
 spec:
   image: box:1
-  command: [/bin/sh, -c, 'while true; do cp /rows/schema /notes/; sleep 1; done']
+  command: [/bin/sh, -c, 'while true; do cp /rows/schema /notes/new && mv /notes/new /notes/schema; sleep 1; done']
   stopGrace: 1s
   update: {minReady: 0s}
   mounts:
