@@ -16,6 +16,24 @@ const OF_STAGES: [(Bug, &str); 6] = [
     (Bug::BlameNewRevision, "good releases do not fail for errors"),
 ];
 
+/// Seeds that reveal the bugs which few seeds reveal. They are tried first, which saves minutes. If a change of the
+/// simulation makes one useless, the search continues, and the test prints the new one.
+const REVEALING_SEEDS: [(Bug, u64); 13] = [
+    (Bug::LoseLastSave, 103),
+    (Bug::ForgetBreaks, 199),
+    (Bug::ReadAlone, 160),
+    (Bug::EndlessLease, 233),
+    (Bug::IdleKeepers, 268),
+    (Bug::AgentByTheWall, 307),
+    (Bug::HideHistory, 46),
+    (Bug::RetryOnFullDisk, 101),
+    (Bug::MixValues, 31),
+    (Bug::IgnoreStopFirst, 316),
+    (Bug::RepeatScheduledTime, 54),
+    (Bug::HideLabels, 94),
+    (Bug::PromoteUnasked, 51),
+];
+
 fn concerns_stages(bug: Bug) -> bool {
     OF_STAGES.iter().any(|(of, _)| *of == bug)
 }
@@ -66,6 +84,7 @@ fn check_detected(bugs: impl Iterator<Item = Bug>) {
             false if bug == Bug::IgnoreStopFirst => !has_shared_volumes(*seed),
             false => has_further_workloads(*seed) != intended_rule(bug).is_some(),
         });
+        seeds.sort_by_key(|seed| !REVEALING_SEEDS.contains(&(bug, *seed)));
         let mut found =
             seeds.into_iter().filter_map(|seed| Some((seed, run(seed, Some(bug), Detail::Hash).violation?)));
         let caught =
