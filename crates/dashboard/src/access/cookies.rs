@@ -13,7 +13,7 @@ pub(super) fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator
 #[cfg(test)]
 mod tests {
     use axum::http::HeaderValue;
-    use proptest::prelude::*;
+    use proptest::{prelude::*, test_runner::RngSeed};
 
     use super::*;
 
@@ -23,6 +23,21 @@ mod tests {
             let line = format!("{before}; wanted-not=1; wanted={value};{after}");
             let headers = HeaderMap::from_iter([(COOKIE, HeaderValue::from_bytes(line.as_bytes()).unwrap())]);
             prop_assert_eq!(values(&headers, "wanted").collect::<Vec<_>>(), [value.as_str()]);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #[test]
+        fn any_bytes_yield_only_complete_cookies_of_that_name(
+            line in prop::string::bytes_regex(r"(?-u)(wanted|[=; \t]|[\x20-\x7e\x80-\xff]){0,16}").unwrap(),
+        ) {
+            let headers = HeaderMap::from_iter([(COOKIE, HeaderValue::from_bytes(&line).unwrap())]);
+            let text = String::from_utf8_lossy(&line);
+            for value in values(&headers, "wanted") {
+                let cookie = format!("wanted={value}");
+                prop_assert!(text.split(';').any(|pair| pair.trim_ascii() == cookie), "{cookie:?}");
+            }
         }
     }
 }
