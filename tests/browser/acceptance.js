@@ -120,7 +120,7 @@ const steps = {
 
   async "a viewer of one namespace sees no other one, and cannot act"() {
     await wharf(`ui publish ${cluster.PUBLISHED} --local-certificate --replicas 1`);
-    const token = await wharf("token create bob --role viewer --namespace shop");
+    const token = await wharf("token create support --role viewer --namespace shop");
     const viewer = await eventually(() => open(browser, `https://${cluster.PUBLISHED}/services`));
     await viewer.page.getByLabel("Access token").fill(token);
     await viewer.page.getByRole("button", { name: "Sign in" }).click();

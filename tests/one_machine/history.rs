@@ -89,7 +89,7 @@ fn history_has_a_known_load_survives_a_restart_and_ends_with_its_service() {
 
     let node = cluster.ok(&["get", "nodes", "-o", "name"]);
     history(&cluster, ["node", node.trim()], |node| has_all(node) && node["current"]["memoryBytes"].is_u64());
-    let token = cluster.ok(&["token", "create", "ada", "--role", "viewer", "-n", "other", "-q"]);
+    let token = cluster.ok(&["token", "create", "support", "--role", "viewer", "-n", "other", "-q"]);
     let seen = Cli::with_token(&token).ok(&["top", "node", node.trim(), "--since", "15m", "-o", "json"]);
     let seen: Value = serde_json::from_str(&seen).expect("JSON");
     assert!(seen["average"]["requestsPerSecond"].is_null(), "traffic of other namespaces: {seen:#}");

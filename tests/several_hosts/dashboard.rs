@@ -17,7 +17,7 @@ const FIRST_PAGE_MAX_BYTES: usize = 150_000;
 fn browse(script: &mut Command) {
     let hosts = Hosts::start(3);
     dashboard::push_busybox(&hosts.cluster);
-    let token = hosts.cluster.ok(&["token", "create", "alice", "--role", "admin"]);
+    let token = hosts.cluster.ok(&["token", "create", "operator", "--role", "admin"]);
     let ui = Dashboard::with_token(token.trim());
     let describe = |host| {
         let (socket, address) = (hosts.socket(host), hosts.address(host));

@@ -65,7 +65,8 @@ fn sessions_of_the_dashboard_outlive_replicas_and_servers_but_not_their_token() 
     let authority = folder.join("ca.pem");
     fs::write(&authority, cluster.ok(&["proxy", "ca"])).expect("a file");
     let visitor = |name: &str, curl| Visitor { curl, jar: folder.join(name).display().to_string() };
-    let [ada, bob] = ["ada", "bob"].map(|name| visitor(name, Curl::at(hosts.address(2), &authority)));
+    let [oncall, support] =
+        ["oncall", "support"].map(|name| visitor(name, Curl::at(hosts.address(2), &authority)));
     let [of_dev, of_ui] = ["dev-jar", "ui-jar"].map(|name| visitor(name, Curl::local(&authority)));
     let printed = cluster.log("dev.log");
     let address = printed.split_whitespace().find(|word| word.contains("wharf-key=")).expect("an address");
@@ -74,13 +75,13 @@ fn sessions_of_the_dashboard_outlive_replicas_and_servers_but_not_their_token() 
     // The tokens name only the server that is lost later.
     let lost = format!("{}:7400", hosts.address(3));
     let token = |name| cluster.ok(&["token", "create", name, "--role", "viewer", "--address", &lost, "-q"]);
-    let [adas, bobs] = ["ada", "bob"].map(token);
-    assert_eq!(Cli::with_token(&adas).ok(&["whoami"]), "ada: viewer everywhere\n");
-    assert_eq!(ada.request(&[], PAGE).location, "https://dash.test/sign-in?next=%2Fnodes");
-    let pasted = format!("  {}\r\n {}", &adas[..60], &adas[60..]);
-    assert_eq!(ada.sign_in(&pasted, "/nodes").location, PAGE);
-    assert_eq!(bob.sign_in(&bobs, "//other.test/").location, "https://dash.test/");
-    assert!(bob.request(&[], PAGE).expect(200).contains("bob"));
+    let [oncall_token, support_token] = ["oncall", "support"].map(token);
+    assert_eq!(Cli::with_token(&oncall_token).ok(&["whoami"]), "oncall: viewer everywhere\n");
+    assert_eq!(oncall.request(&[], PAGE).location, "https://dash.test/sign-in?next=%2Fnodes");
+    let pasted = format!("  {}\r\n {}", &oncall_token[..60], &oncall_token[60..]);
+    assert_eq!(oncall.sign_in(&pasted, "/nodes").location, PAGE);
+    assert_eq!(support.sign_in(&support_token, "//other.test/").location, "https://dash.test/");
+    assert!(support.request(&[], PAGE).expect(200).contains("support"));
 
     let deployer = Cli::with_token(&cluster.ok(&["token", "create", "eve", "--role", "deployer", "-q"]));
     for command in [&["ui", "unpublish"][..], &["exec", SERVICE, "--", "/wharf", "version"]] {
@@ -88,28 +89,28 @@ fn sessions_of_the_dashboard_outlive_replicas_and_servers_but_not_their_token() 
         assert!(refused.stderr.contains("needs at least admin everywhere"), "{refused:?}");
     }
 
-    cluster.ok(&["token", "revoke", "bob"]);
-    bob.curl.wait_for(401, &["--cookie", &bob.jar, "--header", "wharf-live: 1"], PAGE);
-    bob.curl.wait_for(303, &["--cookie", &bob.jar], PAGE);
-    check_sign_ins_during_failed_ones(&ada, &adas, &bobs);
+    cluster.ok(&["token", "revoke", "support"]);
+    support.curl.wait_for(401, &["--cookie", &support.jar, "--header", "wharf-live: 1"], PAGE);
+    support.curl.wait_for(303, &["--cookie", &support.jar], PAGE);
+    check_sign_ins_during_failed_ones(&oncall, &oncall_token, &support_token);
 
     cluster.ok(&["restart", SERVICE, "--wait"]);
-    assert!(ada.request(&[], PAGE).expect(200).contains("viewer everywhere"));
+    assert!(oncall.request(&[], PAGE).expect(200).contains("viewer everywhere"));
     assert!(cluster.ok(&["ui", "publish"]).contains("unchanged"));
 
-    let ui = Dashboard::with_token(adas.trim());
+    let ui = Dashboard::with_token(oncall_token.trim());
     let of_ui_address = ui.address.replace("/?", "/nodes?");
     of_ui.wait_for_nodes(&of_ui_address);
     let server = hosts.server(3);
     signal(server, Signal::STOP);
     of_ui.wait_for_nodes(&of_ui_address);
-    ada.wait_for_nodes(PAGE);
+    oncall.wait_for_nodes(PAGE);
     signal(server, Signal::CONT);
 
-    ada.request(&["--header", ORIGIN, "--data", ""], "https://dash.test/sign-out").expect(303);
-    ada.request(&[], PAGE).expect(303);
+    oncall.request(&["--header", ORIGIN, "--data", ""], "https://dash.test/sign-out").expect(303);
+    oncall.request(&[], PAGE).expect(303);
     hosts.wait_until_all_answer();
-    cluster.ok(&["token", "revoke", "ada"]);
+    cluster.ok(&["token", "revoke", "oncall"]);
     of_ui.curl.wait_for(403, &["--cookie", &of_ui.jar, "--location"], &of_ui_address);
     drop(ui);
     cluster.ok(&["ui", "unpublish"]);
