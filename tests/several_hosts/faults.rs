@@ -95,6 +95,7 @@ fn one_server_at_a_time_may_be_killed_suspended_or_disconnected() {
         });
         fault.end(&hosts, host, server);
         hosts.wait_until_all_answer();
+        wait_until_all_are_connected(&hosts);
     }
     for host in hosts.all() {
         kill_9(hosts.agent(host));
@@ -141,6 +142,14 @@ fn watches_leave_a_leader_whose_link_is_down_and_its_host_returns_with_the_link(
     hosts.wait_until_all_answer();
     wait_for_nodes(&hosts);
     hosts.end();
+}
+
+/// A server already answers while its links to other servers are still down. Another fault would then be the second one.
+fn wait_until_all_are_connected(hosts: &Hosts) {
+    wait_for("all links between the servers", Duration::from_secs(60), || {
+        let seen: Vec<_> = hosts.all().map(|host| hosts.ask(host, &["cluster", "status"]).stdout).collect();
+        if seen.iter().all(|status| status.contains("all reachable")) { Ok(()) } else { Err(seen) }
+    });
 }
 
 fn wait_for_nodes(hosts: &Hosts) {
