@@ -46,6 +46,8 @@ const MAX_CONCURRENT_UPLOADS: usize = 3;
 /// How long an upload may make no progress. After a change of the leader, agents need some seconds to reconnect.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often an image is sent before the push fails, if the receiving node changes each time.
+const MAX_ATTEMPTS: u32 = 5;
 
 /// The container engines in which an image is searched, in this order.
 const ENGINES: [&str; 2] = ["docker", "podman"];
@@ -234,7 +236,7 @@ pub(super) async fn push(
     parts.dedup_by(|a, b| a.digest == b.digest);
     let manifest = Bytes::from(manifest);
     check_limit(registry, name, &manifest, &parts).await?;
-    let mut is_repeated = false;
+    let mut attempt = 1;
     loop {
         let (counter, total) = (Arc::new(AtomicU64::new(0)), parts.iter().map(|part| part.size).sum());
         let missing = parts.iter().map(|part| push_missing(registry, store, name.path(), part, &counter));
@@ -263,9 +265,11 @@ pub(super) async fn push(
                 platforms::report(name, listed.len(), &image.unwrap_or_default().platforms, &node_platforms);
                 return Ok(());
             }
-            // The node that received the parts may have failed. Another node reports the missing parts in the next
-            // attempt.
-            Err(status) if status.code() == Grpc::FailedPrecondition && !is_repeated => is_repeated = true,
+            // The node that received the parts may have failed, or they have made it low on disk space. Another node
+            // reports the missing parts in the next attempt.
+            Err(status) if status.code() == Grpc::FailedPrecondition && attempt < MAX_ATTEMPTS => {
+                attempt += 1
+            }
             Err(status) => return Err(status.into()),
         }
     }
