@@ -92,10 +92,8 @@ async fn a_client_that_states_no_level_cannot_edit_a_service_with_newer_fields()
     let server = Server::start().await;
     let _agent = Agent::start(&server, 1).await;
     let mut control = server.control().await;
-    let create = || async {
-        server.control().await.apply(web("preferLocal: true")).await.map_err(|status| status.to_string())
-    };
-    eventually("the level is in use", create).await;
+    server.newest_level_in_use().await;
+    control.apply(web("preferLocal: true")).await.unwrap();
     let edit = |client_level| {
         let mut request = web("");
         request.services[0].amendment = Some(v1::service_declaration::Amendment::default());

@@ -7,7 +7,7 @@ use trust::token::access::AccessTokenText;
 
 use crate::{
     agent::Agent,
-    fixture::{eventually, web},
+    fixture::web,
     founded::{Founded, bearer, with},
 };
 
@@ -70,8 +70,7 @@ async fn warnings_about_secrets_reach_deployers_and_not_viewers() {
         ("Config", "tools", r##"data: {run: "#!/bin/sh\r\n"}"##),
     ]);
     assert_eq!(objects[0].as_service().unwrap().spec.template.needs(), FeatureLevel::URL_ENCODING);
-    let applied =
-        eventually("the level is in use", || apply_as(&founded, &deployer, objects.iter().collect())).await;
+    let applied = apply_as(&founded, &deployer, objects.iter().collect()).await.unwrap();
     let expected = [
         "service shop/api: the variable A uses secret shop/db, key pw, which ends with a line break; remove that from \
          its file, or use `wharf secret set shop/db --key pw < FILE`, which removes it",

@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 
 use crate::{
     agent::{Agent, Relay, running},
-    fixture::{Control, Server, apply_of, eventually, key},
+    fixture::{Control, Server, apply_of, key},
     logs::{end, line},
 };
 
@@ -20,8 +20,8 @@ async fn with_job(server: &Server, settings: &str) -> (Control, Agent) {
         "apiVersion: wharf/v1\nkind: Job\nmetadata: {{name: dump}}\nspec: {{image: hello, trigger: request, {settings}}}\n"
     );
     let job = manifest::parse("test", &text).unwrap().into_services().remove(0);
-    eventually("the level is in use", || async { control.clone().apply(apply_of([(&job).into()])).await })
-        .await;
+    server.newest_level_in_use().await;
+    control.clone().apply(apply_of([(&job).into()])).await.unwrap();
     (control, agent)
 }
 
