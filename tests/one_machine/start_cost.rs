@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     fs,
     process::{Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use rustix::process::Signal;
@@ -112,5 +112,30 @@ fn start_of_a_replica_stays_within_its_limits_also_beside_many_others() {
             assert!((1..=limit).contains(&cost[name]), "{name} beside {running} replicas: {cost:?}");
         }
     }
+    cluster.end();
+}
+
+/// Returns how often the thread of the server's event loop has gone to sleep.
+fn sleeps_of_event_loop(cluster: &Cluster) -> u64 {
+    let threads =
+        fs::read_dir(format!("/proc/{}/task", cluster.daemons("server")[0])).expect("the server runs");
+    let mut statuses =
+        threads.flatten().filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
+    let status = statuses.find(|status| status.starts_with("Name:\tevent_loop")).expect("the thread");
+    let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+    count.and_then(|count| count.trim().parse().ok()).expect("a number")
+}
+
+#[test]
+fn server_does_not_poll_for_the_timers_of_a_rollout() {
+    let cluster = Cluster::start();
+    assert_eq!(cluster.apply("web", &manifest(4)).code, 0);
+    let (before, began) = (sleeps_of_event_loop(&cluster), Instant::now());
+    let update = manifest(4).replace("64Mi", "65Mi").replace("minReady: 0s", "minReady: 250ms, maxSurge: 1");
+    assert_eq!(cluster.apply("web", &update).code, 0);
+    // Ten ticks per second, and some messages for each replica. Polling until the next tick takes up to a thousand.
+    let (sleeps, limit) = (sleeps_of_event_loop(&cluster) - before, 400 + 20 * began.elapsed().as_secs());
+    assert!(sleeps < limit, "{sleeps} sleeps");
+    println!("{sleeps} sleeps");
     cluster.end();
 }

@@ -118,7 +118,9 @@ impl Worker {
         let mut count = self.collect_events(&mut events);
         loop {
             self.tick_if_due(&mut events);
-            if events.is_empty() && Instant::now() < self.next_deadline() {
+            // In this order: the deadline of a timer that is due is the time of the call.
+            let (deadline, now) = (self.next_deadline(), Instant::now());
+            if events.is_empty() && now < deadline {
                 return count;
             }
             events = Vec::from_iter(self.step(events, thread));
