@@ -16,6 +16,7 @@ use rustix::process::{Pid, WaitOptions};
 
 use crate::cgroup::Layout;
 use crate::frame::{self, Body, Refusal, Reply, Request};
+use crate::start::template::Template;
 use crate::{exec, freeze, keeper, nfs, record, start, sys};
 
 /// The data that every fork of the launcher inherits.
@@ -79,6 +80,7 @@ fn serve(context: &Arc<Context>, socket: OwnedFd, parent: Pid) -> io::Result<()>
     sys::close_inherited_on_exec()?;
     // Without this, keepers stay in the agent's cgroup, and its supervisor must be configured not to kill them.
     let _stays = context.layout.enter_keepers(&context.cgroup_parent, rustix::process::getpid());
+    let template = Template::create(&context.layout).map_err(io::Error::other)?;
     let children = child_signals()?;
     loop {
         let mut wait = [PollFd::new(&socket, PollFlags::IN), PollFd::new(&children, PollFlags::IN)];
@@ -97,7 +99,7 @@ fn serve(context: &Arc<Context>, socket: OwnedFd, parent: Pid) -> io::Result<()>
                 RequestOutcome::InFork { body, reply, stdio } => {
                     // Only the launcher itself may hold this end, so that the socket closes when the launcher ends.
                     drop((socket, children));
-                    answer(context, body, &reply, stdio)
+                    answer(context, template, body, &reply, stdio)
                 }
             }
         }
@@ -160,12 +162,21 @@ fn take_request(socket: &OwnedFd) -> io::Result<RequestOutcome> {
 }
 
 /// In the fork: handles the request and never returns.
-fn answer(context: &Arc<Context>, body: OwnedFd, reply: &OwnedFd, stdio: Vec<OwnedFd>) -> ! {
+fn answer(
+    context: &Arc<Context>,
+    template: Option<Template>,
+    body: OwnedFd,
+    reply: &OwnedFd,
+    stdio: Vec<OwnedFd>,
+) -> ! {
     sys::unblock_signals();
     let bytes = frame::read_memory_file(body).unwrap_or_default();
-    match Body::<Request>::decode(&bytes) {
+    let body = Body::<Request>::decode(&bytes);
+    // Other requests enter containers, and must not bring it along.
+    let template = template.filter(|_| matches!(body, Ok(Body { request: Request::Start(_), .. })));
+    match body {
         Ok(Body { request: Request::Start(plan), seccomp }) => {
-            start::run(context, &plan, &seccomp, &bytes, reply)
+            start::run(context, template, &plan, &seccomp, &bytes, reply)
         }
         Ok(Body { request: Request::Exec(plan), .. }) => exec::run(context, &plan, stdio, reply),
         Ok(Body { request: Request::Try(trial), .. }) => start::trial::run(&trial, reply),

@@ -1,7 +1,7 @@
 //! The container's first process, from the clone to the exec.
 //!
-//! It has its own namespaces, but access to the host's files until it pivots. It gets all objects of the host as
-//! descriptors, and accesses the image only through `mounts.rs`. It executes the sealed keeper program instead of the
+//! It has its own namespaces, but the host's `/proc`, `/sys` and `/dev` until it pivots. It gets all other objects of the
+//! host as descriptors, and accesses the image only through `mounts.rs`. It executes the sealed keeper program instead of the
 //! image's file directly, so that `/proc/self/exe` never leads back to the agent's executable.
 
 use std::convert::Infallible;
@@ -132,7 +132,7 @@ fn become_root() -> Result<(), Failure> {
 
 /// Mounts the root, usually over `/`. This process still sees the host beneath it, because its own root directory does
 /// not change.
-fn attach_root(root: &OwnedFd, mount_point: &Path) -> Result<(), Failure> {
+pub(super) fn attach_root(root: &OwnedFd, mount_point: &Path) -> Result<(), Failure> {
     let slave = MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", slave).at(Step::Rootfs, "propagation of the host's mounts")?;
     let from = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
@@ -170,7 +170,7 @@ fn raise_loopback() -> Result<(), Failure> {
 }
 
 /// Makes the container's root the new `/`, and detaches the host's files.
-fn pivot(root: &OwnedFd) -> Result<(), Failure> {
+pub(super) fn pivot(root: &OwnedFd) -> Result<(), Failure> {
     rustix::process::fchdir(root).at(Step::Rootfs, "change directory")?;
     rustix::process::pivot_root(".", ".").at(Step::Rootfs, "pivot")?;
     // The host's root is now mounted on top of the new one. It was marked as a slave, so detaching it does not affect

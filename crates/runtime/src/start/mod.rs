@@ -3,7 +3,7 @@
 //! The steps, and the files that contain them:
 //!
 //! 1. Create the run directory, log and cgroups (here).
-//! 2. Clone into new namespaces; the child continues in `child.rs`.
+//! 2. Clone into new namespaces, with the mounts of `template.rs`; the child continues in `child.rs`.
 //! 3. While the child creates its own namespaces, create the root filesystem and host paths as detached mounts
 //!    (`prepare.rs`), and send them to the child (`child_setup.rs`).
 //! 4. Write the state file, so that the container can be found and killed after any later failure; then the plan for
@@ -37,6 +37,7 @@ pub(crate) mod process;
 pub(crate) mod rootfs;
 pub(crate) mod sync;
 mod sysctls;
+pub(crate) mod template;
 pub(crate) mod terminal;
 pub(crate) mod trial;
 
@@ -58,12 +59,20 @@ use crate::plan::Plan;
 use crate::process_id::ProcessId;
 use crate::record::{RECORD_BYTES, State};
 use crate::sys::{self, Cloned};
+use template::{Origin, Template};
 
 /// Starts the container and becomes its keeper, or replies with the error and ends.
-pub(crate) fn run(context: &Context, plan: &Plan, seccomp: &[u8], body: &[u8], reply: &OwnedFd) -> ! {
+pub(crate) fn run(
+    context: &Context,
+    template: Option<Template>,
+    plan: &Plan,
+    seccomp: &[u8],
+    body: &[u8],
+    reply: &OwnedFd,
+) -> ! {
     let refusal = match Start::claim(context, plan) {
         Err(refusal) => refusal,
-        Ok(mut start) => match start.launch(seccomp, body, reply) {
+        Ok(mut start) => match start.launch(template, seccomp, body, reply) {
             Ok(handover) => handover.become_keeper(context),
             Err(failure) => {
                 start.undo();
@@ -109,6 +118,7 @@ impl<'a> Start<'a> {
 
     fn launch(
         &mut self,
+        template: Option<Template>,
         seccomp: &[u8],
         body: &[u8],
         reply: &OwnedFd,
@@ -135,9 +145,9 @@ impl<'a> Start<'a> {
         let own_namespaces = enter_joined(plan)?;
         sysctls::set_joined(plan)?;
         let flags = plan.namespaces.new & !child::CREATED_BY_CHILD;
-        let cloned = sys::clone3(flags, group.as_ref().map(AsFd::as_fd))
-            .at(Step::Namespaces, format_args!("clone with flags {flags:#x}"))?;
-        let Some(cloned) = cloned else {
+        // Hooks are programs of the host.
+        let template = template.filter(|_| plan.hooks.is_none());
+        let Some(cloned) = clone(flags, group.as_ref(), template)? else {
             drop(ours);
             let groups = self.groups.clone();
             child::run(
@@ -241,6 +251,16 @@ impl Pipes {
         }
         Ok(pipes)
     }
+}
+
+/// Creates the container's first process. Returns `None` in that process.
+fn clone(flags: u64, group: Option<&OwnedFd>, template: Option<Template>) -> Result<Option<Cloned>, Failure> {
+    let origin = template.map(|template| template.enter()).transpose()?;
+    let cloned = sys::clone3(flags, group.map(AsFd::as_fd));
+    if !matches!(cloned, Ok(None)) {
+        origin.map(Origin::restore).transpose()?;
+    }
+    cloned.at(Step::Namespaces, format_args!("clone with flags {flags:#x}"))
 }
 
 fn open_log_dir(log: &Path) -> Result<OwnedFd, Failure> {

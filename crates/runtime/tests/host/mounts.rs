@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use runtime::Runtime;
+use rustix::fs::inotify;
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::{Value, json};
 
 use crate::fixture::{Host, await_some, read_log};
@@ -15,6 +18,10 @@ pub(crate) const TESTS: &[Test] = &[
     ("mounts::sources_that_take_mount_points_show_new_files", sources_that_take_mount_points_show_new_files),
     ("mounts::a_path_beneath_a_source_stays_inside_it", a_path_beneath_a_source_stays_inside_it),
     ("mounts::other_users_can_open_stdout", other_users_can_open_stdout),
+    (
+        "mounts::the_launcher_keeps_no_file_system_of_the_host_alive",
+        the_launcher_keeps_no_file_system_of_the_host_alive,
+    ),
 ];
 
 /// Returns a new directory with the files `top` and `sub/inner`, and `link`.
@@ -98,5 +105,22 @@ fn sources_that_take_mount_points_show_new_files(host: &Host) {
 fn other_users_can_open_stdout(host: &Host) {
     for spec in with_and_without(host, &["/bin/su", "user", "-c", "id -u >/dev/stdout; id -u >/dev/stderr"]) {
         assert_eq!(host.run_spec(spec).1, ["1000", "1000"]);
+    }
+}
+
+/// The agent's mounts of network namespaces can be in either place, and exist before the launcher of the next agent.
+fn the_launcher_keeps_no_file_system_of_the_host_alive(host: &Host) {
+    for parent in [host.dir.path(), Path::new("/dev/shm")] {
+        let target = tempfile::tempdir_in(parent).unwrap();
+        mount("tmpfs", target.path(), "tmpfs", MountFlags::empty(), None).unwrap();
+        let events = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+        inotify::add_watch(&events, target.path(), inotify::WatchFlags::DELETE_SELF).unwrap();
+        let runtime = Runtime::fork(host.config.clone()).unwrap();
+        let request = host.request("true");
+        runtime.start(&request).unwrap();
+        host.wait(&request.id);
+        unmount(target.path(), UnmountFlags::empty()).unwrap();
+        // The only event is the end of the file system, after its last mount.
+        await_some("the end of the file system", || rustix::io::read(&events, &mut [0; 256]).ok());
     }
 }
