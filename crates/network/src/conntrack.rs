@@ -10,6 +10,7 @@
 //! The firewall checks only the first packet of a connection. After a change of policies, the entries of connections
 //! that are refused now are deleted too, so that their next packet is checked.
 
+mod listing;
 pub(crate) mod lost;
 
 use std::{
@@ -19,17 +20,15 @@ use std::{
 
 use rustix::io::Errno;
 
+use self::listing::flows;
 use crate::{
     Policies, Protocol, Subnet,
     firewall::{
         ports::Ports,
         services::{Backend, Balanced, Service, Services},
     },
-    ip::{self, IpVersion, sandbox_address},
-    netlink::{
-        Error, Socket,
-        message::{Batch, find, read_u16, read_u32},
-    },
+    ip::{IpVersion, sandbox_address},
+    netlink::{Error, Socket, message::Batch},
 };
 
 /// linux/netfilter/nfnetlink_conntrack.h.
@@ -103,20 +102,6 @@ impl Scope {
     }
 }
 
-/// The number of scopes above which all flows are listed once, instead of once per scope. The kernel searches its whole
-/// table each time.
-const MAX_LISTINGS: usize = 4;
-
-/// Returns scopes that contain at least the same flows, at most [`MAX_LISTINGS`] per protocol.
-fn merged(scopes: &BTreeSet<Scope>) -> Vec<Scope> {
-    let of = |protocol| {
-        let scopes: Vec<_> = scopes.iter().copied().filter(|scope| scope.protocol == protocol).collect();
-        let needs_all = scopes.len() > MAX_LISTINGS || scopes.contains(&Scope::all(protocol));
-        if needs_all { vec![Scope::all(protocol)] } else { scopes }
-    };
-    [Protocol::Tcp, Protocol::Udp].into_iter().flat_map(of).collect()
-}
-
 /// `struct nfgenmsg`.
 fn header(version: IpVersion) -> [u8; 4] {
     [version.family(), 0, 0, 0]
@@ -152,14 +137,10 @@ pub(crate) fn delete_stale(
     host: &[IpAddr],
 ) -> Result<usize, Error> {
     let mut deleted = 0;
-    for scope in merged(scopes) {
-        for flow in flows(socket, versions, scope)? {
-            if flow.protocol == scope.protocol.number()
-                && is_outdated(&flow, scope.protocol, services, sandboxes, host)
-            {
-                delete(socket, &flow)?;
-                deleted += 1;
-            }
+    for (protocol, flow) in flows(socket, versions, scopes)? {
+        if is_outdated(&flow, protocol, services, sandboxes, host) {
+            delete(socket, &flow)?;
+            deleted += 1;
         }
     }
     Ok(deleted)
@@ -173,17 +154,12 @@ pub(crate) fn delete_refused(
     host: &[IpAddr],
 ) -> Result<usize, Error> {
     let mut deleted = 0;
-    for protocol in [Protocol::Tcp, Protocol::Udp] {
-        for flow in flows(socket, versions, Scope::all(protocol))? {
-            let is_of_host = host.contains(&flow.source.0) || flow.source.0.is_loopback();
-            let refuse = |to| policies.refuse(protocol, flow.source.0, (to, flow.reply_source.1));
-            if flow.protocol == protocol.number()
-                && !is_of_host
-                && sandbox_address(flow.reply_source.0).is_some_and(refuse)
-            {
-                delete(socket, &flow)?;
-                deleted += 1;
-            }
+    for (protocol, flow) in flows(socket, versions, &[Protocol::Tcp, Protocol::Udp].map(Scope::all).into())? {
+        let is_of_host = host.contains(&flow.source.0) || flow.source.0.is_loopback();
+        let refuse = |to| policies.refuse(protocol, flow.source.0, (to, flow.reply_source.1));
+        if !is_of_host && sandbox_address(flow.reply_source.0).is_some_and(refuse) {
+            delete(socket, &flow)?;
+            deleted += 1;
         }
     }
     Ok(deleted)
@@ -266,90 +242,6 @@ fn published<'a>(services: &'a Services, protocol: Protocol, flow: &Flow) -> Opt
     })
 }
 
-fn flows(socket: &mut Socket, versions: &[IpVersion], scope: Scope) -> Result<Vec<Flow>, Error> {
-    let mut all = Vec::new();
-    for version in versions {
-        let is_in_scope = match scope.destination {
-            Destination::Any | Destination::Port(_) => true,
-            Destination::Address(_) => *version == IpVersion::V4,
-            Destination::Ipv6 => *version == IpVersion::V6,
-        };
-        if is_in_scope {
-            all.extend(flows_of(socket, *version, scope)?);
-        }
-    }
-    Ok(all)
-}
-
-fn flows_of(socket: &mut Socket, version: IpVersion, scope: Scope) -> Result<Vec<Flow>, Error> {
-    let step = "list the flows that conntrack knows";
-    let by_destination = match scope.destination {
-        Destination::Any | Destination::Ipv6 => 0,
-        Destination::Port(_) => uapi::FILTER_BY_DESTINATION_PORT,
-        Destination::Address(_) => uapi::FILTER_BY_DESTINATION,
-    };
-    // Kernels before 5.8 ignore the filter and list everything.
-    let only = |message: &mut crate::netlink::message::Attributes<'_>| {
-        message.nest(uapi::TUPLE_ORIGINAL, |tuple| {
-            if let Destination::Address(address) = scope.destination {
-                tuple.nest(uapi::TUPLE_IP, |ip| ip.bytes(uapi::IP_DESTINATIONS[0], &address.octets()));
-            }
-            tuple.nest(uapi::TUPLE_PROTO, |proto| {
-                proto.u8(uapi::PROTO_NUMBER, scope.protocol.number());
-                if let Destination::Port(port) = scope.destination {
-                    proto.bytes(uapi::PROTO_DESTINATION_PORT, &port.to_be_bytes());
-                }
-            });
-        });
-        let filtered = uapi::FILTER_BY_PROTOCOL | by_destination;
-        message.nest(uapi::FILTER, |filter| filter.u32(uapi::FILTER_ORIGINAL_FLAGS, filtered));
-    };
-    socket.dump(step, uapi::GET, &header(version), only, |flows: &mut Vec<Flow>, _, body| {
-        flows.extend(parse(version, body));
-    })
-}
-
-fn parse(version: IpVersion, body: &[u8]) -> Option<Flow> {
-    let attributes = body.get(4..)?;
-    let address = |tuple, ends: [u16; 2]| {
-        let octets = ends.into_iter().find_map(|end| find(attributes, &[tuple, uapi::TUPLE_IP, end]));
-        octets.and_then(ip::parse_address)
-    };
-    let port = |tuple, end| {
-        find(attributes, &[tuple, uapi::TUPLE_PROTO, end]).and_then(read_u16).map(u16::from_be_bytes)
-    };
-    let status = find(attributes, &[uapi::STATUS]).and_then(read_u32).map_or(0, u32::from_be_bytes);
-    let tcp_state = find(attributes, &[uapi::PROTOCOL_INFO, uapi::INFO_TCP, uapi::TCP_STATE]);
-    let identity = [uapi::TUPLE_ORIGINAL, uapi::ID, uapi::ZONE];
-    Some(Flow {
-        version,
-        protocol: *find(attributes, &[uapi::TUPLE_ORIGINAL, uapi::TUPLE_PROTO, uapi::PROTO_NUMBER])?
-            .first()?,
-        tcp_state: tcp_state.and_then(<[u8]>::first).copied(),
-        source: (
-            address(uapi::TUPLE_ORIGINAL, uapi::IP_SOURCES)?,
-            port(uapi::TUPLE_ORIGINAL, uapi::PROTO_SOURCE_PORT)?,
-        ),
-        destination: (
-            address(uapi::TUPLE_ORIGINAL, uapi::IP_DESTINATIONS)?,
-            port(uapi::TUPLE_ORIGINAL, uapi::PROTO_DESTINATION_PORT)?,
-        ),
-        reply_source: (
-            address(uapi::TUPLE_REPLY, uapi::IP_SOURCES)?,
-            port(uapi::TUPLE_REPLY, uapi::PROTO_SOURCE_PORT)?,
-        ),
-        reply_destination: (
-            address(uapi::TUPLE_REPLY, uapi::IP_DESTINATIONS)?,
-            port(uapi::TUPLE_REPLY, uapi::PROTO_DESTINATION_PORT)?,
-        ),
-        translated: status & uapi::STATUS_DST_NAT != 0,
-        identity: identity
-            .into_iter()
-            .filter_map(|kind| Some((kind, find(attributes, &[kind])?.to_vec())))
-            .collect(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -404,16 +296,5 @@ mod tests {
             let seen = is_outdated(&flow, Protocol::Udp, &services, &sandboxes, &[HOST.into()]);
             assert_eq!(seen, expected, "{version:?} {destination:?} {reply_source:?}");
         }
-    }
-
-    #[test]
-    fn many_scopes_of_a_protocol_are_merged() {
-        let of = |count: u8| (0..count).map(|last| Service::Address(IpVersion::V4, [10, 96, 0, last].into()));
-        let scopes = |count, protocol| of(count).filter_map(move |service| Scope::of(service, protocol));
-        let few: BTreeSet<_> = scopes(4, Protocol::Tcp).collect();
-        assert_eq!(merged(&few), few.iter().copied().collect::<Vec<_>>());
-        let many = scopes(5, Protocol::Udp).chain(few.iter().copied()).collect();
-        assert_eq!(merged(&many).len(), 5);
-        assert!(merged(&many).contains(&Scope::all(Protocol::Udp)));
     }
 }

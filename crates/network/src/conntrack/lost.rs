@@ -60,8 +60,8 @@ pub(crate) fn find(
     versions: &[IpVersion],
     hosts: &BTreeMap<Subnet, Abandon>,
 ) -> Result<Vec<LostFlow>, Error> {
-    let flows = flows(socket, versions, Scope::all(Protocol::Tcp))?.into_iter();
-    let lost = flows.filter_map(|flow| LostFlow::new(flow, hosts.keys()));
+    let flows = flows(socket, versions, &[Scope::all(Protocol::Tcp)].into())?.into_iter();
+    let lost = flows.filter_map(|(_, flow)| LostFlow::new(flow, hosts.keys()));
     Ok(lost.filter(|lost| hosts[&lost.host] == Abandon::All || lost.connection.is_none()).collect())
 }
 

@@ -75,6 +75,16 @@ fn removed_backends_keep_connections_and_get_no_new_ones() {
 
 #[test]
 fn udp_clients_move_on_when_their_backend_is_removed() {
+    check_udp_clients_move_on(0);
+}
+
+/// A large table of flows is listed in another way.
+#[test]
+fn udp_clients_move_on_beside_many_other_flows() {
+    check_udp_clients_move_on(3_000);
+}
+
+fn check_udp_clients_move_on(other_flows: u16) {
     with_test_host(|test_host| {
         let network = test_host.open();
         let sandboxes = test_host.sandboxes_with_servers(&network, 2);
@@ -84,6 +94,12 @@ fn udp_clients_move_on_when_their_backend_is_removed() {
             assert_eq!((a.ask().unwrap().name, b.ask().unwrap().name), ("a".into(), "b".into()));
             (a, b)
         });
+        let other = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        for port in 20_000..20_000 + other_flows {
+            other.send_to(b"", ("127.0.0.1", port)).unwrap();
+        }
+        let flows = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count").unwrap();
+        assert!(flows.trim().parse::<u16>().unwrap() > other_flows, "{flows}");
         // A flow keeps its backend as long as that exists.
         assert_eq!((a.ask().unwrap().name, b.ask().unwrap().name), ("a".into(), "b".into()));
         network.publish(&[published(Protocol::Udp, &sandboxes[1..])], &[]).unwrap();
