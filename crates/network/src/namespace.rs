@@ -38,11 +38,10 @@ pub enum NamespaceError {
 
 /// Kernel settings that let unprivileged programs use ports below 1024 and ping. This affects nobody else, because each
 /// sandbox has its own network namespace.
-const SANDBOX_SYSCTLS: [(&str, &str); 3] = [
-    ("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0"),
-    ("/proc/sys/net/ipv4/ping_group_range", "0 2147483647"),
-    // The groups of user namespaces go beyond that. Kernels before 6.4 may refuse this value, and keep the first.
-    ("/proc/sys/net/ipv4/ping_group_range", "0 4294967294"),
+const SANDBOX_SYSCTLS: [(&str, &[&str]); 2] = [
+    ("/proc/sys/net/ipv4/ip_unprivileged_port_start", &["0"]),
+    // The first range includes the groups of user namespaces. Kernels before 6.4 may accept only the second.
+    ("/proc/sys/net/ipv4/ping_group_range", &["0 4294967294", "0 2147483647"]),
 ];
 
 /// A network namespace that exists as long as this value, its pin, or a process in it.
@@ -54,10 +53,10 @@ pub(crate) struct Namespace {
 impl Namespace {
     pub(crate) fn create() -> Result<Namespace, NamespaceError> {
         in_new_namespace("wharf-netns", || {
-            for (path, value) in SANDBOX_SYSCTLS {
+            for (path, values) in SANDBOX_SYSCTLS {
                 // Only programs that need such a setting fail without it, and they report it themselves.
-                if let Err(error) = std::fs::write(path, value) {
-                    tracing::debug!(path, %error, "a sandbox runs without this kernel setting");
+                if !values.iter().any(|value| std::fs::write(path, value).is_ok()) {
+                    tracing::debug!(path, "a sandbox runs without this kernel setting");
                 }
             }
             let fd = File::open("/proc/thread-self/ns/net").map_err(NamespaceError::Open)?.into();
