@@ -34,6 +34,9 @@ const REPLICAS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("replicas
 
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The agent reads the ledger only at its start. redb's default would keep every page that was ever written.
+const CACHE_BYTES: usize = 256 << 10;
+
 #[derive(Debug)]
 pub(crate) struct Ledger {
     /// `None` after a failure. redb then refuses all further writes until the database is opened again, which repairs
@@ -107,7 +110,7 @@ impl Ledger {
 
     fn open(path: &Path) -> Result<Ledger, LedgerError> {
         let database = attempt(path, || {
-            let database = Database::create(path)?;
+            let database = open_database(path)?;
             // redb syncs only the file. A new one must also keep its name after a power loss.
             if let Some(folder) = path.parent() {
                 fs::File::open(folder)?.sync_all()?;
@@ -193,9 +196,8 @@ impl Ledger {
         change: impl FnOnce(&redb::WriteTransaction) -> Result<(), redb::Error>,
     ) -> Result<(), LedgerError> {
         self.attempt(|database| {
-            let mut transaction = database.begin_write()?;
-            // Without this setting, redb scans the whole file after a crash during a write.
-            transaction.set_quick_repair(true);
+            // redb's quick repair would cost a second sync. Without it, the small file is scanned after a crash.
+            let transaction = database.begin_write()?;
             transaction.open_table(REPLICAS)?;
             change(&transaction)?;
             transaction.commit()?;
@@ -207,7 +209,7 @@ impl Ledger {
         let mut open = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         let database = open.take();
         attempt(&self.path, || {
-            let database = database.map_or_else(|| Database::create(&self.path), Ok)?;
+            let database = database.map_or_else(|| open_database(&self.path), Ok)?;
             let result = what(&database)?;
             *open = Some(database);
             Ok(result)
@@ -223,6 +225,10 @@ fn attempt<T>(path: &Path, what: impl FnOnce() -> Result<T, redb::Error>) -> Res
         }
         Err(_) => Err(LedgerError::Damaged { path: path.to_owned() }),
     }
+}
+
+fn open_database(path: &Path) -> Result<Database, redb::DatabaseError> {
+    Database::builder().set_cache_size(CACHE_BYTES).create(path)
 }
 
 #[cfg(test)]
