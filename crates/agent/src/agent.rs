@@ -52,9 +52,6 @@ const MAX_EVENTS_PER_TURN: usize = 256;
 /// Maximum delay of a save that no action waits for.
 const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(20);
 
-/// Maximum delay of events while further starts are queued.
-const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
-
 /// Maximum delay of the agent's end, for starts of attempts that are underway and for its last reports.
 const MAX_END_DELAY: Duration = Duration::from_secs(2);
 
@@ -333,7 +330,7 @@ impl Agent {
                 self.handle_event(event).await?;
                 if is_of_start {
                     // The results of queued starts then share one commit, one report and one change of the firewall.
-                    let _is_busy = timeout(MAX_BATCH_DELAY, self.workers.await_queued_starts()).await;
+                    self.workers.await_queued_starts().await;
                 }
             }
             woken = self.alarm.at(wake.unwrap_or_default()), if wake.is_some() => {
