@@ -2,8 +2,8 @@
 //!
 //! The rules are those of Docker and Kubernetes: `command` replaces the image's entrypoint and drops its cmd, and
 //! `args` replaces its cmd. The environment of the manifest takes precedence over that of wharf, which takes precedence
-//! over that of the image. Defaults are restrictive: no new privileges, eleven capabilities, the default seccomp
-//! profile, masked paths, and nosuid and nodev on all mounts.
+//! over that of the image. Defaults are restrictive: no new privileges, eleven capabilities, masked paths, and
+//! nosuid and nodev on all mounts. Each start adds the seccomp profile (`host/access.rs`).
 
 mod command_values;
 pub(crate) mod entrypoint;
@@ -23,7 +23,7 @@ use image::{ImageConfig, User};
 use model::{Assignment, ContainerSpec, Name};
 use oci_spec::{
     OciSpecError,
-    runtime::{self as oci, LinuxSeccomp, RootBuilder, Spec, SpecBuilder},
+    runtime::{self as oci, RootBuilder, Spec, SpecBuilder},
 };
 
 pub(crate) use command_values::CommandValues;
@@ -72,7 +72,6 @@ pub(crate) struct Source<'a> {
     /// The host id of the container's root. The other ids of its user namespace follow. 0: all ids are those of the
     /// host. `None`: the container has the host's user namespace.
     pub first_host_id: Option<u32>,
-    pub seccomp: LinuxSeccomp,
     /// The `ulimits` of the container, as far as the node can grant them.
     pub rlimits: Vec<oci::PosixRlimit>,
 }

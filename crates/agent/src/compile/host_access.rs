@@ -37,7 +37,7 @@ pub(crate) fn make_privileged(spec: &mut Spec, all: &oci::Capabilities) {
         process.set_capabilities(Some(sets));
     }
     if let Some(linux) = spec.linux_mut() {
-        linux.set_seccomp(None).set_masked_paths(None).set_readonly_paths(None);
+        linux.set_masked_paths(None).set_readonly_paths(None);
     }
     for mount in spec.mounts_mut().iter_mut().flatten() {
         if matches!(mount.typ().as_deref(), Some("sysfs" | "cgroup")) {

@@ -1,4 +1,4 @@
-//! The isolation of a container: namespaces, id mappings, seccomp, and the paths that it cannot read or change.
+//! The isolation of a container: namespaces, id mappings, and the paths that it cannot read or change.
 
 use std::collections::HashMap;
 
@@ -47,7 +47,6 @@ pub(super) fn linux(source: &Source<'_>) -> Result<oci::Linux, OciSpecError> {
     let linux = LinuxBuilder::default()
         .namespaces(namespaces)
         .resources(resources(&source.container.resources)?)
-        .seccomp(source.seccomp.clone())
         .masked_paths(MASKED.map(str::to_owned).to_vec())
         .readonly_paths(READ_ONLY.map(str::to_owned).to_vec());
     let sysctls = &source.assignment.template.sysctls;

@@ -7,7 +7,6 @@ use model::{
     Bytes, Capabilities, Desired, ImageRef, MilliCpu, Mount, NfsExport, ReplicaId, ReplicaTemplate,
     Resources, RevisionNumber, ServiceKey, Slot,
 };
-use oci_spec::runtime::LinuxSeccompAction;
 
 use super::*;
 
@@ -48,8 +47,6 @@ fn compiled(container: &ContainerSpec, image: &ImageConfig, user: &User) -> Resu
         hostname: "/run/wharf/replicas/7/hostname".into(),
         resolv_conf: "/run/wharf/replicas/7/resolv.conf".into(),
     };
-    let mut seccomp = LinuxSeccomp::default();
-    seccomp.set_default_action(LinuxSeccompAction::ScmpActErrno);
     compile(&Source {
         assignment: &assignment,
         container,
@@ -60,7 +57,6 @@ fn compiled(container: &ContainerSpec, image: &ImageConfig, user: &User) -> Resu
         values: &ContainerValues::default(),
         network_namespace: Path::new("/run/wharf/netns/7"),
         first_host_id: None,
-        seccomp,
         rlimits: Vec::new(),
     })
 }

@@ -32,7 +32,8 @@ impl Host {
     }
 
     /// Returns the spec for one start of a container, with its devices and with masks over wharf's folders. Both can
-    /// change: devices get other numbers when they are plugged in again.
+    /// change: devices get other numbers when they are plugged in again. The seccomp profile is added here because it
+    /// is larger than all other data of a replica.
     pub(super) fn spec_for_start(
         &self,
         spec: &Spec,
@@ -41,7 +42,14 @@ impl Host {
     ) -> Result<Spec, Failure> {
         let mut spec = spec.clone();
         let restriction = assignment.restriction.as_deref();
-        if let Some(container) = assignment.template.containers().find(|container| container.name == *name) {
+        let container = assignment.template.containers().find(|container| container.name == *name);
+        if !container.is_some_and(|container| container.host.privileged) {
+            let held: Vec<&str> = container.iter().flat_map(|it| it.capabilities.effective()).collect();
+            spec.linux_mut()
+                .get_or_insert_default()
+                .set_seccomp(Some(runtime::seccomp::default_profile(&held)));
+        }
+        if let Some(container) = container {
             let hidden = self.hidden_paths(container)?;
             host_access::edit_container(
                 &mut spec,

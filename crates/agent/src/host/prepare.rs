@@ -146,7 +146,6 @@ impl Host {
             values: &values,
             network_namespace,
             first_host_id: users.first_id(),
-            seccomp: seccomp(container),
             rlimits: ulimits::grant(container, notes)?,
         })?;
         let device_groups = self.grant_access(&mut spec, assignment, container)?;
@@ -225,9 +224,4 @@ impl Host {
 fn unusable_image(container: &ContainerSpec, source: image::Error) -> Failure {
     let reference = container.image.reference.clone();
     Failure::Image { container: container.name.to_string(), reference, source: Box::new(source) }
-}
-
-fn seccomp(container: &ContainerSpec) -> oci_spec::runtime::LinuxSeccomp {
-    let capabilities: Vec<&str> = container.capabilities.effective().into_iter().collect();
-    runtime::seccomp::default_profile(&capabilities)
 }
