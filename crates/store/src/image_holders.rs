@@ -200,7 +200,13 @@ pub fn sole_copies(state: &State, observed: &Observations, node: NodeId) -> Vec<
 /// Returns the node that receives the images that are pushed into a namespace. `None` if no agent supports it.
 ///
 /// A node that is briefly unreachable remains the target, because only it has the received parts of an upload.
-pub fn push_target(state: &State, observed: &Observations, namespace: &Name) -> Option<NodeId> {
+/// For the same reason, the node that is `receiving` an image remains it if the parts make it low on disk space.
+pub fn push_target(
+    state: &State,
+    observed: &Observations,
+    namespace: &Name,
+    receiving: Option<NodeId>,
+) -> Option<NodeId> {
     let takes = |node: &NodeId| {
         let report = observed.node(*node);
         report.is_some_and(|report| {
@@ -216,7 +222,10 @@ pub fn push_target(state: &State, observed: &Observations, namespace: &Name) -> 
         };
         state.level() >= FeatureLevel::PLATFORMS && observed.node(node).is_some_and(is_old)
     };
-    nodes.min_by_key(|node| (drops_platforms(*node), rank(state, observed, namespace.as_str(), *node)))
+    nodes.min_by_key(|&node| {
+        let keeps_receiving = receiving == Some(node) && !is_leaving(state, node);
+        (drops_platforms(node), !keeps_receiving, rank(state, observed, namespace.as_str(), node))
+    })
 }
 
 /// Returns whether the node is ready and its agent asks before it removes an image.

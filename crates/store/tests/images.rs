@@ -242,11 +242,12 @@ fn nodes_that_cannot_provide_an_image_do_not_count_as_holders() {
 #[test]
 fn spreads_the_pushes_of_namespaces_over_nodes() {
     let cluster = Cluster::new(&[&[], &[], &[], &[]]);
-    let keeper = |number: u32| push_target(&cluster.state, &cluster.observed, &name(&format!("n{number}")));
+    let keeper =
+        |number: u32| push_target(&cluster.state, &cluster.observed, &name(&format!("n{number}")), None);
     assert_eq!(keeper(1), keeper(1));
     let all: BTreeSet<_> = (0..50).map(keeper).collect();
     assert_eq!(all.len(), 4, "{all:?}");
-    assert_eq!(push_target(&State::default(), &Observations::default(), &name("shop")), None);
+    assert_eq!(push_target(&State::default(), &Observations::default(), &name("shop"), None), None);
 }
 
 proptest! {

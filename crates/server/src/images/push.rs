@@ -5,7 +5,11 @@
 //! `copies` has a second node copy it. The calls of one upload may arrive through different servers, and an interrupted
 //! upload can continue, because the node keeps the progress.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
 
 use manager::Request as Asked;
 use model::{
@@ -33,6 +37,8 @@ use crate::{
 const CHUNK_BYTES: usize = 1 << 20;
 /// How long to wait until a node reports a new image.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time after the last part of an image at which its upload counts as abandoned.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Pushes {
@@ -41,7 +47,11 @@ pub(crate) struct Pushes {
     authorizer: Authorizer,
     /// Sends new images, which need a second copy, to `copies`.
     copies: mpsc::UnboundedSender<Digest>,
+    uploads: Arc<Mutex<Uploads>>,
 }
+
+/// For each repository with an unfinished image, the node that has stored its last part, and when.
+type Uploads = BTreeMap<String, (NodeId, Instant)>;
 
 type Answer<T> = Result<Response<T>, Status>;
 
@@ -52,7 +62,13 @@ impl Pushes {
         authorizer: Authorizer,
         copies: mpsc::UnboundedSender<Digest>,
     ) -> Pushes {
-        Pushes { event_loop, relays, authorizer, copies }
+        Pushes { event_loop, relays, authorizer, copies, uploads: Arc::default() }
+    }
+
+    fn uploads(&self) -> MutexGuard<'_, Uploads> {
+        let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
+        uploads.retain(|_, (_, at)| at.elapsed() < UPLOAD_PAUSE);
+        uploads
     }
 
     /// Opens a relay to the node that receives the images of the repository's namespace.
@@ -64,7 +80,8 @@ impl Pushes {
                 "images can be pushed once all servers run this version or a newer one; see `wharf cluster status`",
             ));
         }
-        let node = push_target(&view.state, &view.observed, &namespace).ok_or_else(|| {
+        let receiving = self.uploads().get(repository).map(|(node, _)| *node);
+        let node = push_target(&view.state, &view.observed, &namespace, receiving).ok_or_else(|| {
             refuse(
                 Reason::NodeSilent,
                 "no node can receive images: none has an agent of this version or a newer one; see `wharf get nodes`",
@@ -99,7 +116,7 @@ impl Pushes {
         let room = Room::of(&self.event_loop.local_view().state, &repository)?;
         let budget = room.as_ref().map(Room::budget);
         let wanted = open::PushPart { upload, offset, digest, must_exist, cancel, budget };
-        let (_, mut relay) = self.open(&repository, open::Request::PushPart(wanted)).await?;
+        let (node, mut relay) = self.open(&repository, open::Request::PushPart(wanted)).await?;
         let to_node = relay.sender();
         let send = async {
             let mut bytes = offset.unwrap_or_default();
@@ -131,6 +148,11 @@ impl Pushes {
                     is_sent = true;
                 }
                 stored = &mut stored => {
+                    // After a failure, such as a full disk, the next attempt may go to a better node.
+                    match stored {
+                        Ok(_) => self.uploads().insert(repository, (node, Instant::now())),
+                        Err(_) => self.uploads().remove(&repository),
+                    };
                     return Ok(v1::PushPartResponse { size_bytes: stored?.size_bytes.unwrap_or_default() });
                 }
             }
@@ -169,6 +191,7 @@ impl Pushes {
         let Some(name) = name else {
             return Ok(v1::PushImageResponse { digest: pushed_digest.to_string(), ..Default::default() });
         };
+        self.uploads().remove(&repository);
         let reference = name.to_string();
         let digest: Digest = accepted.digest.parse().map_err(invalid)?;
         let platforms: Result<Vec<Platform>, _> =

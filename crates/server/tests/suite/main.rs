@@ -26,6 +26,7 @@ mod images;
 mod login;
 mod logs;
 mod peers;
+mod pushes;
 mod receivers;
 mod runs;
 mod sessions;
