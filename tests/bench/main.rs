@@ -27,7 +27,11 @@ mod table;
 mod wharf;
 mod writes;
 
-use std::{fs, path::Path, process::ExitCode};
+use std::{
+    fs,
+    path::Path,
+    process::{Command, ExitCode},
+};
 
 use execs::Execs;
 use image::Image;
@@ -100,6 +104,7 @@ fn services(rounds: usize) -> Result<(), String> {
     needs("busybox-static's busybox", image::BUSYBOX.as_ref())?;
     let image = Image::make();
     let execs = Execs::listen();
+    leave_network()?;
     // The orchestrators run one after the other.
     let mut columns = vec![cases::measure(&mut Wharf::start(&image), &execs, rounds)];
     if swarm::is_installed() {
@@ -110,6 +115,16 @@ fn services(rounds: usize) -> Result<(), String> {
         println!("to compare with Docker Swarm: apt-get install docker.io (it need not be running)");
     }
     Ok(())
+}
+
+/// Gives this thread and its children a network without a route out. A whole private host would not get the kernel's
+/// events about processes.
+fn leave_network() -> Result<(), String> {
+    // SAFETY: only this thread's network namespace changes; descriptors stay shared.
+    unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNET) }
+        .map_err(|error| format!("cannot create a network namespace: {error}"))?;
+    let raised = tests::cluster::output_of(Command::new("ip").args(["link", "set", "lo", "up"]));
+    if raised.code == 0 { Ok(()) } else { Err(raised.stderr) }
 }
 
 fn read(args: &[String]) -> Result<Args, String> {

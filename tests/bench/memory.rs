@@ -15,6 +15,8 @@ pub(crate) struct Usage {
     pub(crate) processes: usize,
     proportional: u64,
     resident: u64,
+    /// See [`own_bytes`].
+    pub(crate) own: u64,
 }
 
 impl Usage {
@@ -32,13 +34,14 @@ impl Sum for Usage {
             processes: sum.processes + one.processes,
             proportional: sum.proportional + one.proportional,
             resident: sum.resident + one.resident,
+            own: sum.own + one.own,
         })
     }
 }
 
 pub(crate) fn of(pid: i32) -> Usage {
     let [proportional, resident] = fields(pid, ["Pss:", "Rss:"]);
-    Usage { processes: 1, proportional, resident }
+    Usage { processes: 1, proportional, resident, own: own_bytes(pid) }
 }
 
 /// Returns the share of a process in the memory that no file backs, and that the kernel therefore cannot reclaim.

@@ -97,11 +97,12 @@ fn parts(columns: &[Measured]) -> String {
     let mut text = String::new();
     for column in columns {
         for (replicas, parts) in &column.parts {
-            let _ = writeln!(text, "\n{}, {replicas} replicas: processes, PSS, RSS", column.name);
+            let _ = writeln!(text, "\n{}, {replicas} replicas: processes, PSS, RSS, own memory", column.name);
             for (part, usage) in parts {
                 let bytes = |measure| show(Amount::Bytes(usage.bytes(measure)));
                 let (pss, rss) = (bytes(Measure::Proportional), bytes(Measure::Resident));
-                let _ = writeln!(text, "  {part:12}{:>4}{pss:>12}{rss:>12}", usage.processes);
+                let own = show(Amount::Bytes(usage.own));
+                let _ = writeln!(text, "  {part:12}{:>4}{pss:>12}{rss:>12}{own:>12}", usage.processes);
             }
         }
     }
