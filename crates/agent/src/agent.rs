@@ -8,7 +8,12 @@ mod execute;
 mod journal;
 mod replica_workers;
 
-use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use error_chain::chain;
 use model::{Assignment, Directory, Dispatch};
@@ -51,6 +56,9 @@ const MAX_EVENTS_PER_TURN: usize = 256;
 
 /// Maximum delay of a save that no action waits for.
 const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(20);
+
+/// Maximum delay of urgent events while further starts are queued.
+const MAX_URGENT_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum delay of the agent's end, for starts of attempts that are underway and for its last reports.
 const MAX_END_DELAY: Duration = Duration::from_secs(2);
@@ -329,8 +337,7 @@ impl Agent {
                 }
                 self.handle_event(event).await?;
                 if is_of_start {
-                    // The results of queued starts then share one commit, one report and one change of the firewall.
-                    self.workers.await_queued_starts().await;
+                    self.await_batch().await?;
                 }
             }
             woken = self.alarm.at(wake.unwrap_or_default()), if wake.is_some() => {
@@ -349,6 +356,26 @@ impl Agent {
         }
         self.release_and_commit();
         Ok(())
+    }
+
+    /// Waits for queued starts, so that their results share one commit, one report and one change of the firewall.
+    async fn await_batch(&mut self) -> Result<(), Error> {
+        let mut queued = pin!(self.workers.await_queued_starts());
+        if timeout(MAX_URGENT_DELAY, &mut queued).await.is_ok() {
+            return Ok(());
+        }
+        loop {
+            let event = tokio::select! {
+                biased;
+                () = &mut queued => return Ok(()),
+                Some(event) = self.events.recv() => event,
+            };
+            let ends_batch = is_urgent(&event);
+            self.handle_event(event).await?;
+            if ends_batch {
+                return Ok(());
+            }
+        }
     }
 
     async fn handle_event(&mut self, event: LoopEvent) -> Result<(), Error> {
@@ -493,6 +520,11 @@ fn is_result_of_start(event: &LoopEvent) -> bool {
         event,
         LoopEvent::Core(Event::Prepared { .. } | Event::Started { .. } | Event::Ipv6Observed { .. })
     )
+}
+
+/// Whether clients may be sent to a replica that is gone until the event has taken effect.
+fn is_urgent(event: &LoopEvent) -> bool {
+    matches!(event, LoopEvent::Core(Event::NodesUnreachable(_) | Event::Exited { .. } | Event::Leaving(_)))
 }
 
 /// Whether the event reports a failure that the end of the launcher can explain.

@@ -36,7 +36,7 @@ const MAX_CONCURRENT_STARTS: usize = 4;
 /// runtime and delay the stops of other containers.
 const MAX_CONCURRENT_REMOVALS: usize = 8;
 
-/// How long events may wait while further starts are queued. After each batch, agent, server and watchers look at all
+/// How long a batch may last while further starts are queued. After each batch, agent, server and watchers look at all
 /// replicas, so batches of a fixed length would make a start more expensive with each replica.
 const BATCH_DELAY_PER_REPLICA: Duration = Duration::from_millis(1);
 const MIN_BATCH_DELAY: Duration = Duration::from_millis(50);
