@@ -172,7 +172,7 @@ fn answer(
     sys::unblock_signals();
     let bytes = frame::read_memory_file(body).unwrap_or_default();
     let body = Body::<Request>::decode(&bytes);
-    // Other requests enter containers, and must not bring it along.
+    // Other requests enter containers, where the descriptor of the template must not be open.
     let template = template.filter(|_| matches!(body, Ok(Body { request: Request::Start(_), .. })));
     match body {
         Ok(Body { request: Request::Start(plan), seccomp }) => {

@@ -192,7 +192,7 @@ fn mount_hierarchy(frame: &OwnedFd, hierarchy: &VisibleHierarchy) -> io::Result<
     let directory = hierarchy.directory.as_str();
     rustix::fs::mkdirat(frame, directory, Mode::from_raw_mode(0o755))?;
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    // The root directory of this process is still the host's.
+    // This process still sees the host's /sys.
     let group = rustix::mount::open_tree(rustix::fs::CWD, &hierarchy.group, flags)?;
     // No other process has created anything in this tmpfs, so the name is safe.
     rustix::mount::move_mount(&group, "", frame, directory, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;

@@ -146,9 +146,10 @@ impl<'a> Start<'a> {
         sysctls::set_joined(plan)?;
         let flags = plan.namespaces.new & !child::CREATED_BY_CHILD;
         // Hooks are programs of the host.
-        let template = template.filter(|_| plan.hooks.is_none());
-        let Some(cloned) = clone(flags, group.as_ref(), template)? else {
-            drop(ours);
+        let origin = template.filter(|_| plan.hooks.is_none()).and_then(Template::enter);
+        let cloned = sys::clone3(flags, group.as_ref().map(AsFd::as_fd));
+        let Some(cloned) = cloned.transpose() else {
+            drop((ours, origin));
             let groups = self.groups.clone();
             child::run(
                 self.context,
@@ -157,9 +158,11 @@ impl<'a> Start<'a> {
                 child::Inherited { sync: theirs, groups, tasks_files, pipes },
             )
         };
+        let child = cloned.map(|cloned| self.child.insert(cloned));
+        origin.map(Origin::restore).transpose()?;
+        let child = child.at(Step::Namespaces, format_args!("clone with flags {flags:#x}"))?;
         leave_joined(&own_namespaces)?;
         drop((theirs, tasks_files, group));
-        let child = self.child.insert(cloned);
         let pid = child.pid.as_raw_nonzero().get();
         // The child waits for its mounts, so it has no children yet that would keep the score of the agent.
         set_oom_score(self.context, plan, pid)?;
@@ -251,16 +254,6 @@ impl Pipes {
         }
         Ok(pipes)
     }
-}
-
-/// Creates the container's first process. Returns `None` in that process.
-fn clone(flags: u64, group: Option<&OwnedFd>, template: Option<Template>) -> Result<Option<Cloned>, Failure> {
-    let origin = template.map(|template| template.enter()).transpose()?;
-    let cloned = sys::clone3(flags, group.map(AsFd::as_fd));
-    if !matches!(cloned, Ok(None)) {
-        origin.map(Origin::restore).transpose()?;
-    }
-    cloned.at(Step::Namespaces, format_args!("clone with flags {flags:#x}"))
 }
 
 fn open_log_dir(log: &Path) -> Result<OwnedFd, Failure> {

@@ -24,26 +24,28 @@ pub(crate) struct Template(OwnedFd);
 
 impl Template {
     /// Creates the template, or returns `None` if this host does not allow one. The process must have a single thread.
-    /// After an error, it is no longer in its mount namespace.
+    /// After an error, it may be in another mount namespace, and must end.
     pub(crate) fn create(layout: &Layout) -> Result<Option<Template>, Failure> {
         if !layout.v1.values().all(|mount| mount.starts_with("/sys")) {
             return Ok(None);
         }
-        let origin = Origin::here()?;
+        // The way back needs CAP_SYS_CHROOT and access to the working directory, so it is tried first.
+        let Ok(origin) = Origin::here().and_then(Origin::restore).and_then(|()| Origin::here()) else {
+            return Ok(None);
+        };
         if child::unshare(LinuxNamespaceType::Mount as u64).is_err() {
             return Ok(None);
         }
         let made = keep_only_trees().and_then(|()| own_namespace());
         origin.restore()?;
-        // A start without the template fails at the same step, and reports it.
+        // Starts also work without the template.
         Ok(made.ok().map(Template))
     }
 
-    /// Moves this process into the template, and returns the way back.
-    pub(super) fn enter(&self) -> Result<Origin, Failure> {
-        let origin = Origin::here()?;
-        enter(&self.0, LinuxNamespaceType::Mount as u64).at(Step::Namespaces, "template of the mounts")?;
-        Ok(origin)
+    /// Moves this process into the template, and returns the way back. After `None`, it has not moved.
+    pub(super) fn enter(self) -> Option<Origin> {
+        let origin = Origin::here().ok()?;
+        enter(&self.0, LinuxNamespaceType::Mount as u64).ok().map(|()| origin)
     }
 }
 
