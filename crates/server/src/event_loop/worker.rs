@@ -118,7 +118,7 @@ impl Worker {
         let mut count = self.collect_events(&mut events);
         loop {
             self.tick_if_due(&mut events);
-            // In this order: the deadline of a timer that is due is the time of the call.
+            // The clock is read last: the deadline of a due timer is the present, which an earlier reading never reaches.
             let (deadline, now) = (self.next_deadline(), Instant::now());
             if events.is_empty() && now < deadline {
                 return count;

@@ -3,7 +3,8 @@
 //! One node receives all images of a namespace (`store::push_target`), so that images share their layers there. It
 //! assembles an image from its parts, and protects it from garbage collection until its name is committed; then
 //! `copies` has a second node copy it. The calls of one upload may arrive through different servers, and an interrupted
-//! upload can continue, because the node keeps the progress.
+//! upload can continue, because the node keeps the progress. Only the leader's memory says which node has begun to
+//! receive an image, so a new leader may choose another one if that node is low on disk space.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +23,7 @@ use proto::{
 };
 use store::{PushChange, push_target};
 use tokio::{sync::mpsc, time::timeout};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::limits::{Room, check_planned, recorded_layers};
 use crate::{
@@ -69,6 +70,13 @@ impl Pushes {
         let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
         uploads.retain(|_, (_, at)| at.elapsed() < UPLOAD_PAUSE);
         uploads
+    }
+
+    /// Lets the next attempt go to a better node if this one has reported a failure, such as a full disk.
+    fn note_failure(&self, repository: &str, status: &Status) {
+        if status.code() == Code::FailedPrecondition {
+            self.uploads().remove(repository);
+        }
     }
 
     /// Opens a relay to the node that receives the images of the repository's namespace.
@@ -148,12 +156,11 @@ impl Pushes {
                     is_sent = true;
                 }
                 stored = &mut stored => {
-                    // After a failure, such as a full disk, the next attempt may go to a better node.
-                    match stored {
-                        Ok(_) => self.uploads().insert(repository, (node, Instant::now())),
-                        Err(_) => self.uploads().remove(&repository),
-                    };
-                    return Ok(v1::PushPartResponse { size_bytes: stored?.size_bytes.unwrap_or_default() });
+                    let stored = stored.inspect_err(|status| self.note_failure(&repository, status))?;
+                    if !cancel {
+                        self.uploads().insert(repository, (node, Instant::now()));
+                    }
+                    return Ok(v1::PushPartResponse { size_bytes: stored.size_bytes.unwrap_or_default() });
                 }
             }
         }
@@ -186,7 +193,8 @@ impl Pushes {
             // If the node accepts no more, its answer says why.
             let _ = relay.send(frame).await;
         }
-        let accepted = accepted(&mut relay).await?;
+        let accepted =
+            accepted(&mut relay).await.inspect_err(|status| self.note_failure(&repository, status))?;
         let pushed_digest = Digest::of(&manifest);
         let Some(name) = name else {
             return Ok(v1::PushImageResponse { digest: pushed_digest.to_string(), ..Default::default() });

@@ -265,8 +265,8 @@ pub(super) async fn push(
                 platforms::report(name, listed.len(), &image.unwrap_or_default().platforms, &node_platforms);
                 return Ok(());
             }
-            // The node that received the parts may have failed, or they have made it low on disk space. Another node
-            // reports the missing parts in the next attempt.
+            // The node that received the parts may have failed, or been replaced. Another node reports the missing
+            // parts in the next attempt.
             Err(status) if status.code() == Grpc::FailedPrecondition && attempt < MAX_ATTEMPTS => {
                 attempt += 1
             }
