@@ -16,7 +16,7 @@ use client::{
 use model::ServiceKey;
 use proto::v1::{self, Reason, exec_input::Input, exec_output::Output, exec_output::exited::How};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{
     args::{self, Global},
@@ -70,6 +70,8 @@ pub(super) async fn connect_streams(
     settings: v1::ExecSettings,
 ) -> Result<ExitCode, Failure> {
     let (tty, interactive) = (start.tty, start.stdin);
+    // Before the size is read, so that no change is missed.
+    let resized = tty.then(|| signal(SignalKind::window_change()).ok()).flatten();
     let first =
         proto::exec::first(v1::ExecStart { size: if tty { size() } else { None }, ..start }, settings);
     let has_settings = matches!(first, Input::StartWith(_));
@@ -87,8 +89,8 @@ pub(super) async fn connect_streams(
         let input = input.clone();
         tokio::spawn(async move { input.send_all(tokio::io::stdin()).await });
     }
-    if tty {
-        tokio::spawn(send_resizes(input.clone()));
+    if let Some(resized) = resized {
+        tokio::spawn(send_resizes(resized, input.clone()));
     }
     let ended = tokio::select! {
         ended = receive_output(&mut output, std::io::stdout()) => ended.map(ExitCode::from),
@@ -163,8 +165,7 @@ pub(super) async fn receive_output(
     Err(Failure::new("the connection was lost before the command ended").help(help))
 }
 
-async fn send_resizes(input: ExecInput) {
-    let Ok(mut resized) = signal(SignalKind::window_change()) else { return };
+async fn send_resizes(mut resized: Signal, input: ExecInput) {
     while resized.recv().await.is_some() {
         if let Some(size) = size() {
             input.send(Input::Resize(size)).await;
