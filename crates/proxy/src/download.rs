@@ -7,20 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use hyper::{
-    Version,
-    body::{Body, Frame, Incoming, SizeHint},
-};
+use hyper::body::{Body, Frame, SizeHint};
 use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
-    backend::Lease,
-    compress::Encoder,
-    core::head::is_grpc_failure,
-    counters::Verdict,
-    exchange::Exchange,
-    tunnel::Tunnel,
-    upload::{Upload, was_reset},
+    backend::Lease, compress::Encoder, core::head::is_grpc_failure, counters::Verdict, exchange::Exchange,
+    tunnel::Tunnel, upload::Upload,
 };
 
 pub(crate) type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
@@ -33,11 +25,8 @@ pub(crate) enum Source {
 }
 
 pub(crate) struct Relayed {
-    pub body: Incoming,
     pub lease: Lease,
     pub upload: Upload,
-    /// The protocol of the replica.
-    pub version: Version,
     /// When the proxy began to wait for more.
     pub silent_since: Option<Instant>,
 }
@@ -70,20 +59,19 @@ impl Download {
 impl Relayed {
     fn poll_frame(&mut self, exchange: &mut Exchange, cx: &mut Context<'_>) -> Polled {
         let idle = exchange.idle_timeout();
-        let error = match self.lease.poll_frame(&mut self.body, cx) {
-            Poll::Ready(None) if was_reset(&self.body, self.version) => io::ErrorKind::UnexpectedEof.into(),
+        let error = match self.lease.poll_frame(cx) {
             Poll::Ready(None) => return Poll::Ready(None),
             Poll::Ready(Some(Ok(frame))) => {
                 if frame.trailers_ref().is_some_and(is_grpc_failure) {
                     exchange.verdict = exchange.verdict.and(Some(Verdict::Failed));
                 }
                 // The head has set a deadline that suffices for a response of one piece.
-                if self.silent_since.take().is_some() || !self.body.is_end_stream() {
+                if self.silent_since.take().is_some() || !self.lease.is_end_stream() {
                     exchange.client.activity.allow_sending_until(Instant::now() + idle);
                 }
                 return Poll::Ready(Some(Ok(frame)));
             }
-            Poll::Ready(Some(Err(error))) => io::Error::other(error),
+            Poll::Ready(Some(Err(error))) => error,
             Poll::Pending => {
                 let deadline =
                     self.upload.progress_since(*self.silent_since.get_or_insert_with(Instant::now)) + idle;
@@ -121,7 +109,7 @@ impl Body for Download {
     fn is_end_stream(&self) -> bool {
         match &self.source {
             Source::Page(page) => page.is_empty(),
-            Source::Replica(relayed, encoder) => encoder.is_none() && relayed.body.is_end_stream(),
+            Source::Replica(relayed, encoder) => encoder.is_none() && relayed.lease.is_end_stream(),
             Source::Upgraded(..) => true,
         }
     }
@@ -129,7 +117,7 @@ impl Body for Download {
     fn size_hint(&self) -> SizeHint {
         match &self.source {
             Source::Page(page) => SizeHint::with_exact(page.len() as u64),
-            Source::Replica(relayed, None) => relayed.body.size_hint(),
+            Source::Replica(relayed, None) => relayed.lease.size_hint(),
             Source::Replica(_, Some(_)) | Source::Upgraded(..) => SizeHint::default(),
         }
     }

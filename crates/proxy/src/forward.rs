@@ -7,8 +7,7 @@ use std::{
 };
 
 use hyper::{
-    Method, Request, Response, StatusCode, Version,
-    body::{Body, Incoming},
+    Method, Response, StatusCode, Version,
     header::{CONNECTION, HeaderValue, SET_COOKIE, UPGRADE},
     http::{request::Parts, response},
 };
@@ -78,7 +77,7 @@ pub(crate) async fn forward(
             let mut lease = Lease::new(worker.clone(), target.clone(), claim);
             let reuse = attempts.reuse(request.upload.will_be_kept());
             let failure = match request.attempt(&mut lease, reuse, tried.len(), now).await {
-                Ok((response, at)) => return relay(exchange, request, lease, response, at),
+                Ok((head, at)) => return relay(exchange, request, lease, head, at),
                 Err(failure) => failure,
             };
             match judge(exchange, request, &mut attempts, failure)? {
@@ -118,7 +117,7 @@ impl Outgoing {
         reuse: Reuse,
         tried: usize,
         mut now: Instant,
-    ) -> Result<(Response<Incoming>, Instant), Failure> {
+    ) -> Result<(response::Parts, Instant), Failure> {
         if !lease.reuse(self.head.version, reuse, now) {
             let limit = if self.entry.targets().count() > tried + 1 { SHORT_CONNECT } else { LONG_CONNECT };
             Box::pin(lease.connect(self.head.version, limit)).await?;
@@ -129,7 +128,7 @@ impl Outgoing {
             let timeout = if self.upload.waits_for_client() { timeouts.idle } else { timeouts.response };
             self.upload.progress_since(now) + duration(timeout)
         };
-        lease.send(Request::from_parts(self.head.clone(), self.upload.begin_attempt()), deadline).await
+        lease.send(&self.head, self.upload.begin_attempt(), deadline).await
     }
 }
 
@@ -176,10 +175,10 @@ fn relay(
     exchange: &mut Exchange,
     request: &Outgoing,
     mut lease: Lease,
-    response: Response<Incoming>,
+    mut head: response::Parts,
     now: Instant,
 ) -> Result<Response<Source>, Refusal> {
-    let ((mut head, body), route) = (response.into_parts(), &request.entry.route);
+    let route = &request.entry.route;
     head.version = Version::HTTP_11;
     clean_response(&mut head.headers);
     request.entry.apply_headers(&mut head.headers);
@@ -193,9 +192,8 @@ fn relay(
             head.headers.append(SET_COOKIE, cookie);
         }
     }
-    let version = request.head.version;
-    let is_failure =
-        head.status.is_server_error() || version == Version::HTTP_2 && is_grpc_failure(&head.headers);
+    let is_failure = head.status.is_server_error()
+        || request.head.version == Version::HTTP_2 && is_grpc_failure(&head.headers);
     exchange.verdict = match is_failure {
         true if request.upload.waits_for_client() => None,
         true => Some(Verdict::Failed),
@@ -216,11 +214,8 @@ fn relay(
             lease.claim = None;
             exchange.settle();
         }
-        let encoder = route.compress.then(|| compress(exchange, request, &mut head, &body)).flatten();
-        Source::Replica(
-            Relayed { body, lease, upload: request.upload.clone(), version, silent_since: None },
-            encoder,
-        )
+        let encoder = route.compress.then(|| compress(exchange, request, &mut head, &lease)).flatten();
+        Source::Replica(Relayed { lease, upload: request.upload.clone(), silent_since: None }, encoder)
     };
     exchange.answered(head.status.as_u16(), now);
     Ok(Response::from_parts(head, source))
@@ -231,14 +226,14 @@ fn compress(
     exchange: &Exchange,
     request: &Outgoing,
     head: &mut response::Parts,
-    body: &Incoming,
+    lease: &Lease,
 ) -> Option<Box<Encoder>> {
-    if !is_compressible(head.status, &head.headers, body.size_hint().exact()) {
+    if !is_compressible(head.status, &head.headers, lease.size_hint().exact()) {
         return None;
     }
     add_vary(&mut head.headers);
     let encoders = &exchange.client.worker.encoders;
     let coding = Coding::accepted(&request.head.headers)
-        .filter(|_| !body.is_end_stream() && encoders.load(Relaxed) < MAX_ENCODERS)?;
+        .filter(|_| !lease.is_end_stream() && encoders.load(Relaxed) < MAX_ENCODERS)?;
     Encoder::new(coding, Counted::new(encoders)).ok().inspect(|_| coding.mark(&mut head.headers))
 }

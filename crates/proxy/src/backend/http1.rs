@@ -1,163 +1,178 @@
 //! An HTTP/1.1 connection to a replica.
 //!
-//! It has no task of its own. The request that uses it also polls it, which saves two switches of tasks per request,
-//! and ensures that nothing is written after the request has given up.
+//! It has no task of its own. The request that uses it also polls it, which ensures that nothing is written after the
+//! request has given up.
 
 use std::{
-    cell::{Cell, RefCell},
-    future::poll_fn,
-    io,
-    pin::{Pin, pin},
-    rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    task::{Context, Poll, Wake, Waker, ready},
+    io::{self, ErrorKind},
+    pin::Pin,
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::task::AtomicWaker;
 use hyper::{
-    Request, Response,
-    body::Incoming,
-    client::conn::http1::{Builder, Connection, SendRequest},
+    Method,
+    body::Body,
+    http::{request, response},
 };
-use hyper_util::rt::TokioIo;
 use rustix::net::{RecvFlags, recv, sockopt::set_tcp_user_timeout};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-    task::coop::unconstrained,
-    time::Instant,
-};
+use tokio::{io::AsyncWrite, net::TcpStream, time::Instant};
 
-use crate::{alarm::Alarm, limits::BUFFER_BYTES, upload::UploadBody};
+use crate::{
+    alarm::Alarm,
+    client::poll_bytes,
+    core::http1::{
+        request::{Rest, write_head},
+        response::{Expected, read_head},
+    },
+    download::Polled,
+    limits::BUFFER_BYTES,
+    upload::UploadBody,
+};
 
 /// How long the host of a replica has to acknowledge a request that can be repeated elsewhere.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of polls after which other tasks get their turn.
-const MAX_POLLS: usize = 8;
+/// Limit of the buffer that an idle connection keeps. Most heads fit into it.
+const IDLE_OUTPUT_BYTES: usize = 4 << 10;
 
 pub(crate) struct Http1 {
-    sender: SendRequest<UploadBody>,
-    /// `None` after its end.
-    connection: Option<Connection<TokioIo<Socket>, UploadBody>>,
-    socket: Socket,
-    /// The bytes after the response that upgraded the connection.
-    unread: Bytes,
-    signal: Arc<Signal>,
-    waker: Waker,
+    stream: TcpStream,
+    /// The bytes of the request that the socket has not taken yet.
+    output: Vec<u8>,
+    /// `None` once all of the body is in `output`.
+    upload: Option<(UploadBody, Rest)>,
+    /// The bytes of the response that were not returned yet.
+    input: Bytes,
+    /// The next part of the response's body, once its head is read.
+    pub expected: Expected,
+    is_head: bool,
+    /// Whether any byte of the last request was written.
+    pub has_written: bool,
+    /// Whether the replica was seen to close the connection, or to send more than a response.
+    pub has_ended: bool,
     expects_acknowledgment: bool,
     pub alarm: Alarm,
     /// The arrival of the head of the last response. The replica cannot have begun to count idle time much earlier.
     pub answered_at: Instant,
 }
 
-/// The waker of a connection. It notes that the connection needs a poll, and wakes the task that waits for it, if any.
-struct Signal {
-    is_set: AtomicBool,
-    task: AtomicWaker,
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Signal>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Signal>) {
-        self.is_set.store(true, Relaxed);
-        self.task.wake();
-    }
-}
-
 impl Http1 {
-    pub async fn new(stream: TcpStream) -> hyper::Result<Box<Http1>> {
-        let socket = Socket(Rc::new((RefCell::new(stream), Cell::new(false))));
-        let io = TokioIo::new(socket.clone());
-        let (sender, connection) =
-            Builder::new().max_buf_size(BUFFER_BYTES).writev(false).handshake(io).await?;
-        let signal = Arc::new(Signal { is_set: AtomicBool::new(true), task: AtomicWaker::new() });
-        Ok(Box::new(Http1 {
-            sender,
-            connection: Some(connection),
-            socket,
-            unread: Bytes::new(),
-            waker: signal.clone().into(),
-            signal,
+    pub fn new(stream: TcpStream) -> Box<Http1> {
+        Box::new(Http1 {
+            stream,
+            output: Vec::new(),
+            upload: None,
+            input: Bytes::new(),
+            expected: Expected::Nothing,
+            is_head: false,
+            has_written: false,
+            has_ended: false,
             expects_acknowledgment: false,
             alarm: Alarm::default(),
             answered_at: Instant::now(),
-        }))
+        })
     }
 
-    /// Queues a request. Its future makes progress only in [`Http1::drive`].
-    pub fn send(
-        &mut self,
-        request: Request<UploadBody>,
-    ) -> impl Future<Output = hyper::Result<Response<Incoming>>> + use<> {
-        self.socket.0.1.set(false);
-        self.sender.send_request(request)
+    /// Queues a request. It is written while its response is polled.
+    pub fn send(&mut self, head: &request::Parts, body: UploadBody) {
+        self.upload = write_head(&mut self.output, head, body.size_hint().exact()).map(|rest| (body, rest));
+        (self.is_head, self.has_written) = (head.method == Method::HEAD, false);
     }
 
-    /// Whether any byte of the last request was written.
-    pub fn has_written(&self) -> bool {
-        self.socket.0.1.get()
-    }
-
-    /// Runs the connection until `result`, which has to depend on nothing else, is ready.
-    pub fn drive<T>(
-        &mut self,
-        cx: &mut Context<'_>,
-        result: impl FnMut(&mut Context<'_>) -> Poll<T>,
-    ) -> Poll<T> {
-        // The result needs no waker, because it changes only in `step`. So tokio must not postpone it either.
-        let mut result = pin!(unconstrained(poll_fn(result)));
-        self.signal.task.take();
-        for _ in 0..MAX_POLLS {
-            self.step();
-            if let Poll::Ready(value) = result.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                return Poll::Ready(value);
+    pub fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<response::Parts>> {
+        loop {
+            if let Some((head, expected)) = read_head(&mut self.input, self.is_head)? {
+                self.expected = expected;
+                return Poll::Ready(Ok(head));
             }
-            if !self.signal.is_set.load(Relaxed) {
-                self.signal.task.register(cx.waker());
-                return Poll::Pending;
+            ready!(self.poll_input(cx))?;
+        }
+    }
+
+    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Polled {
+        loop {
+            let frame = self.expected.read(&mut self.input)?;
+            if frame.is_some() || self.expected == Expected::Nothing {
+                return Poll::Ready(frame.map(Ok));
+            }
+            match ready!(self.poll_input(cx)) {
+                Err(error)
+                    if error.kind() == ErrorKind::UnexpectedEof && self.expected == Expected::Close =>
+                {
+                    self.expected = Expected::Nothing;
+                }
+                result => result?,
             }
         }
-        cx.waker().wake_by_ref();
-        Poll::Pending
     }
 
-    fn step(&mut self) {
-        if self.signal.is_set.load(Relaxed)
-            && let Some(connection) = &mut self.connection
+    /// Adds bytes to `input`, and goes on with the request while it waits for them.
+    fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.input.len() >= BUFFER_BYTES {
+            return Poll::Ready(Err(io::Error::other("a head, a chunk's size or the trailers are too long")));
+        }
+        let more = loop {
+            let can_go_on = self.write_some(cx)?;
+            match poll_bytes(&mut self.stream, cx)? {
+                Poll::Ready(more) => break more,
+                Poll::Pending if can_go_on => {}
+                Poll::Pending => return Poll::Pending,
+            }
+        };
+        if more.is_empty() {
+            self.has_ended = true;
+            return Poll::Ready(Err(ErrorKind::UnexpectedEof.into()));
+        }
+        self.input = if self.input.is_empty() { more } else { [&*self.input, &*more].concat().into() };
+        Poll::Ready(Ok(()))
+    }
+
+    /// Writes at most once. Returns whether another call can make progress without a wake-up.
+    fn write_some(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        while self.output.len() < BUFFER_BYTES
+            && let Some((body, rest)) = &mut self.upload
+            && let Poll::Ready(frame) = Pin::new(body).poll_frame(cx)
         {
-            self.signal.is_set.store(false, Relaxed);
-            // An error also reaches the response or its body.
-            if Pin::new(connection).poll(&mut Context::from_waker(&self.waker)).is_ready() {
-                self.unread =
-                    self.connection.take().map(|ended| ended.into_parts().read_buf).unwrap_or_default();
-                self.signal.is_set.store(false, Relaxed);
+            if rest.write(&mut self.output, frame.transpose().map_err(io::Error::other)?)? {
+                self.upload = None;
             }
         }
+        if self.output.is_empty() {
+            return Ok(false);
+        }
+        match Pin::new(&mut self.stream).poll_write(cx, &self.output) {
+            Poll::Pending => return Ok(false),
+            Poll::Ready(Ok(length)) => {
+                self.output.drain(..length);
+                self.has_written = true;
+            }
+            // A replica can refuse an upload and close. The reading side then finds its response, or else the end.
+            Poll::Ready(Err(_)) => (self.output, self.upload, self.has_ended) = (Vec::new(), None, true),
+        }
+        Ok(!self.is_sent())
+    }
+
+    fn is_sent(&self) -> bool {
+        self.upload.is_none() && self.output.is_empty()
     }
 
     /// Whether the previous exchange is complete, and the runtime has not seen the replica close the connection.
     pub fn is_idle(&mut self) -> bool {
-        self.signal.task.take();
-        self.step();
-        self.connection.is_some() && self.sender.is_ready()
-    }
-
-    pub fn has_ended(&self) -> bool {
-        self.connection.is_none()
+        if self.expected != Expected::Nothing || !self.is_sent() {
+            return false;
+        }
+        self.output.shrink_to(IDLE_OUTPUT_BYTES);
+        let is_silent =
+            self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.has_ended |= !is_silent || !std::mem::take(&mut self.input).is_empty();
+        !self.has_ended
     }
 
     /// Asks the kernel whether the replica has closed the connection, which it knows earlier than the runtime.
     pub fn is_open(&self) -> bool {
-        let peeked = recv(&*self.socket.0.0.borrow(), &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
-        peeked == Err(rustix::io::Errno::AGAIN)
+        recv(&self.stream, &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT)
+            == Err(rustix::io::Errno::AGAIN)
     }
 
     /// Sets whether the connection fails soon if the replica's host is gone. That also happens if the replica does not
@@ -165,50 +180,15 @@ impl Http1 {
     pub fn expect_acknowledgment(&mut self, is_expected: bool) {
         let timeout_ms = if is_expected { ACKNOWLEDGE_TIMEOUT.as_millis() as u32 } else { 0 };
         if self.expects_acknowledgment != is_expected
-            && set_tcp_user_timeout(&*self.socket.0.0.borrow(), timeout_ms).is_ok()
+            && set_tcp_user_timeout(&self.stream, timeout_ms).is_ok()
         {
             self.expects_acknowledgment = is_expected;
         }
     }
 
     /// Returns the socket of an upgraded connection, and the bytes that were already read from it.
-    pub fn into_upgraded(mut self: Box<Http1>) -> Option<(TcpStream, Bytes)> {
+    pub fn into_upgraded(mut self: Box<Http1>) -> (TcpStream, Bytes) {
         self.expect_acknowledgment(false);
-        let unread =
-            self.connection.take().map_or(self.unread, |connection| connection.into_parts().read_buf);
-        Some((Rc::into_inner(self.socket.0)?.0.into_inner(), unread))
-    }
-}
-
-/// The stream, and whether something was written to it.
-#[derive(Clone)]
-struct Socket(Rc<(RefCell<TcpStream>, Cell<bool>)>);
-
-impl AsyncRead for Socket {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.0.0.borrow_mut()).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for Socket {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // A replica can refuse an upload and close. The reading side then finds its response, or else the end.
-        let Ok(length) = ready!(Pin::new(&mut *self.0.0.borrow_mut()).poll_write(cx, bytes)) else {
-            return Poll::Pending;
-        };
-        self.0.1.set(true);
-        Poll::Ready(Ok(length))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+        (self.stream, self.input)
     }
 }

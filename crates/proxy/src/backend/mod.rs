@@ -1,11 +1,11 @@
 //! One attempt to exchange a request and its response with a replica, over HTTP/1.1 or HTTP/2.
 
 mod http1;
+mod http2;
 mod pool;
 
 use std::{
     future::poll_fn,
-    pin::{Pin, pin},
     rc::Rc,
     sync::Arc,
     task::{Context, Poll},
@@ -13,16 +13,15 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::Either;
+use error_chain::chain;
 use http1::Http1;
+use http2::{Http2, Stream};
 use hyper::{
-    Request, Response, Version,
-    body::{Body, Frame, Incoming},
-    client::conn::http2,
+    Request, Version,
+    body::{Body, SizeHint},
     header::{CONNECTION, HeaderValue},
+    http::{request, response},
 };
-use hyper_util::rt::TokioIo;
-use pool::Http2;
 pub(crate) use pool::Pool;
 use rustix::io::Errno;
 use tokio::{
@@ -31,13 +30,15 @@ use tokio::{
 };
 
 use crate::{
-    alarm::Alarm,
-    core::retry::{Failure, Reuse, promises_keep_alive},
-    limits::{BUFFER_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES},
+    core::{
+        http1::response::Expected,
+        retry::{Failure, Reuse, promises_keep_alive},
+    },
+    download::Polled,
     replicas::Claim,
     table::Target,
     upload::UploadBody,
-    worker::{LocalExecutor, Worker},
+    worker::Worker,
 };
 
 /// How long other replicas are preferred after one could not be reached.
@@ -60,7 +61,7 @@ pub(crate) struct Lease {
 
 enum Channel {
     Http1(Box<Http1>),
-    Http2(Http2, Alarm),
+    Http2(Box<Stream>),
 }
 
 impl Lease {
@@ -81,7 +82,7 @@ impl Lease {
     pub fn reuse(&mut self, version: Version, reuse: Reuse, now: Instant) -> bool {
         let pool = &self.worker.pool;
         self.channel = if version == Version::HTTP_2 {
-            pool.share_http2(&self.target, reuse, now).map(|shared| Channel::Http2(shared, Alarm::default()))
+            pool.share_http2(&self.target, reuse, now).map(Stream::new).map(Channel::Http2)
         } else if reuse == Reuse::Young && self.target.replica.closes_early.lasts(now) {
             self.is_last = true;
             None
@@ -110,21 +111,11 @@ impl Lease {
         const CLOSED: Failure = Failure::Closed { was_reused: false, was_sent: false };
         stream.set_nodelay(true).map_err(|_| CLOSED)?;
         self.channel = Some(if version == Version::HTTP_2 {
-            // The window of the connection covers all streams, so that a slow client does not stall the others.
-            let (sender, connection) = http2::Builder::new(LocalExecutor)
-                .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                .initial_connection_window_size(STREAM_WINDOW_BYTES * (MAX_STREAMS + 1))
-                .max_header_list_size(BUFFER_BYTES as u32)
-                .max_send_buf_size(BUFFER_BYTES)
-                .handshake(TokioIo::new(stream))
-                .await
-                .map_err(|_| CLOSED)?;
-            tokio::task::spawn_local(connection);
-            let shared = Http2 { sender, handles: Rc::default() };
+            let shared = Http2::open(stream).await.map_err(|_| CLOSED)?;
             self.worker.pool.put_http2(&self.target, shared.clone());
-            Channel::Http2(shared, Alarm::default())
+            Channel::Http2(Stream::new(shared))
         } else {
-            Channel::Http1(Http1::new(stream).await.map_err(|_| CLOSED)?)
+            Channel::Http1(Http1::new(stream))
         });
         Ok(())
     }
@@ -133,99 +124,83 @@ impl Lease {
     /// the body is sent.
     pub async fn send(
         &mut self,
-        mut request: Request<UploadBody>,
+        head: &request::Parts,
+        body: UploadBody,
         deadline: impl Fn() -> Instant,
-    ) -> Result<(Response<Incoming>, Instant), Failure> {
-        if self.is_last {
-            request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
-        let (mut was_reused, mut was_sent) = (self.was_reused, true);
-        let mut response = pin!(match self.channel.as_mut().ok_or(Failure::Unreachable)? {
-            Channel::Http1(connection) => Either::Left(connection.send(request)),
-            Channel::Http2(shared, _) => Either::Right(shared.sender.try_send_request(request)),
-        });
-        let result = poll_fn(|cx| {
-            let polled = self.drive(cx, |cx| match response.as_mut().as_pin_mut() {
-                Either::Left(response) => response.poll(cx).map(Result::ok),
-                Either::Right(response) => response
-                    .poll(cx)
-                    .map_err(|mut error| {
-                        if error.take_message().is_some() || was_refused(&error.into_error()) {
-                            (was_reused, was_sent) = (true, false);
-                        }
-                    })
-                    .map(Result::ok),
-            });
-            match polled {
-                Poll::Ready(response) => Poll::Ready(Ok(response)),
-                Poll::Pending => self.poll_head_deadline(deadline(), cx).map(|()| Err(Failure::TimedOut)),
+    ) -> Result<(response::Parts, Instant), Failure> {
+        let was_reused = self.was_reused;
+        let connection = match self.channel.as_mut().ok_or(Failure::Unreachable)? {
+            Channel::Http1(connection) => connection,
+            Channel::Http2(stream) => {
+                let sending =
+                    Box::pin(stream.send(Request::from_parts(head.clone(), body), deadline, was_reused));
+                return Ok((sending.await?, Instant::now()));
             }
-        });
-        let (response, now) = (result.await?, Instant::now());
-        if let Some(Channel::Http1(connection)) = &mut self.channel {
-            (connection.answered_at, was_sent) = (now, connection.has_written());
+        };
+        if self.is_last {
+            let mut head = head.clone();
+            head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            connection.send(&head, body);
+        } else {
+            connection.send(head, body);
         }
-        self.is_reusable = !self.is_last && response.as_ref().is_some_and(promises_keep_alive);
-        Ok((response.ok_or(Failure::Closed { was_reused, was_sent })?, now))
+        poll_fn(|cx| match connection.poll_head(cx) {
+            Poll::Pending => connection.alarm.poll_until(deadline(), cx).map(|()| Err(Failure::TimedOut)),
+            Poll::Ready(Ok(head)) => {
+                connection.answered_at = Instant::now();
+                self.is_reusable = !self.is_last && promises_keep_alive(&head);
+                Poll::Ready(Ok((head, connection.answered_at)))
+            }
+            Poll::Ready(Err(error)) => {
+                tracing::debug!("no response from {}: {}", self.target.address, chain(&error));
+                Poll::Ready(Err(Failure::Closed { was_reused, was_sent: connection.has_written }))
+            }
+        })
+        .await
     }
 
-    pub fn poll_frame(
-        &mut self,
-        body: &mut Incoming,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        self.drive(cx, |cx| Pin::new(&mut *body).poll_frame(cx))
+    /// Returns the next part of the response's body. An incomplete body ends with an error.
+    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Polled {
+        match &mut self.channel {
+            Some(Channel::Http1(connection)) => connection.poll_frame(cx),
+            Some(Channel::Http2(stream)) => stream.poll_frame(cx),
+            None => Poll::Ready(None),
+        }
+    }
+
+    /// Whether the response's body has no more parts.
+    pub fn is_end_stream(&self) -> bool {
+        match &self.channel {
+            Some(Channel::Http1(connection)) => connection.expected == Expected::Nothing,
+            Some(Channel::Http2(stream)) => stream.body.as_ref().is_none_or(Body::is_end_stream),
+            None => true,
+        }
+    }
+
+    /// Returns the length of the rest of the response's body.
+    pub fn size_hint(&self) -> SizeHint {
+        match &self.channel {
+            Some(Channel::Http1(connection)) => connection.expected.size_hint(),
+            Some(Channel::Http2(stream)) => stream.body.as_ref().map(Body::size_hint).unwrap_or_default(),
+            None => SizeHint::with_exact(0),
+        }
     }
 
     pub fn poll_deadline(&mut self, deadline: Instant, cx: &mut Context<'_>) -> Poll<()> {
         match &mut self.channel {
             Some(Channel::Http1(connection)) => connection.alarm.poll_until(deadline, cx),
-            Some(Channel::Http2(_, alarm)) => alarm.poll_until(deadline, cx),
+            Some(Channel::Http2(stream)) => stream.alarm.poll_until(deadline, cx),
             None => Poll::Ready(()),
         }
-    }
-
-    /// With HTTP/2, another task sends the body. Its progress can shorten the deadline without waking this one.
-    fn poll_head_deadline(&mut self, deadline: Instant, cx: &mut Context<'_>) -> Poll<()> {
-        if let Some(Channel::Http2(_, alarm)) = &mut self.channel {
-            let next = Instant::now() + Duration::from_secs(1);
-            if next < deadline {
-                if alarm.poll_until(next, cx).is_ready() {
-                    cx.waker().wake_by_ref();
-                }
-                return Poll::Pending;
-            }
-        }
-        self.poll_deadline(deadline, cx)
     }
 
     /// Returns the socket after a response with status 101, and the bytes that were already read from it.
     pub fn into_upgraded(mut self) -> Option<(TcpStream, Bytes)> {
         match self.channel.take()? {
-            Channel::Http1(connection) => connection.into_upgraded(),
-            Channel::Http2(..) => None,
+            Channel::Http1(connection) => Some(connection.into_upgraded()),
+            Channel::Http2(_) => None,
         }
     }
-
-    fn drive<T>(
-        &mut self,
-        cx: &mut Context<'_>,
-        mut result: impl FnMut(&mut Context<'_>) -> Poll<T>,
-    ) -> Poll<T> {
-        match &mut self.channel {
-            Some(Channel::Http1(connection)) => connection.drive(cx, result),
-            Some(Channel::Http2(..)) | None => result(cx),
-        }
-    }
-}
-
-/// Whether a replica has stated that it did not process an HTTP/2 request (RFC 9113, section 8.7).
-fn was_refused(error: &hyper::Error) -> bool {
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
-    cause.filter(|cause| cause.is_remote()).is_some_and(|cause| {
-        cause.reason()
-            == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
-    })
 }
 
 impl Drop for Lease {

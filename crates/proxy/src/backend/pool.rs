@@ -1,17 +1,15 @@
 //! The connections of one thread to replicas that further requests can use. `core::retry` explains which they may use.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
-use hyper::client::conn::http2::SendRequest;
 use tokio::time::Instant;
 
-use super::http1::Http1;
+use super::{http1::Http1, http2::Http2};
 use crate::{
     core::retry::{MAX_IDLE, Reuse, YOUNG},
     limits::MAX_STREAMS,
     replicas::{Claim, Purpose},
     table::Target,
-    upload::UploadBody,
 };
 
 /// Limit of the idle connections to one port of a replica.
@@ -30,20 +28,6 @@ struct Connections {
     http2: Vec<(Http2, Instant)>,
     /// The last field, so that it is released after the connections are closed.
     claim: Claim,
-}
-
-/// A handle of an HTTP/2 connection, which closes after the last handle and stream.
-#[derive(Clone)]
-pub(crate) struct Http2 {
-    pub sender: SendRequest<UploadBody>,
-    /// Counts the handles: one for the pool, and one for each request.
-    pub handles: Rc<()>,
-}
-
-impl Http2 {
-    fn streams(&self) -> usize {
-        Rc::strong_count(&self.handles) - 1
-    }
 }
 
 impl Pool {
@@ -69,7 +53,7 @@ impl Pool {
             self.update(target, |all| {
                 all.http1.extend((all.http1.len() < MAX_IDLE_CONNECTIONS).then_some(connection));
             });
-        } else if connection.has_ended() && connection.answered_at.elapsed() < YOUNG {
+        } else if connection.has_ended && connection.answered_at.elapsed() < YOUNG {
             target.replica.closes_early.begin(DISTRUST);
         }
     }
@@ -77,9 +61,7 @@ impl Pool {
     pub(super) fn share_http2(&self, target: &Target, reuse: Reuse, now: Instant) -> Option<Http2> {
         let mut all = self.0.borrow_mut();
         let shared = &mut all.get_mut(&(target.replica.id, target.address.port()))?.http2;
-        shared.retain(|(it, used_at)| {
-            !it.sender.is_closed() && (it.streams() > 0 || reuse.allows(now - *used_at))
-        });
+        shared.retain(|(it, used_at)| !it.is_closed() && (it.streams() > 0 || reuse.allows(now - *used_at)));
         let has_room =
             |connection: &Http2| reuse != Reuse::Never && connection.streams() < MAX_STREAMS as usize;
         let (connection, used_at) = shared.iter_mut().rfind(|(connection, _)| has_room(connection))?;
@@ -106,9 +88,7 @@ impl Pool {
         let now = Instant::now();
         self.0.borrow_mut().retain(|_, Connections { http1, http2, claim }| {
             http1.retain_mut(|connection| now - connection.answered_at < MAX_IDLE && connection.is_idle());
-            http2.retain(|(it, used_at)| {
-                !it.sender.is_closed() && (it.streams() > 0 || now - *used_at < MAX_IDLE)
-            });
+            http2.retain(|(it, used_at)| !it.is_closed() && (it.streams() > 0 || now - *used_at < MAX_IDLE));
             !claim.replica.is_removed() && http1.len() + http2.len() > 0
         });
     }

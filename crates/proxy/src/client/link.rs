@@ -18,7 +18,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{core::head::HeadScan, worker::Worker};
+use crate::{core::head::HeadScan, limits::BUFFER_BYTES, worker::Worker};
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -120,10 +120,12 @@ impl Activity {
 
 /// Reads the available bytes, so that a waiting connection needs no buffer. Returns none at the end of the stream.
 pub(crate) fn poll_bytes(stream: &mut dyn Stream, cx: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
-    let mut space = [MaybeUninit::uninit(); 16 << 10];
-    let mut buffer = ReadBuf::uninit(&mut space);
-    ready!(Pin::new(stream).poll_read(cx, &mut buffer))?;
-    Poll::Ready(Ok(Bytes::copy_from_slice(buffer.filled())))
+    thread_local!(static SPACE: RefCell<Box<[MaybeUninit<u8>]>> = Box::new_uninit_slice(BUFFER_BYTES).into());
+    SPACE.with_borrow_mut(|space| {
+        let mut buffer = ReadBuf::uninit(space);
+        ready!(Pin::new(stream).poll_read(cx, &mut buffer))?;
+        Poll::Ready(Ok(Bytes::copy_from_slice(buffer.filled())))
+    })
 }
 
 /// The handle through which hyper uses the socket. Its shutdown only flushes, because the socket can outlive hyper's

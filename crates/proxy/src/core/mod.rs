@@ -5,6 +5,7 @@ pub(crate) mod choice;
 pub(crate) mod encoding;
 pub(crate) mod forwarding;
 pub(crate) mod head;
+pub(crate) mod http1;
 pub(crate) mod pages;
 pub(crate) mod path;
 pub(crate) mod proxy_protocol;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use hyper::{Method, Response, Version, header::CONNECTION};
+use hyper::{Method, Version, header::CONNECTION, http::response::Parts};
 
 use super::has_element;
 
@@ -20,10 +20,10 @@ const MAX_ATTEMPTS: u8 = 10;
 const MAX_DELIVERIES: u8 = 3;
 
 /// Whether a response lets the proxy expect that its connection stays open (RFC 9112, section 9.3).
-pub(crate) fn promises_keep_alive<B>(response: &Response<B>) -> bool {
-    match response.version() {
-        Version::HTTP_10 => has_element(response.headers(), CONNECTION, "keep-alive"),
-        _ => !has_element(response.headers(), CONNECTION, "close"),
+pub(crate) fn promises_keep_alive(head: &Parts) -> bool {
+    match head.version {
+        Version::HTTP_10 => has_element(&head.headers, CONNECTION, "keep-alive"),
+        _ => !has_element(&head.headers, CONNECTION, "close"),
     }
 }
 

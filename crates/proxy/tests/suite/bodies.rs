@@ -162,3 +162,52 @@ fn an_upgrade_that_the_client_did_not_request_is_refused() {
     replica.send("HTTP/1.1 101 Switching Protocols\nConnection: Upgrade\nUpgrade: h2c\n\n");
     assert_eq!(client.status(), 502);
 }
+
+#[test]
+fn a_connection_with_surplus_bytes_or_an_unfinished_upload_serves_no_other_request() {
+    let setup = Setup::new();
+    let mut client = setup.client();
+    client.ask("GET /", "");
+    let mut replica = setup.accept(1);
+    replica.head();
+    replica.send("HTTP/1.1 200 OK\nContent-Length: 2\n\nokHTTP/1.1 200 OK\nContent-Length: 6\n\nsecret");
+    assert_eq!((client.message().1.as_str(), replica.rest().as_str()), ("ok", ""));
+
+    client.ask("PUT /", "Content-Length: 5\n").send("sta");
+    let mut replica = setup.accept(1);
+    replica.head();
+    assert_eq!(replica.bytes(3), b"sta");
+    replica.reply(200, "early");
+    assert_eq!((client.message().1.as_str(), replica.rest().as_str()), ("early", ""));
+}
+
+#[test]
+fn an_invalid_or_endless_head_of_a_response_becomes_a_502() {
+    let setup = Setup::new();
+    let endless = format!("HTTP/1.1 200 OK\r\nA: {}", "a".repeat(64 << 10));
+    for response in
+        ["HTTP/1.1 200 OK\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab", "SSH-2.0\r\n", &endless]
+    {
+        let mut client = setup.client();
+        client.post();
+        let mut replica = setup.accept(1);
+        replica.message();
+        replica.0.get_mut().write_all(response.as_bytes()).unwrap();
+        assert_eq!((client.status(), replica.rest().as_str()), (502, ""));
+    }
+}
+
+#[test]
+fn trailers_and_reason_phrases_reach_the_other_side() {
+    let setup = Setup::new();
+    let mut client = setup.client();
+    client
+        .ask("POST /", "Transfer-Encoding: chunked\nTrailer: sum\nTE: trailers\n")
+        .send("1\na\n0\nsum: 1\n\n");
+    let mut replica = setup.accept(1);
+    replica.head();
+    assert_eq!((replica.chunk(), replica.head().get("sum")), (b"a".to_vec(), Some("1")));
+    replica.send("HTTP/1.1 200 Fine\nTransfer-Encoding: chunked\nTrailer: sum\n\n1\nb\n0\nsum: 2\n\n");
+    assert_eq!((client.head().line(), client.chunk()), ("HTTP/1.1 200 Fine", b"b".to_vec()));
+    assert_eq!(client.head().get("sum"), Some("2"));
+}
