@@ -94,7 +94,7 @@ fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
         Mode::Network => network::run(rounds.unwrap_or(5)),
         Mode::Readiness => readiness::run(rounds.unwrap_or(50)),
         Mode::Moves => moves::run(rounds),
-        Mode::Proxy => proxy::run(rounds.unwrap_or(3)),
+        Mode::Proxy => proxy::run(rounds.unwrap_or(15)),
         Mode::Compose => compose::run(rounds.unwrap_or(3)),
         Mode::Dashboard => dashboard::run(rounds.unwrap_or(5)),
     }

@@ -6,7 +6,8 @@ use tokio::task::JoinSet;
 
 use super::client::{Client, Connection, Failure, Protocol};
 
-const LASTS: Duration = Duration::from_secs(2);
+/// Short, because the speed of a shared machine changes within seconds.
+const LASTS: Duration = Duration::from_millis(500);
 /// The number of concurrent requests.
 const WORKERS: u32 = 64;
 /// The number of concurrent requests on one HTTP/2 connection.

@@ -13,21 +13,21 @@ const COLUMN: usize = 10;
 pub(super) fn table(columns: &[Column], connections: u64) -> String {
     let mut text = line("", columns.iter().map(|column| column.name.to_owned()));
     for (index, case) in CASES.into_iter().enumerate() {
-        let medians = |value: fn(&Round) -> f64| -> Vec<f64> {
-            columns.iter().map(|column| median(column.rounds[index].iter().map(value).collect())).collect()
+        let values = |value: fn(&Round) -> f64| -> Vec<Vec<f64>> {
+            columns.iter().map(|column| column.rounds[index].iter().map(value).collect()).collect()
         };
-        let efficiency = medians(|round| round.per_processor_second);
+        let efficiency = values(|round| round.per_processor_second);
         text += &match case {
             Case::Requests(protocol) => {
                 rates(&format!("{}: requests per processor second", name(protocol)), &efficiency)
             }
             Case::FixedRate => {
-                let p99 = medians(|round| round.p99.as_secs_f64() * 1e3);
+                let p99 = values(|round| round.p99.as_secs_f64() * 1e3);
                 let label = format!("HTTPS/1.1: p99 at {RATE} requests per second, in ms");
-                line(&label, p99.iter().map(|ms| format!("{ms:.2}")))
+                line(&label, p99.into_iter().map(|ms| format!("{:.2}", median(ms))))
             }
             Case::Handshakes => {
-                rates("TLS handshakes with one request, per second", &medians(|round| round.per_second))
+                rates("TLS handshakes with one request, per second", &values(|round| round.per_second))
                     + &rates("TLS handshakes with one request, per processor second", &efficiency)
             }
         };
@@ -46,9 +46,12 @@ fn name(protocol: Protocol) -> &'static str {
     }
 }
 
-fn rates(label: &str, rates: &[f64]) -> String {
-    line(label, rates.iter().map(|rate| format!("{rate:.0}")))
-        + &line("  wharf's as a multiple", rates.iter().map(|rate| format!("{:.2}x", rates[0] / rate)))
+/// `columns` has the rates of each round. A multiple compares the rates of the same round.
+fn rates(label: &str, columns: &[Vec<f64>]) -> String {
+    let multiple =
+        |rates: &Vec<f64>| median(columns[0].iter().zip(rates).map(|(own, other)| own / other).collect());
+    line(label, columns.iter().map(|rates| format!("{:.0}", median(rates.clone()))))
+        + &line("  wharf's as a multiple", columns.iter().map(|rates| format!("{:.2}x", multiple(rates))))
 }
 
 fn line(label: &str, cells: impl Iterator<Item = String>) -> String {

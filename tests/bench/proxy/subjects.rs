@@ -18,9 +18,6 @@ use crate::memory;
 pub(super) const PLAIN_HOST: &str = "plain.test";
 pub(super) const SECURE_HOST: &str = "secure.test";
 
-/// The unit of the times in `/proc/PID/stat`. Source: proc(5), `USER_HZ`.
-const TICK: Duration = Duration::from_millis(10);
-
 /// A cluster with one replica, routes to it, and their certificate.
 pub(super) struct Site {
     cluster: Cluster,
@@ -154,17 +151,13 @@ impl Subject {
 
     /// Returns the time in user space and in the kernel.
     pub(super) fn processor_time(&self) -> Duration {
-        let ticks = |pid: i32| -> u32 {
-            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("the proxy runs");
-            let (_, fields) = stat.rsplit_once(')').expect("the name of the process");
-            fields
-                .split_whitespace()
-                .skip(11)
-                .take(2)
-                .map(|ticks| ticks.parse::<u32>().expect("a number"))
-                .sum()
-        };
-        TICK * self.pids().map(ticks).sum::<u32>()
+        let threads =
+            self.pids().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).expect("the proxy runs"));
+        let nanoseconds = threads.filter_map(|thread| {
+            let text = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+            text.split(' ').next()?.parse::<u64>().ok()
+        });
+        Duration::from_nanos(nanoseconds.sum())
     }
 }
 
