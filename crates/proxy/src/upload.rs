@@ -189,7 +189,7 @@ impl Body for UploadBody {
         self.repeated.is_empty() && self.upload.read(has_ended).unwrap_or(true)
     }
 
-    /// Returns the whole length, because hyper asks only before it reads.
+    /// Returns the whole length. Callers ask only before they read.
     fn size_hint(&self) -> SizeHint {
         self.upload.length().map_or_else(SizeHint::default, SizeHint::with_exact)
     }

@@ -49,7 +49,7 @@ pub(crate) struct Http1 {
     is_head: bool,
     /// Whether any byte of the last request was written.
     pub has_written: bool,
-    /// Whether the replica was seen to close the connection, or to send more than a response.
+    /// Whether the replica has closed the connection or sent more than a response, or a write has failed.
     pub has_ended: bool,
     expects_acknowledgment: bool,
     pub alarm: Alarm,
@@ -158,6 +158,7 @@ impl Http1 {
     }
 
     /// Whether the previous exchange is complete, and the runtime has not seen the replica close the connection.
+    /// After a complete exchange, it discards surplus bytes and frees a large buffer.
     pub fn is_idle(&mut self) -> bool {
         if self.expected != Expected::Nothing || !self.is_sent() {
             return false;

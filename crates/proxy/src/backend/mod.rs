@@ -115,7 +115,12 @@ impl Lease {
             self.worker.pool.put_http2(&self.target, shared.clone());
             Channel::Http2(Stream::new(shared))
         } else {
-            Channel::Http1(Http1::new(stream))
+            let mut connection = Http1::new(stream);
+            // A replica at its limit of connections can accept and close at once. Any request can then go elsewhere.
+            if !connection.is_idle() {
+                return Err(CLOSED);
+            }
+            Channel::Http1(connection)
         });
         Ok(())
     }

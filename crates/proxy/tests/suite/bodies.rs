@@ -1,6 +1,10 @@
 //! Streaming, framing, compression and WebSockets.
 
-use std::io::{Read, Write};
+use std::{
+    io::{Read, Write},
+    sync::mpsc::{self, TryRecvError},
+    time::Duration,
+};
 
 use crate::{setup::Setup, wire::eventually};
 
@@ -71,12 +75,21 @@ fn the_client_gets_the_response_of_a_replica_that_refuses_an_upload() {
     let mut client = setup.client();
     client.ask("POST /", "Content-Length: 1000000000\n");
     let mut sender = client.0.get_ref().try_clone().unwrap();
-    let upload = std::thread::spawn(move || while sender.write_all(&[0; 65536]).is_ok() {});
+    // The client never stops sending, so the proxy has to end the connection. It slows down after the response.
+    let (answered, answer) = mpsc::channel::<()>();
+    let upload = std::thread::spawn(move || {
+        while sender.write_all(&[0; 65536]).is_ok() {
+            if answer.try_recv() == Err(TryRecvError::Disconnected) {
+                std::thread::sleep(Duration::from_millis(100));
+            }
+        }
+    });
     let mut replica = setup.accept(1);
     replica.head();
     replica.reply(413, "too large");
     drop(replica);
     assert_eq!(client.message().1, "too large");
+    drop(answered);
     upload.join().unwrap();
 }
 
@@ -168,17 +181,42 @@ fn a_connection_with_surplus_bytes_or_an_unfinished_upload_serves_no_other_reque
     let setup = Setup::new();
     let mut client = setup.client();
     client.ask("GET /", "");
-    let mut replica = setup.accept(1);
-    replica.head();
-    replica.send("HTTP/1.1 200 OK\nContent-Length: 2\n\nokHTTP/1.1 200 OK\nContent-Length: 6\n\nsecret");
-    assert_eq!((client.message().1.as_str(), replica.rest().as_str()), ("ok", ""));
+    let mut with_surplus = setup.accept(1);
+    with_surplus.head();
+    with_surplus.send("HTTP/1.1 200 OK\nContent-Length: 2\n\nokHTTP/1.1 200 OK\nContent-Length: 6\n\nsecret");
+    assert_eq!(client.message().1, "ok");
 
     client.ask("PUT /", "Content-Length: 5\n").send("sta");
+    let mut unfinished = setup.accept(1);
+    unfinished.head();
+    assert_eq!(unfinished.bytes(3), b"sta");
+    unfinished.reply(200, "early");
+    assert_eq!(client.message().1, "early");
+
+    let mut client = setup.client();
+    client.ask("GET /", "");
+    setup.accept(1).serve();
+    assert_eq!(
+        (client.status(), with_surplus.rest(), unfinished.rest()),
+        (200, String::new(), String::new())
+    );
+}
+
+#[test]
+fn a_connection_serves_further_requests_after_chunked_responses() {
+    let setup = Setup::new();
+    let mut client = setup.client();
+    client.ask("GET /", "");
     let mut replica = setup.accept(1);
-    replica.head();
-    assert_eq!(replica.bytes(3), b"sta");
-    replica.reply(200, "early");
-    assert_eq!((client.message().1.as_str(), replica.rest().as_str()), ("early", ""));
+    for trailers in ["", "sum: 1\n", ""] {
+        assert_eq!(replica.head().line(), "GET / HTTP/1.1");
+        replica.send(&format!("HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n1\na\n0\n{trailers}\n"));
+        assert_eq!(
+            (client.head().status(), client.chunk(), client.chunk()),
+            (200, b"a".to_vec(), Vec::new())
+        );
+        client.ask("GET /", "");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! HTTP/1.1 towards replicas: the bytes of requests, and the framing of responses (RFC 9112).
 //!
-//! hyper's client would do this too, but passes each message through channels and a task. That costs a tenth of the
-//! proxy's processor time. httparse does the parsing, and a property test compares the results with those of hyper.
+//! hyper's client would do this too, but passes each message through channels. That costs a tenth of the proxy's
+//! processor time. httparse does the parsing, and a property test compares the results with those of hyper.
 
 pub(crate) mod request;
 pub(crate) mod response;

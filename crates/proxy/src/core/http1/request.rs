@@ -4,7 +4,7 @@ use bytes::Bytes;
 use hyper::{
     HeaderMap,
     body::Frame,
-    header::{HeaderName, HeaderValue, TRAILER},
+    header::{HeaderName, HeaderValue, TRAILER, TRANSFER_ENCODING},
     http::request::Parts,
 };
 
@@ -19,8 +19,10 @@ pub(crate) enum Rest {
     Chunks(Vec<HeaderName>),
 }
 
-/// Appends a head, whose headers have to declare `length`. Returns the rest, unless the request has no body.
+/// Appends a head, and returns the rest unless the request has no body. The headers have to declare `length`, or chunks
+/// if it is `None`; `crate::request::address` sets them.
 pub(crate) fn write_head(output: &mut Vec<u8>, head: &Parts, length: Option<u64>) -> Option<Rest> {
+    assert_eq!(head.headers.contains_key(TRANSFER_ENCODING), length.is_none(), "the framing is declared");
     let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
     for part in [head.method.as_str(), " ", target, " HTTP/1.1\r\n"] {
         output.extend_from_slice(part.as_bytes());
@@ -98,23 +100,23 @@ mod tests {
     use super::*;
     use crate::core::testing::headers;
 
-    /// Returns the bytes of a POST with this body, or the error.
+    /// Returns the bytes after the head of a POST.
     fn written(
         length: Option<u64>,
         parts: &[&'static str],
         trailers: Option<HeaderMap>,
     ) -> Result<String, Invalid> {
-        let request = Request::post("/a?b").header(TRAILER, "Sum, Host, content-length").body(());
+        let (mut head, ()) = Request::post("/a?b").body(()).unwrap().into_parts();
+        let framing =
+            if length.is_some() { ("content-length", "3") } else { ("transfer-encoding", "chunked") };
+        head.headers = headers(&[framing, ("trailer", "Sum, Host, content-length")]);
         let mut output = Vec::new();
-        let mut rest = write_head(&mut output, &request.unwrap().into_parts().0, length).unwrap();
+        let mut rest = write_head(&mut output, &head, length).unwrap();
+        assert!(std::mem::take(&mut output).starts_with(b"POST /a?b HTTP/1.1\r\n"));
         let mut frames =
             parts.iter().map(|part| Frame::data((*part).into())).chain(trailers.map(Frame::trailers));
         while !rest.write(&mut output, frames.next())? {}
-        let text = String::from_utf8(output).unwrap();
-        Ok(text
-            .strip_prefix("POST /a?b HTTP/1.1\r\ntrailer: Sum, Host, content-length\r\n\r\n")
-            .unwrap()
-            .to_owned())
+        Ok(String::from_utf8(output).unwrap())
     }
 
     #[test]

@@ -15,7 +15,7 @@ use hyper::{
 };
 
 use super::Invalid;
-use crate::core::elements;
+use crate::{core::elements, limits::BUFFER_BYTES};
 
 /// Limit of the headers of a response, and of its trailers.
 const MAX_FIELDS: usize = 100;
@@ -42,6 +42,9 @@ pub(crate) fn read_head(input: &mut Bytes, is_head: bool) -> Result<Option<(Part
         let parsing =
             ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, input, &mut space);
         let Status::Complete(length) = parsing.map_err(|_| HEAD)? else { break };
+        if length > BUFFER_BYTES {
+            return Err(HEAD);
+        }
         let (mut head, ()) = Response::new(()).into_parts();
         head.status = parsed.code.and_then(|code| StatusCode::from_u16(code).ok()).ok_or(HEAD)?;
         head.version = if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 };
@@ -63,7 +66,7 @@ pub(crate) fn read_head(input: &mut Bytes, is_head: bool) -> Result<Option<(Part
 
 /// Returns fields whose values share the memory of `input`.
 fn fields(parsed: &[Header<'_>], input: &Bytes) -> Option<HeaderMap> {
-    // hyper uses the map again for the client's next request, in which the proxy sets four headers.
+    // hyper's server reuses this map for the client's next request, to which the proxy adds up to four headers.
     let mut fields = HeaderMap::with_capacity(parsed.len() + 4);
     for Header { name, value } in parsed {
         let name = HeaderName::from_bytes(name.as_bytes()).ok()?;

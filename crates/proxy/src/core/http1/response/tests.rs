@@ -54,7 +54,7 @@ fn read_with_hyper(bytes: &[u8], is_head: bool) -> Option<Complete> {
 
 /// Mostly valid responses, with the mistakes that affect the framing.
 fn response() -> impl Strategy<Value = Vec<u8>> {
-    let status = r"(HTTP/1\.1 10[03] X\r\n(link: a\r\n)?\r\n)?HTTP/1\.[01111] (200|200|200|204|304|101|500|099)( OK| )?\r?\n";
+    let status = r"(HTTP/1\.1 10[03] X\r\n(link: a\r\n)?\r\n)?HTTP/1\.(0|1|1|1|1) (200|200|200|204|304|101|500|099)( OK| )?\r?\n";
     let header = prop_oneof![
         3 => r"Content-Length: ?(0|3|3|3|03|40|3, ?3|3,4|3,|\+3|-3|-0|0x3||99999999999999999999) ?\r\n",
         4 => r"Transfer-Encoding: (chunked|chunked|chunked|Chunked|gzip, chunked|chunked, gzip|chunkedx|)\r\n",
@@ -62,13 +62,23 @@ fn response() -> impl Strategy<Value = Vec<u8>> {
     ];
     let chunk = prop_oneof![
         6 => r"(1|01|1 |1;a=b)\r\n[ -~]\r\n|[aA]\r\n[\r\n0a]{10}\r\n",
-        1 => r"(| 1|1 1|1;\n|\+1|g|fffffffffffffffff|2)\r?\n[ -~]\r?\n?",
+        1 => r"(| 1|1 1|1;\n|\+1|g|fffffffffffffffff|2)\r\n[ -~]\r\n|1\r?\na\r?\n?",
     ];
     let end = r"(0\r\n(sum: [12]\r\n|sum: 3\r\n|x y\r\n){0,2}\r\n|0\r\n\r\n|0\r\n|\r\n\r\n|)";
-    let (headers, chunks) = (prop::collection::vec(header, 0..3), prop::collection::vec(chunk, 0..3));
-    (status, headers, chunks, end).prop_map(|(status, headers, chunks, end)| {
-        format!("{status}{}\r\n{}{end}", headers.concat(), chunks.concat()).into_bytes()
-    })
+    let any_head = (status, prop::collection::vec(header, 0..3))
+        .prop_map(|(status, headers)| format!("{status}{}\r\n", headers.concat()));
+    let head =
+        prop_oneof![any_head, Just("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned())];
+    (head, prop::collection::vec(chunk, 0..3), end)
+        .prop_map(|(head, chunks, end)| format!("{head}{}{end}", chunks.concat()).into_bytes())
+}
+
+#[test]
+fn the_limit_of_a_head_does_not_depend_on_how_it_arrives() {
+    for (length, is_read) in [(BUFFER_BYTES, true), (BUFFER_BYTES + 1, false)] {
+        let head = format!("HTTP/1.1 204 X\r\na: {}\r\n\r\n", "a".repeat(length - 23));
+        assert_eq!((head.len(), read(head.as_bytes(), 40_000, false).is_some()), (length, is_read));
+    }
 }
 
 proptest! {
