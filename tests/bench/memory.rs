@@ -15,7 +15,7 @@ pub(crate) struct Usage {
     pub(crate) processes: usize,
     proportional: u64,
     resident: u64,
-    /// See [`own_bytes`].
+    /// The share in the memory that no file backs, and that the kernel therefore cannot reclaim.
     pub(crate) own: u64,
 }
 
@@ -40,13 +40,9 @@ impl Sum for Usage {
 }
 
 pub(crate) fn of(pid: i32) -> Usage {
-    let [proportional, resident] = fields(pid, ["Pss:", "Rss:"]);
-    Usage { processes: 1, proportional, resident, own: own_bytes(pid) }
-}
-
-/// Returns the share of a process in the memory that no file backs, and that the kernel therefore cannot reclaim.
-pub(crate) fn own_bytes(pid: i32) -> u64 {
-    fields(pid, ["Pss_Anon:", "Pss_Shmem:"]).iter().sum()
+    let [proportional, resident, anonymous, shared] =
+        fields(pid, ["Pss:", "Rss:", "Pss_Anon:", "Pss_Shmem:"]);
+    Usage { processes: 1, proportional, resident, own: anonymous + shared }
 }
 
 fn fields<const N: usize>(pid: i32, names: [&str; N]) -> [u64; N] {

@@ -46,11 +46,10 @@ struct Column {
     rounds: [Vec<Round>; CASES.len()],
 }
 
-#[derive(Clone, Copy)]
 struct Round {
     per_second: f64,
     per_processor_second: f64,
-    p99: Duration,
+    latencies: Vec<Duration>,
 }
 
 pub(crate) fn run(rounds: usize) -> Result<(), String> {
@@ -115,13 +114,15 @@ async fn memory(subject: &Subject, client: &Client, connections: u64) -> Result<
 async fn round(subject: &Subject, client: &Client, case: Case) -> Result<Round, client::Failure> {
     let prepared = load::prepare(client, case).await?;
     let (used_before, began) = (subject.processor_time(), Instant::now());
-    let mut latencies = prepared.run().await?;
-    let (lasted, used) = (began.elapsed(), subject.processor_time() - used_before);
-    latencies.sort();
+    let latencies = prepared.run().await?;
+    let (lasted, used) = (began.elapsed(), subject.processor_time().saturating_sub(used_before));
+    if latencies.is_empty() || used.is_zero() {
+        return Err("no request was answered, or /proc/PID/task/TID/schedstat shows no processor time".into());
+    }
     let count = latencies.len() as f64;
     Ok(Round {
         per_second: count / lasted.as_secs_f64(),
         per_processor_second: count / used.as_secs_f64(),
-        p99: *latencies.get(latencies.len() * 99 / 100).ok_or("no request was answered")?,
+        latencies,
     })
 }

@@ -22,9 +22,8 @@ pub(super) fn table(columns: &[Column], connections: u64) -> String {
                 rates(&format!("{}: requests per processor second", name(protocol)), &efficiency)
             }
             Case::FixedRate => {
-                let p99 = values(|round| round.p99.as_secs_f64() * 1e3);
                 let label = format!("HTTPS/1.1: p99 at {RATE} requests per second, in ms");
-                line(&label, p99.into_iter().map(|ms| format!("{:.2}", median(ms))))
+                line(&label, columns.iter().map(|column| format!("{:.2}", p99_ms(&column.rounds[index]))))
             }
             Case::Handshakes => {
                 rates("TLS handshakes with one request, per second", &values(|round| round.per_second))
@@ -56,6 +55,13 @@ fn rates(label: &str, columns: &[Vec<f64>]) -> String {
 
 fn line(label: &str, cells: impl Iterator<Item = String>) -> String {
     cells.fold(format!("{label:LABEL$}"), |line, cell| format!("{line}{cell:>COLUMN$}")) + "\n"
+}
+
+/// Takes all rounds together, so that rare pauses count.
+fn p99_ms(rounds: &[Round]) -> f64 {
+    let mut latencies: Vec<_> = rounds.iter().flat_map(|round| &round.latencies).collect();
+    latencies.sort();
+    latencies[latencies.len() * 99 / 100].as_secs_f64() * 1e3
 }
 
 fn median(mut values: Vec<f64>) -> f64 {

@@ -146,10 +146,10 @@ impl Subject {
     }
 
     pub(super) fn own_bytes(&self) -> u64 {
-        self.pids().map(memory::own_bytes).sum()
+        self.pids().map(|pid| memory::of(pid).own).sum()
     }
 
-    /// Returns the time in user space and in the kernel.
+    /// Returns the time in user space and in the kernel, of the current threads. These proxies keep their threads.
     pub(super) fn processor_time(&self) -> Duration {
         let threads =
             self.pids().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).expect("the proxy runs"));
