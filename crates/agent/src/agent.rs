@@ -4,16 +4,13 @@
 //! report to the loop through one channel of [`LoopEvent`]s. Start reading at [`run`], then [`Agent::turn`].
 
 mod alarm;
+mod batch;
+mod counting;
 mod execute;
 mod journal;
 mod replica_workers;
 
-use std::{
-    future::Future,
-    pin::{Pin, pin},
-    sync::Arc,
-    time::Duration,
-};
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use error_chain::chain;
 use model::{Assignment, Directory, Dispatch};
@@ -56,9 +53,6 @@ const MAX_EVENTS_PER_TURN: usize = 256;
 
 /// Maximum delay of a save that no action waits for.
 const LAZY_COMMIT_DELAY: Duration = Duration::from_millis(20);
-
-/// Maximum delay of urgent events while further starts are queued.
-const MAX_URGENT_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum delay of the agent's end, for starts of attempts that are underway and for its last reports.
 const MAX_END_DELAY: Duration = Duration::from_secs(2);
@@ -331,7 +325,7 @@ impl Agent {
         tokio::select! {
             // The channel never closes, because the loop holds a sender itself.
             Some(event) = self.events.recv() => {
-                let is_of_start = is_result_of_start(&event);
+                let is_of_start = batch::is_result_of_start(&event);
                 if is_of_start {
                     self.core.begin_batch();
                 }
@@ -356,26 +350,6 @@ impl Agent {
         }
         self.release_and_commit();
         Ok(())
-    }
-
-    /// Waits for queued starts, so that their results share one commit, one report and one change of the firewall.
-    async fn await_batch(&mut self) -> Result<(), Error> {
-        let mut queued = pin!(self.workers.await_queued_starts());
-        if timeout(MAX_URGENT_DELAY, &mut queued).await.is_ok() {
-            return Ok(());
-        }
-        loop {
-            let event = tokio::select! {
-                biased;
-                () = &mut queued => return Ok(()),
-                Some(event) = self.events.recv() => event,
-            };
-            let ends_batch = is_urgent(&event);
-            self.handle_event(event).await?;
-            if ends_batch {
-                return Ok(());
-            }
-        }
     }
 
     async fn handle_event(&mut self, event: LoopEvent) -> Result<(), Error> {
@@ -462,38 +436,6 @@ impl Agent {
         }
     }
 
-    /// Updates the node's metrics.
-    fn update_counters(&self, event: &Event) {
-        let counters = &self.host.counters;
-        match event {
-            Event::Prepared { replica, result: Ok(_) } => {
-                self.core
-                    .assignment(*replica)
-                    .into_iter()
-                    .for_each(|assignment| counters.replica_added(assignment));
-            }
-            Event::Exited { id, exit } => {
-                if let Some(Assignment { service, .. }) = self.core.assignment(id.replica) {
-                    counters.exit(service, &id.container, &exit.cause);
-                }
-            }
-            Event::Probed { id, kind, result } => {
-                if let Some(Assignment { service, .. }) = self.core.assignment(id.replica) {
-                    counters.probe(service, *kind, result.is_ok());
-                }
-            }
-            Event::Cleaned { replica, result: Ok(()) } => {
-                let Some(Assignment { service, .. }) = self.core.assignment(*replica) else { return };
-                let is_other = |other: &Assignment| other.replica != *replica && other.service == *service;
-                if !self.core.assignments().any(is_other) {
-                    counters.service_gone(service);
-                    counters.remove_expired();
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// Executes the actions that need no commit, and starts a commit if others wait for one.
     fn release_and_commit(&mut self) {
         let postponed = self.core.end_batch(self.clock.now());
@@ -513,18 +455,6 @@ impl Agent {
             });
         }
     }
-}
-
-fn is_result_of_start(event: &LoopEvent) -> bool {
-    matches!(
-        event,
-        LoopEvent::Core(Event::Prepared { .. } | Event::Started { .. } | Event::Ipv6Observed { .. })
-    )
-}
-
-/// Whether clients may be sent to a replica that is gone until the event has taken effect.
-fn is_urgent(event: &LoopEvent) -> bool {
-    matches!(event, LoopEvent::Core(Event::NodesUnreachable(_) | Event::Exited { .. } | Event::Leaving(_)))
 }
 
 /// Whether the event reports a failure that the end of the launcher can explain.

@@ -4,18 +4,13 @@
 //! Discards continue in the background, so that a restart does not wait for the removal of its predecessor; only a
 //! clean waits for them.
 
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use error_chain::chain;
 use model::{Assignment, ContainerSpec, Name, ReplicaId};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
     task::{JoinSet, spawn_blocking},
-    time::timeout,
 };
 
 use crate::{
@@ -35,12 +30,6 @@ const MAX_CONCURRENT_STARTS: usize = 4;
 /// Limit of concurrent removals. When many services are deleted, they would otherwise occupy all threads of the async
 /// runtime and delay the stops of other containers.
 const MAX_CONCURRENT_REMOVALS: usize = 8;
-
-/// How long a batch may last while further starts are queued. After each batch, agent, server and watchers look at all
-/// replicas, so batches of a fixed length would make a start more expensive with each replica.
-const BATCH_DELAY_PER_REPLICA: Duration = Duration::from_millis(1);
-const MIN_BATCH_DELAY: Duration = Duration::from_millis(50);
-const MAX_BATCH_DELAY: Duration = Duration::from_millis(400);
 
 #[derive(Debug)]
 pub(crate) struct ReplicaWorkers {
@@ -84,14 +73,15 @@ impl ReplicaWorkers {
         let _ = worker.send(action);
     }
 
-    /// Waits until all preparations and starts that are queued now have begun and a further one could, but not
-    /// longer than a batch may last.
+    /// Waits until all preparations and starts that are queued now have begun and a further one could.
     pub(crate) fn await_queued_starts(&self) -> impl Future<Output = ()> + use<> {
         let starts = Arc::clone(&self.context.starts);
-        let limit =
-            (BATCH_DELAY_PER_REPLICA * self.workers.len() as u32).clamp(MIN_BATCH_DELAY, MAX_BATCH_DELAY);
         // The semaphore serves its waiters in order.
-        async move { drop(timeout(limit, starts.acquire()).await) }
+        async move { drop(starts.acquire().await) }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.workers.len()
     }
 
     /// Ends the worker of a removed replica, after its remaining actions.
