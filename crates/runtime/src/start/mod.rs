@@ -59,7 +59,7 @@ use crate::plan::Plan;
 use crate::process_id::ProcessId;
 use crate::record::{RECORD_BYTES, State};
 use crate::sys::{self, Cloned};
-use template::{Origin, Template};
+use template::Template;
 
 /// Starts the container and becomes its keeper, or replies with the error and ends.
 pub(crate) fn run(
@@ -159,7 +159,7 @@ impl<'a> Start<'a> {
             )
         };
         let child = cloned.map(|cloned| self.child.insert(cloned));
-        origin.map(Origin::restore).transpose()?;
+        origin.map(|origin| origin.restore()).transpose()?;
         let child = child.at(Step::Namespaces, format_args!("clone with flags {flags:#x}"))?;
         leave_joined(&own_namespaces)?;
         drop((theirs, tasks_files, group));

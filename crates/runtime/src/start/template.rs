@@ -30,7 +30,7 @@ impl Template {
             return Ok(None);
         }
         // The way back needs CAP_SYS_CHROOT and access to the working directory, so it is tried first.
-        let Ok(origin) = Origin::here().and_then(Origin::restore).and_then(|()| Origin::here()) else {
+        let Ok(origin) = Origin::here().and_then(|origin| origin.restore().map(|()| origin)) else {
             return Ok(None);
         };
         if child::unshare(LinuxNamespaceType::Mount as u64).is_err() {
@@ -83,7 +83,7 @@ impl Origin {
         Ok(Origin { namespace: own_namespace()?, root: open("/")?, working_directory: open(".")? })
     }
 
-    pub(super) fn restore(self) -> Result<(), Failure> {
+    pub(super) fn restore(&self) -> Result<(), Failure> {
         let restore = || -> std::io::Result<()> {
             enter(&self.namespace, LinuxNamespaceType::Mount as u64)?;
             rustix::process::fchdir(&self.root)?;
