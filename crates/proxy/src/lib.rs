@@ -22,6 +22,8 @@ mod exchange;
 mod forward;
 mod limits;
 mod linger;
+#[cfg(test)]
+mod reference_client;
 mod replicas;
 mod report;
 mod request;

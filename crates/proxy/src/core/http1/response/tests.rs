@@ -1,16 +1,12 @@
 //! Compares the reading of responses with hyper's client.
 
-use http_body_util::{BodyExt, Empty};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
 use proptest::prelude::*;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::core::testing::seeded;
-
-/// Status, headers, body and trailers.
-type Complete = (StatusCode, HeaderMap, Vec<u8>, Option<HeaderMap>);
+use crate::{
+    core::testing::seeded,
+    reference_client::{Complete, read_with_hyper},
+};
 
 /// Reads a response that arrives in pieces of `size` bytes, after which the connection closes.
 fn read(bytes: &[u8], size: usize, is_head: bool) -> Option<Complete> {
@@ -33,23 +29,6 @@ fn read(bytes: &[u8], size: usize, is_head: bool) -> Option<Complete> {
         }
     }
     Some((head.status, head.headers, body, trailers))
-}
-
-fn read_with_hyper(bytes: &[u8], is_head: bool) -> Option<Complete> {
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
-        let (near, mut far) = tokio::io::duplex(1 << 16);
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(near)).await.unwrap();
-        tokio::spawn(connection);
-        let request = Request::builder().method(if is_head { Method::HEAD } else { Method::GET });
-        let response = sender.send_request(request.body(Empty::<Bytes>::new()).unwrap());
-        far.read_u8().await.unwrap();
-        far.write_all(bytes).await.and(far.shutdown().await).unwrap();
-        let (head, body) = response.await.ok()?.into_parts();
-        let body = body.collect().await.ok()?;
-        let trailers = body.trailers().cloned();
-        Some((head.status, head.headers, body.to_bytes().into(), trailers))
-    })
 }
 
 /// Mostly valid responses, with the mistakes that affect the framing.
