@@ -126,12 +126,17 @@ impl Client {
             ConnectionTarget::Socket(socket) => explain_unreachable(socket, unreachable),
             ConnectionTarget::Remote(cluster) => unreachable.into_error(&cluster.selected_by),
         })?;
-        Ok(Client::over(RetryChannel { pool, headers, on_wait: options.on_wait }))
+        Ok(Client::over(RetryChannel { headers, ..RetryChannel::new(pool, options.on_wait) }))
     }
 
     pub(crate) fn over(channel: RetryChannel) -> Client {
         let control = ControlClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         Client { control: control.max_encoding_message_size(MAX_MESSAGE_BYTES), channel }
+    }
+
+    /// Returns a client whose queries wait for a server that restarts. For commands that ask repeatedly.
+    pub fn patient(&self) -> Client {
+        Client::over(RetryChannel { is_patient: true, ..self.channel.clone() })
     }
 
     pub fn cluster(&self) -> ClusterClient {
@@ -183,7 +188,7 @@ pub async fn join_client(
     let pool = tls_pool(cluster, pin, addresses)?;
     let help = "use the address and port in a server's --advertise, and check the firewalls in between";
     pool.channel().await.map_err(|unreachable| unreachable.into_error("the cluster").help(help))?;
-    Ok(JoinClient::new(RetryChannel { pool, headers: HeaderMap::new(), on_wait }))
+    Ok(JoinClient::new(RetryChannel::new(pool, on_wait)))
 }
 
 /// Connects without credentials, for a CI job that logs in.
@@ -192,7 +197,7 @@ pub async fn login_client(locator: &Locator, on_wait: OnWait) -> Result<LoginCli
     let help = "check the firewalls in between, and compare WHARF_CLUSTER with `wharf oidc cluster`";
     let connected = connect_while_starting(&pool, None, on_wait).await;
     connected.map_err(|unreachable| unreachable.into_error("WHARF_CLUSTER").help(help))?;
-    Ok(LoginClient::new(RetryChannel { pool, headers: HeaderMap::new(), on_wait }))
+    Ok(LoginClient::new(RetryChannel::new(pool, on_wait)))
 }
 
 /// The longest time that a server takes from its start until it listens.

@@ -1,7 +1,7 @@
 //! Methods of clients that outlive single commands and act for several users, such as those of the dashboard.
 
 use proto::v1;
-use tonic::codegen::http::{HeaderMap, header::AUTHORIZATION};
+use tonic::codegen::http::header::AUTHORIZATION;
 use trust::token::{access::AccessTokenText, login::Locator};
 
 use crate::{
@@ -14,7 +14,7 @@ impl Client {
     /// Returns a client without credentials, which connects at its first request. The locator needs an address.
     pub fn anonymous(locator: &Locator) -> Result<Client, Error> {
         let pool = tls_pool(locator.cluster, locator.pin, &locator.addresses)?;
-        Ok(Client::over(RetryChannel { pool, headers: HeaderMap::new(), on_wait: |_| {} }))
+        Ok(Client::over(RetryChannel::new(pool, |_| {})))
     }
 
     /// Returns a client that sends this token over the same connection. The addresses and the pin in the token have no

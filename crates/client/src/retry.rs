@@ -9,6 +9,7 @@
 //! - An idempotent request is *hedged*: it is also sent to a second server if the first is silent for [`HEDGE_DELAY`].
 //!   The first server may be partitioned or switched off, which its connection does not show for a long time.
 //! - A request that streams its messages is sent once.
+//! - A *patient* channel also retries idempotent requests while no server is reachable, for [`RECONNECT_TIMEOUT`].
 //!
 //! Waits of more than a moment are reported to [`OnWait`], with the reason. The channel adds the same headers to
 //! each request, such as the access token. Start at [`send_with_retries`].
@@ -43,6 +44,7 @@ use crate::{
         Method,
     },
     server_pool::{ServerPool, Unreachable},
+    watch::{RECONNECT_TIMEOUT, is_transient},
 };
 
 /// Enough for several elections, also on slow hosts.
@@ -64,6 +66,13 @@ pub struct RetryChannel {
     /// Added to every request.
     pub(crate) headers: HeaderMap,
     pub(crate) on_wait: OnWait,
+    pub(crate) is_patient: bool,
+}
+
+impl RetryChannel {
+    pub(crate) fn new(pool: ServerPool, on_wait: OnWait) -> RetryChannel {
+        RetryChannel { pool, headers: HeaderMap::new(), on_wait, is_patient: false }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -88,12 +97,13 @@ impl Service<http::Request<Body>> for RetryChannel {
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let (pool, on_wait) = (self.pool.clone(), self.on_wait);
+        let (pool, on_wait, is_patient) = (self.pool.clone(), self.on_wait, self.is_patient);
         request.headers_mut().extend(self.headers.clone());
         Box::pin(async move {
             match Method::at(request.uri().path()) {
                 Some(Method::Unary(idempotency) | Method::ServerStream(idempotency)) => {
-                    send_with_retries(&pool, request, idempotency, on_wait).await
+                    let is_patient = is_patient && idempotency == Idempotent;
+                    send_with_retries(&pool, request, idempotency, is_patient, on_wait).await
                 }
                 Some(Method::ClientStream) | None => send_once(&pool, request).await,
             }
@@ -135,12 +145,13 @@ async fn send_with_retries(
     pool: &ServerPool,
     request: http::Request<Body>,
     idempotency: Idempotency,
+    is_patient: bool,
     on_wait: OnWait,
 ) -> Answer {
     let (head, body) = request.into_parts();
     // The request is encoded already, so reading it cannot fail.
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-    let began = Instant::now();
+    let (began, limit) = (Instant::now(), if is_patient { RECONNECT_TIMEOUT } else { RETRY_TIMEOUT });
     let mut backoff = MIN_BACKOFF;
     let mut reported = String::new();
     let mut ambiguous = None;
@@ -149,16 +160,17 @@ async fn send_with_retries(
             true => send_hedged(pool, || copy(&head, &body)).await,
             false => send_once(pool, copy(&head, &body)).await,
         };
-        let is_last = began.elapsed() + backoff > RETRY_TIMEOUT;
-        if is_last || !is_retryable(&answer, idempotency, pool.has_several()) {
+        let may_succeed =
+            is_retryable(&answer, idempotency, pool.has_several()) || is_patient && is_outage(&answer);
+        if !may_succeed || began.elapsed() + backoff > limit {
             // That no server is reachable now must not hide that an earlier attempt may have been executed.
             return ambiguous
                 .filter(|_| matches!(answer, Err(RequestError::Unreachable(_))))
                 .map_or(answer, Ok);
         }
         let is_news = |message: &String| began.elapsed() > REPORT_WAITS_AFTER && *message != reported;
-        if let Some(message) = refusal_message(&answer).filter(is_news) {
-            on_wait(&format!("waiting up to {} s: {message}", RETRY_TIMEOUT.as_secs()));
+        if let Some(message) = failure_message(&answer).filter(is_news) {
+            on_wait(&format!("waiting up to {} s: {message}", limit.as_secs()));
             reported = message;
         }
         match answer.map(|answer| (reason_of(answer.headers()), answer)) {
@@ -216,10 +228,19 @@ fn is_retryable(answer: &Answer, idempotency: Idempotency, has_several: bool) ->
     }
 }
 
-/// Returns the server's message if it refused the request.
-fn refusal_message(answer: &Answer) -> Option<String> {
-    let status = Status::from_header_map(answer.as_ref().ok()?.headers())?;
-    Some(status.message().to_owned())
+/// Whether the request failed for a reason that ends when the servers are back.
+fn is_outage(answer: &Answer) -> bool {
+    let Ok(answer) = answer else { return true };
+    Status::from_header_map(answer.headers()).is_some_and(|status| is_transient(&status))
+}
+
+/// Returns the server's message if it refused the request, or why no server is reachable.
+fn failure_message(answer: &Answer) -> Option<String> {
+    match answer {
+        Ok(answer) => Some(Status::from_header_map(answer.headers())?.message().to_owned()),
+        Err(RequestError::Unreachable(unreachable)) => Some(unreachable.to_string()),
+        Err(RequestError::Broken(_)) => None,
+    }
 }
 
 #[cfg(test)]

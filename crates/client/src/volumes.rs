@@ -2,19 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use model::{CopyId, CopyProgress, Name, NodeId, ServiceKey, Transfer, TransferPhase, Volume, VolumeKey};
 use proto::v1;
-use tokio::time::sleep;
 
-use crate::{
-    connect::Client,
-    display::size,
-    error::Error,
-    watch::{RECONNECT_TIMEOUT, is_transient},
-};
+use crate::{connect::Client, display::size, error::Error};
 
 /// The pause between two listings of volumes that are expected to change.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -87,16 +81,10 @@ pub async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Listi
 /// Like [`list`], for callers that have reached a server before. Waits for one that restarts.
 pub async fn list_again(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Error> {
     let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
-    let began = Instant::now();
-    loop {
-        match client.list_volumes(request.clone()).await {
-            Err(status) if is_transient(&status) && began.elapsed() < RECONNECT_TIMEOUT => {
-                sleep(POLL_INTERVAL).await
-            }
-            // Servers from before volumes.
-            Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(Listing::default()),
-            answer => return Listing::read(answer?.into_inner()),
-        }
+    match client.patient().list_volumes(request).await {
+        // Servers from before volumes.
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Listing::default()),
+        answer => Listing::read(answer?.into_inner()),
     }
 }
 

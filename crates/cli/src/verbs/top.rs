@@ -38,7 +38,7 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Top) -> Resul
         return Ok(Code::Done);
     };
     loop {
-        let text = render(client, global, &args).await?;
+        let text = render(&mut client.patient(), global, &args).await?;
         live.show(&text.lines().map(str::to_owned).collect::<Vec<_>>());
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }

@@ -48,7 +48,7 @@ pub enum RouteState {
 /// Waits for the routes of these services, prints their URLs, and returns the worst result. The rollouts of
 /// `unpromoted` await promotion.
 pub(super) async fn follow(
-    client: &mut Client,
+    client: &Client,
     services: Vec<ServiceKey>,
     unpromoted: Vec<ServiceKey>,
     deadline: Instant,
@@ -61,11 +61,12 @@ pub(super) async fn follow(
         Follower { progress, deadline, unpromoted, ended: BTreeMap::new(), doubts: BTreeMap::new() };
     let mut pause = FIRST_PAUSE;
     loop {
-        let found = routes::of_services(client, &services).await?;
-        let mut nodes = Vec::new();
-        if found.proxies.iter().any(|proxy| !proxy.is_listening) {
-            nodes = query::status(client, StatusQuery::nodes()).await?.nodes;
-        }
+        let until = deadline.max(Instant::now() + PATIENCE);
+        let Ok(answer) = tokio::time::timeout_at(until.into(), ask(client.patient(), &services)).await else {
+            follower.progress.end("routes", false, "are not checked within the timeout: no server answered");
+            return Ok(follower.ended.into_values().fold(Code::DeadlinePassed, Code::worse));
+        };
+        let (found, nodes) = answer?;
         found.routes.iter().for_each(|route| follower.update(route, evaluate(route, &found, &nodes)));
         if found.routes.iter().all(|route| follower.ended.contains_key(&route.url)) {
             print_notes(&found, &nodes, &follower.ended);
@@ -75,6 +76,15 @@ pub(super) async fn follow(
         pause = LONGEST_PAUSE.min(pause * 3 / 2);
         follower.progress.tick();
     }
+}
+
+/// Returns the routes of these services, and the nodes if [`evaluate`] needs them.
+async fn ask(mut client: Client, services: &[ServiceKey]) -> Result<(Routes, Vec<NodeView>), Failure> {
+    let found = routes::of_services(&mut client, services).await?;
+    if found.proxies.iter().all(|proxy| proxy.is_listening) {
+        return Ok((found, Vec::new()));
+    }
+    Ok((found, query::status(&mut client, StatusQuery::nodes()).await?.nodes))
 }
 
 /// Prints the present problems of the routes of these services. The change has been made, so a failed query is no error.

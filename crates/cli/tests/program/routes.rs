@@ -1,11 +1,16 @@
 //! Commands that show routes or wait for them.
 
+use std::{
+    io::{BufRead, BufReader, Read},
+    process::{Child, Stdio},
+};
+
 use model::{RevisionNumber, RolloutPhase, Route, Service, StageProgress, Strategy};
 use proto::v1::{self, certificate_status::State};
 use serde_json::Value as Json;
 
 use crate::{
-    Ended,
+    Ended, command, ended,
     server::{Fake, Script, completed, service},
     wharf,
 };
@@ -67,6 +72,43 @@ https://shop.test:8443: not in effect on vm yet
     assert_eq!((ended.code, ended.stdout.as_str()), (0, expected), "{ended:#?}");
     assert!(ended.stderr.contains("wharf proxy ca > ca.pem"), "{ended:#?}");
     fake.stop();
+}
+
+/// Starts `wharf wait`, and returns when it waits for the certificate.
+fn wait_for_certificate(fake: &Fake, timeout: &str) -> Child {
+    let mut waiting = command(&fake.socket(), &["wait", "web", "--timeout", timeout]);
+    let mut child = waiting.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program runs");
+    read_until(child.stdout.as_mut(), "waiting for its certificate");
+    child
+}
+
+fn read_until(output: Option<impl Read>, text: &str) {
+    let mut lines = BufReader::new(output.expect("a pipe")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains(text)), "the program ended without {text:?}");
+}
+
+#[test]
+fn the_wait_for_routes_survives_a_restart_of_the_only_server() {
+    let fake = start(vec![listed(State::Pending, None)]);
+    let mut child = wait_for_certificate(&fake, "5m");
+    let fake = fake.restart_after(|script| {
+        read_until(child.stderr.as_mut(), "waiting up to 120 s: no server can be reached");
+        script.routes = vec![listed(State::Valid, None)];
+    });
+    let ended = ended(child.wait_with_output().expect("it ends"));
+    assert_eq!((ended.code, ended.stdout.as_str()), (0, "✓ https://shop.test:8443 leads to web\n"));
+    fake.stop();
+}
+
+#[test]
+fn the_wait_for_routes_times_out_without_a_server() {
+    let fake = start(vec![listed(State::Pending, None)]);
+    let child = wait_for_certificate(&fake, "9s");
+    let outage = |_: &mut Script| {
+        let ended = ended(child.wait_with_output().expect("it ends"));
+        assert!(ended.code == 5 && ended.stdout.contains("no server answered"), "{ended:#?}");
+    };
+    fake.restart_after(outage).stop();
 }
 
 #[test]

@@ -55,10 +55,16 @@ impl Fake {
 
     /// Closes all connections, and starts a new server on the same socket.
     pub fn restart(self) -> Fake {
+        self.restart_after(|_| {})
+    }
+
+    /// Like [`Fake::restart`]. Calls `outage` while no server listens.
+    pub fn restart_after(self, outage: impl FnOnce(&mut Script)) -> Fake {
         let Fake { folder, runtime, script, .. } = self;
         runtime.shutdown_background();
         std::fs::remove_file(folder.path().join("wharf.sock")).expect("a socket");
-        let script = script.lock().expect("the script").clone();
+        let mut script = script.lock().expect("the script").clone();
+        outage(&mut script);
         Fake::start_in(folder, script)
     }
 

@@ -77,8 +77,7 @@ impl Fixture {
             tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(service, incoming));
             endpoints.push(ServerEndpoint::Socket(socket));
         }
-        let channel =
-            RetryChannel { pool: ServerPool::new(endpoints), headers: HeaderMap::new(), on_wait: |_| {} };
+        let channel = RetryChannel::new(ServerPool::new(endpoints), |_| {});
         Fixture { client: ControlClient::new(channel), requests, _folder: folder }
     }
 
@@ -138,8 +137,8 @@ fn retries_ambiguous_requests_only_if_idempotent() {
 #[test]
 fn reports_waits_with_the_message_of_the_server() {
     let refused = Ok(refuse(Reason::NodeSilent, "no node: \"join\" one").into_http());
-    assert_eq!(refusal_message(&refused), Some("no node: \"join\" one".to_owned()));
-    assert_eq!(refusal_message(&Ok(http::Response::new(Body::empty()))), None);
+    assert_eq!(failure_message(&refused), Some("no node: \"join\" one".to_owned()));
+    assert_eq!(failure_message(&Ok(http::Response::new(Body::empty()))), None);
 }
 
 #[tokio::test]

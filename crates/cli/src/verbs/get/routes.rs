@@ -51,7 +51,7 @@ pub(super) async fn run(
         loop {
             screen.show(render(&found)?)?;
             tokio::time::sleep(WATCH_INTERVAL).await;
-            found = selected(client, &global.namespace, &objects).await?;
+            found = selected(&mut client.patient(), &global.namespace, &objects).await?;
         }
     }
     print(&render(&found)?)?;
