@@ -39,7 +39,9 @@ impl Refusal {
             Refusal::Misdirected => {
                 (421, "This connection was opened for another host name. Open a new one.")
             }
-            Refusal::BadGateway => (502, "The service could not be reached, or it broke off its response."),
+            Refusal::BadGateway => {
+                (502, "The service could not be reached, or its response was invalid or incomplete.")
+            }
             Refusal::NoReplica => (503, "The service has no ready replica. Try again in a moment."),
             Refusal::NoCertificate => (503, "This host name has no certificate yet. Try again in a moment."),
             Refusal::Overloaded => (503, "The proxy has too many requests. Try again in a moment."),
