@@ -3,7 +3,7 @@
 use std::{
     cell::Cell,
     io,
-    net::{IpAddr, TcpListener, TcpStream},
+    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
     rc::Rc,
     sync::{
         Arc,
@@ -15,7 +15,9 @@ use std::{
 };
 
 use error_chain::chain;
+use rustix::net::{SocketFlags, acceptfrom_with};
 use tokio::{
+    io::{Interest, unix::AsyncFd},
     runtime::{Builder, LocalOptions},
     sync::mpsc::{UnboundedReceiver, UnboundedSender},
     task::{JoinSet, spawn_local},
@@ -141,14 +143,16 @@ async fn accept(
     listener: TcpListener,
 ) -> io::Result<std::convert::Infallible> {
     listener.set_nonblocking(true)?;
-    let listener = tokio::net::TcpListener::from_std(listener)?;
+    // tokio's listener would register each connection with this thread's runtime, although another may serve it.
+    #[allow(deprecated, reason = "its successor is unsafe only for types that do not own their descriptor")]
+    let listener = AsyncFd::with_interest(listener, Interest::READABLE)?;
     let mut is_failing = false;
     loop {
         if shared.connections() >= shared.limits.connections {
             sleep(ACCEPT_PAUSE).await;
             continue;
         }
-        match listener.accept().await.and_then(|(socket, peer)| Ok((socket.into_std()?, peer))) {
+        match listener.async_io(Interest::READABLE, accept_now).await {
             Ok((socket, peer)) => {
                 is_failing = false;
                 let emptiest =
@@ -167,4 +171,9 @@ async fn accept(
             }
         }
     }
+}
+
+fn accept_now(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (socket, peer) = acceptfrom_with(listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC)?;
+    Ok((socket.into(), peer.ok_or(io::ErrorKind::ConnectionAborted)?.try_into()?))
 }
