@@ -91,6 +91,15 @@ fn files_are_copied_with_their_owners_and_permissions() {
     sparse.expect("a file with a hole");
     cluster.ok(&["cp", &text("sparse"), "box:/srv"]);
     assert_eq!(cluster.ok(&["exec", "box", "--", "busybox", "stat", "-c", "%s", "/srv/sparse"]), "1048576\n");
+    // The file system has 64 MiB.
+    cluster.ok(&["cp", &text("site/run"), "box:/dev/shm/run"]);
+    fs::File::create(local("large")).and_then(|file| file.set_len(65 << 20)).expect("a large file");
+    let full = cluster.wharf(&["cp", &text("large"), "box:/dev/shm/run"]);
+    assert!(full.code == 1 && full.stderr.contains("run: No space left on device"), "{full:#?}");
+    assert_eq!(
+        cluster.ok(&["exec", "box", "--", "busybox", "grep", "-r", "", "/dev/shm"]),
+        "/dev/shm/run:one\n"
+    );
     let missing = cluster.wharf(&["cp", "box:/nothing", &text("x")]);
     assert!(missing.code == 1 && missing.stderr.contains("cannot copy /nothing"), "{missing:#?}");
     cluster.end();

@@ -301,6 +301,8 @@ pub enum Verb {
     #[command(subcommand, alias = "cronjob")]
     Job(Job),
     /// Copy files between a replica and this host
+    ///
+    /// A file replaces the previous one only when it is complete, so the destination needs room for both.
     Cp(Cp),
     /// Forward local ports to a replica
     PortForward(PortForward),

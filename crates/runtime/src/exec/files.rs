@@ -23,7 +23,7 @@ use tar::{Archive, Builder, Entry, EntryType, Header};
 use crate::failure::{At, Failure, Step};
 use crate::plan::ProcessPlan;
 use crate::start::{process, sync};
-use crate::{FileOperation, sys};
+use crate::{FileOperation, sys, unpack_entry};
 
 const BUFFER_BYTES: usize = 64 << 10;
 const FAILED: i32 = 2;
@@ -188,7 +188,7 @@ fn unpack(from: impl Read) -> io::Result<()> {
 
 fn place(mut entry: Entry<'_, impl Read>) -> io::Result<()> {
     let path = entry.path()?.into_owned();
-    if !entry.unpack_in(".")? || path.is_absolute() || path.file_name().is_none() {
+    if !unpack_entry(&mut entry, Path::new("."))? || path.is_absolute() || path.file_name().is_none() {
         return Ok(());
     }
     let header = entry.header();

@@ -31,7 +31,7 @@ pub(super) fn unpack(from: impl Read, to: &Renamed) -> std::io::Result<()> {
     let mut archive = tar::Archive::new(from);
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(rustix::process::geteuid().is_root());
-    let Some(name) = &to.name else { return archive.unpack(&to.folder) };
+    let Some(name) = &to.name else { return merge(archive, &to.folder) };
     let draft = tempfile::Builder::new().prefix(".wharf-cp-").tempdir_in(&to.folder)?;
     archive.unpack(draft.path())?;
     // The archive contains one file or folder.
@@ -39,6 +39,21 @@ pub(super) fn unpack(from: impl Read, to: &Renamed) -> std::io::Result<()> {
         Some(copied) => std::fs::rename(copied?.path(), to.folder.join(name)),
         None => Ok(()),
     }
+}
+
+/// Unpacks an archive into a folder that may have files of the same names.
+fn merge(mut archive: tar::Archive<impl Read>, folder: &Path) -> std::io::Result<()> {
+    let mut folders = Vec::new();
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        if entry.header().entry_type().is_dir() {
+            folders.push(entry);
+        } else {
+            runtime::unpack_entry(&mut entry, folder)?;
+        }
+    }
+    // Folders come last, the innermost first, because their modes may forbid writing.
+    folders.iter_mut().rev().try_for_each(|entry| entry.unpack_in(folder).map(drop))
 }
 
 /// Sends an archive to the container.
@@ -94,6 +109,24 @@ impl Read for Chunks {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broken_transfer_keeps_the_previous_file() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("dump");
+        std::fs::write(&path, "old").expect("a file");
+        let (mut archive, mut file) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+        file.set_metadata(&path.metadata().expect("the file"));
+        file.set_size(4);
+        archive.append_data(&mut file, "dump", &b"next"[..]).expect("a file");
+        let bytes = archive.into_inner().expect("an archive");
+        let to = Renamed { folder: folder.path().to_owned(), name: None };
+        for (length, expected) in [(514, "old"), (bytes.len(), "next")] {
+            assert_eq!(unpack(&bytes[..length], &to).is_ok(), length == bytes.len());
+            assert_eq!(std::fs::read_to_string(&path).expect("the file"), expected);
+            assert_eq!(std::fs::read_dir(&folder).expect("a folder").count(), 1);
+        }
+    }
 
     #[test]
     fn links_in_an_archive_do_not_lead_out_of_the_folder() {

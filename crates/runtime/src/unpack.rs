@@ -1,0 +1,30 @@
+//! Unpacks the entries of the archives that `wharf cp` transfers, in a container or on the user's host.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+use tar::Entry;
+
+/// Unpacks an entry inside `folder`. Returns false if it is skipped because its path has `..`.
+///
+/// A file gets its name only when it is complete, so a broken transfer or a full disk leaves the previous one intact.
+pub fn unpack_entry(entry: &mut Entry<'_, impl Read>, folder: &Path) -> io::Result<bool> {
+    let (folder, path) = (folder.canonicalize()?, entry.path()?.into_owned());
+    let parent = path.parent().and_then(|parent| folder.join(parent).canonicalize().ok());
+    let is_file = entry.header().entry_type().is_file();
+    let (Some(parent), Some(name)) =
+        (parent.filter(|it| is_file && it.starts_with(&folder)), path.file_name())
+    else {
+        return entry.unpack_in(folder);
+    };
+    let draft = parent.join(format!(".wharf-cp-{}", std::process::id()));
+    let placed = entry.unpack(&draft).and_then(|_| fs::rename(&draft, parent.join(name)));
+    placed.map(|()| true).map_err(|error| {
+        // The draft does not exist if it could not be created.
+        let _missing = fs::remove_file(&draft);
+        // The outer errors of the crate `tar` only name the draft.
+        let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+        io::Error::new(error.kind(), format!("{}: {}", path.display(), causes.last().unwrap_or(&error)))
+    })
+}
