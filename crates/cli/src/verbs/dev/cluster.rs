@@ -2,10 +2,7 @@
 
 use std::{future::Future, path::Path, time::Duration};
 
-use client::{
-    Client,
-    query::{self, StatusQuery},
-};
+use client::{Client, query::StatusQuery, watch::StatusWatch};
 use futures_util::future::{join_all, select_all};
 
 use super::{
@@ -149,13 +146,14 @@ async fn stop_agent(agent: Daemon) {
 /// Waits until all of these nodes are ready, or any node if there are no names.
 pub async fn nodes_ready(global: &Global, names: &[String]) -> Result<Client, Failure> {
     loop {
-        if let Ok(mut client) = at_socket(&global.socket).await
-            && let Ok(answer) = query::status(&mut client, StatusQuery::nodes()).await
-        {
-            let ready = answer.nodes.iter().filter(|node| node.readiness == model::NodeReadiness::Ready);
-            let ready: Vec<String> = ready.map(|node| node.node.info.name.to_string()).collect();
-            if !ready.is_empty() && names.iter().all(|name| ready.contains(name)) {
-                return Ok(client);
+        if let Ok(client) = at_socket(&global.socket).await {
+            let mut watch = StatusWatch::new(&client, &StatusQuery::nodes());
+            while let Ok(answer) = watch.next().await {
+                let ready = answer.nodes.iter().filter(|node| node.readiness == model::NodeReadiness::Ready);
+                let ready: Vec<String> = ready.map(|node| node.node.info.name.to_string()).collect();
+                if !ready.is_empty() && names.iter().all(|name| ready.contains(name)) {
+                    return Ok(client);
+                }
             }
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
