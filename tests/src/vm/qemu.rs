@@ -84,11 +84,13 @@ impl Processor {
     /// The emulation uses a single thread for all processors. With several threads, a processor may execute an outdated
     /// translation of code that another one has patched. It then hits Linux's temporary breakpoint, which crashes the
     /// kernel (`Oops: int3`).
+    ///
+    /// With only 256 MiB for translations, a command of the unoptimized wharf takes three times as long beside a cluster.
     fn arguments(self) -> [&'static str; 4] {
         match self {
             Processor::Virtualized => ["-accel", "kvm", "-cpu", "host"],
             Processor::Emulated => {
-                ["-accel", "tcg,thread=single,tb-size=256", "-cpu", "Westmere,+rdrand,-cx16"]
+                ["-accel", "tcg,thread=single,tb-size=1024", "-cpu", "Westmere,+rdrand,-cx16"]
             }
         }
     }
