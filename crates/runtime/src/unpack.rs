@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
+use std::time::UNIX_EPOCH;
 
 use tar::Entry;
 
@@ -18,7 +19,9 @@ pub fn unpack_entry(entry: &mut Entry<'_, impl Read>, folder: &Path) -> io::Resu
     else {
         return entry.unpack_in(folder);
     };
-    let draft = parent.join(format!(".wharf-cp-{}", std::process::id()));
+    // Containers that share a volume can have the same process IDs.
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
+    let draft = parent.join(format!(".wharf-cp-{}-{now}", std::process::id()));
     let placed = entry.unpack(&draft).and_then(|_| fs::rename(&draft, parent.join(name)));
     placed.map(|()| true).map_err(|error| {
         // The draft does not exist if it could not be created.
