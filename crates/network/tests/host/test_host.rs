@@ -14,7 +14,7 @@ use std::{
     process::Command,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicUsize, Ordering},
         mpsc,
     },
     thread,
@@ -266,9 +266,10 @@ pub(crate) struct UdpClient(UdpSocket);
 
 impl UdpClient {
     pub(crate) fn to(server: impl Into<SocketAddr>) -> UdpClient {
-        let server = server.into();
-        let own = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
-        let socket = UdpSocket::bind(own).unwrap();
+        // The kernel would choose a random port. With that of an earlier client, the packets continue its flow.
+        static NEXT_PORT: AtomicU16 = AtomicU16::new(61_000);
+        let (server, port) = (server.into(), NEXT_PORT.fetch_add(1, Ordering::Relaxed));
+        let socket = UdpSocket::bind((if server.is_ipv4() { "0.0.0.0" } else { "::" }, port)).unwrap();
         socket.connect(server).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         UdpClient(socket)
