@@ -267,8 +267,10 @@ pub(crate) struct UdpClient(UdpSocket);
 impl UdpClient {
     pub(crate) fn to(server: impl Into<SocketAddr>) -> UdpClient {
         // The kernel would choose a random port. With that of an earlier client, the packets continue its flow.
+        // These ports are above the kernel's range.
         static NEXT_PORT: AtomicU16 = AtomicU16::new(61_000);
         let (server, port) = (server.into(), NEXT_PORT.fetch_add(1, Ordering::Relaxed));
+        assert!(port > 0, "this process has used all ports");
         let socket = UdpSocket::bind((if server.is_ipv4() { "0.0.0.0" } else { "::" }, port)).unwrap();
         socket.connect(server).unwrap();
         socket.set_read_timeout(Some(TIMEOUT)).unwrap();
