@@ -52,7 +52,13 @@ pub(super) fn routes() -> Routes {
         route("failed.test", State::Failed, "acme", None, Some("the name points to 192.0.2.9")),
         route("renewal.test", State::Valid, "acme", Some(20), Some("the CA does not answer")),
         route("ending.test", State::Valid, "secret own", Some(3), None),
-        route("expired.test", State::Expired, "secret own", Some(0), None),
+        route(
+            "expired.test",
+            State::Expired,
+            "secret own",
+            Some(0),
+            Some("secret own: the certificate expired at 2026-11-23T06:18:20Z"),
+        ),
     ];
     let proxies = vec![
         v1::NodeProxy { node_name: "edge".to_owned(), is_listening: true, ..Default::default() },

@@ -78,11 +78,12 @@ pub fn certificate_problem(found: &RouteView, clock: &Clock) -> Option<String> {
     let ends_soon = found.expires_at().is_some_and(|at| at.since(clock.now) < EXPIRY_NOTICE);
     let problem = match (found.certificate.state(), renew_at_unix_ms) {
         (State::Failed, _) => "no certificate".to_owned(),
+        // The reasons of own certificates state their end.
+        (State::Expired | State::Valid, None) if reason.is_some() => return reason.clone(),
         (State::Expired, _) => format!("the certificate expired at {end}"),
         (State::Valid, Some(_)) if reason.is_some() => {
             format!("the certificate expires at {end}, and its renewal fails")
         }
-        (State::Valid, _) if reason.is_some() => format!("the certificate expires at {end}"),
         (State::Valid, renewal) if ends_soon && renewal.is_none_or(|at| at < clock.now.0) => {
             format!("the certificate expires at {end}")
         }

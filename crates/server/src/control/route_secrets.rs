@@ -1,12 +1,14 @@
-//! Refuses an apply that would give a route a secret that proxies cannot use.
+//! Refuses an apply that would give a route a secret that proxies cannot use, or replace its working certificate by one
+//! that clients reject.
 //!
 //! A running proxy keeps its previous certificate, so the mistake would otherwise show only at its next start. The check
 //! precedes the write and is not atomic with it; the list of routes reports what two concurrent requests let through.
 
 use model::{
-    Declaration, HostName, Name, RoleBinding, Route, ServiceKey, Tls, ValueSetKey, ValueSetKind, Values,
-    basic_auth,
+    Declaration, HostName, Name, RoleBinding, Route, ServiceKey, Timestamp, Tls, ValueSetKey, ValueSetKind,
+    Values, basic_auth,
     certificate::{CHAIN_KEY, PRIVATE_KEY},
+    schedule::utc,
 };
 use store::State;
 use tonic::Status;
@@ -54,7 +56,8 @@ impl Control {
             !dry_run
                 || authorize(binding, Permission::WriteSecrets, RequestScope::Namespace(namespace)).is_ok()
         };
-        check(&self.leaders_view().await?.state, declarations, may_know).map_err(invalid)
+        check(&self.leaders_view().await?.state, declarations, may_know, crate::clock::wall())
+            .map_err(invalid)
     }
 }
 
@@ -63,6 +66,7 @@ fn check(
     state: &State,
     declarations: &[Declaration],
     may_know: impl Fn(&Name) -> bool,
+    now: Timestamp,
 ) -> Result<(), String> {
     let before: Vec<(&ServiceKey, Use)> =
         state.routed_services().flat_map(|service| uses(&service.key, &service.spec.routes)).collect();
@@ -78,7 +82,14 @@ fn check(
         let is_new = || before.iter().all(|(_, known)| known != used);
         // The manager reports secrets that do not exist.
         let Some(values) = changed.as_ref().or_else(|| current.filter(|_| is_new())) else { continue };
-        if let Some(problem) = problem(used, values) {
+        let works = |(_, known): &(_, Use)| {
+            (known.purpose, &known.host) == (Purpose::Certificate, &used.host)
+                && (state.value_sets().current(&known.secret))
+                    .is_some_and(|content| check_validity(known, &content.values, now).is_ok())
+        };
+        let replaces_working = used.purpose == Purpose::Certificate && before.iter().any(works);
+        let worse = || check_validity(used, values, now).err().filter(|_| replaces_working);
+        if let Some(problem) = problem(used, values).or_else(worse) {
             let (host, name) = (&used.host, &used.secret.name);
             return Err(format!(
                 "the route {host} of service {service} could not use the secret {name}: {problem}"
@@ -116,7 +127,26 @@ fn declared_values(
     Some(values)
 }
 
-/// Returns why a proxy cannot use the values, with the remedy. Expiry and other host names are only reported.
+/// Fails unless the values are a certificate for the route's host that is valid now.
+fn check_validity(used: &Use, values: &Values, now: Timestamp) -> Result<(), String> {
+    let pem = |key| values.get(key).map_or(&[][..], |value| &value.0);
+    let reason = match inspect(pem(CHAIN_KEY), pem(PRIVATE_KEY), &used.host) {
+        Ok(valid) if (valid.not_before..=valid.not_after).contains(&now) => return Ok(()),
+        Ok(valid) => {
+            format!(
+                "the certificate is valid only from {} to {}",
+                utc(valid.not_before),
+                utc(valid.not_after)
+            )
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(format!(
+        "{reason}; the present certificate works and stays, so check the files, or remove the route first"
+    ))
+}
+
+/// Returns why a proxy cannot use the values, with the remedy.
 fn problem(used: &Use, values: &Values) -> Option<String> {
     if used.purpose == Purpose::Users {
         return basic_auth::credentials(values).err().map(|error| error.to_string());

@@ -27,9 +27,9 @@ fn secret(name: &str, values: &[(&str, &str)]) -> v1::ApplyRequest {
     v1::ApplyRequest { value_sets: vec![declared], ..Default::default() }
 }
 
-/// Returns a certificate for `*.shop.test` and its key.
-fn own_certificate(last_year: i32) -> (String, String) {
-    let mut params = CertificateParams::new(["*.shop.test".to_owned()]).unwrap();
+/// Returns a certificate and its key.
+fn own_certificate(host: &str, last_year: i32) -> (String, String) {
+    let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     params.not_after = date_time_ymd(last_year, 1, 1);
     let key = KeyPair::generate().unwrap();
     (pem("CERTIFICATE", params.self_signed(&key).unwrap().der()), pem("PRIVATE KEY", &key.serialize_der()))
@@ -38,7 +38,8 @@ fn own_certificate(last_year: i32) -> (String, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn unusable_secrets_are_refused_and_expired_ones_are_reported() {
     let site = Site::start().await;
-    let ((chain, key), (old_chain, old_key)) = (own_certificate(2200), own_certificate(2020));
+    let ((chain, key), (old_chain, old_key)) =
+        (own_certificate("*.shop.test", 2200), own_certificate("*.shop.test", 2020));
     set_secret(&site, "own", &[("tls.crt", &chain)]).await;
     set_secret(&site, "staff", &[("", "ann:open sesame\n\nhunter2\n")]).await;
     let refuses = async |request: v1::ApplyRequest, told: &str| {
@@ -50,12 +51,12 @@ async fn unusable_secrets_are_refused_and_expired_ones_are_reported() {
     };
     let routes = "{host: a.shop.test, tls: {secret: own}, basicAuth: {secret: staff}}";
     refuses(apply_of([web(routes)]), "it needs the keys tls.crt and tls.key").await;
-    set_secret(&site, "own", &[("tls.crt", &chain), ("tls.key", &key)]).await;
+    set_secret(&site, "own", &[("tls.crt", &old_chain), ("tls.key", &old_key)]).await;
     refuses(apply_of([web(routes)]), "secret staff: entry 3 lacks the name or the password").await;
     set_secret(&site, "staff", &[("ann", "open sesame")]).await;
     site.apply(routes).await;
 
-    let mut merged = secret("own", &[("tls.key", &old_key)]);
+    let mut merged = secret("own", &[("tls.key", &key)]);
     merged.value_sets[0].merge = true;
     refuses(merged, "secret own: the key does not belong").await;
     refuses(secret("own", &[("tls.crt", "hunter2"), ("tls.key", &key)]), "not X.509 in PEM").await;
@@ -72,6 +73,14 @@ async fn unusable_secrets_are_refused_and_expired_ones_are_reported() {
             "{found:?}"
         );
     }
+    refuses(secret("own", &[("tls.crt", &old_chain), ("tls.key", &old_key)]), " to 2020-01-01").await;
+    let (other_chain, other_key) = own_certificate("other.test", 2200);
+    let other = secret("own", &[("tls.crt", &other_chain), ("tls.key", &other_key)]);
+    set_secret(&site, "old", &[("tls.crt", &old_chain), ("tls.key", &old_key)]).await;
+    refuses(apply_of([web("{host: a.shop.test, tls: {secret: old}}")]), " to 2020-01-01").await;
+    refuses(other.clone(), "the present certificate works and stays").await;
+    site.apply("{host: a.shop.test, tls: none}").await;
+    site.server.control().await.apply(other).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
