@@ -70,6 +70,10 @@ impl Chosen {
         is_meant && *service == self.service
     }
 
+    pub(super) fn is_on(&self, view: &View, node: &model::Node) -> bool {
+        self.existing(view).iter().any(|replica| replica.node == Some(node.info.id))
+    }
+
     /// The selected replicas that exist, sorted by slot, and within a slot from newest to oldest. Attempts of
     /// `preDeploy` and `wharf run --from` are selected only by their id.
     pub(super) fn existing<'a>(&self, view: &'a View) -> Vec<&'a Arc<Replica>> {

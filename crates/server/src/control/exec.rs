@@ -45,7 +45,7 @@ impl Control {
         if start.attach && (chosen.replica_id().is_none() || start.container.is_some()) {
             return Err(invalid("an attached command names the id of its replica, and no container"));
         }
-        let view = self.leaders_view().await?;
+        let view = self.view_with_agents(|view, node| chosen.is_on(view, node)).await?;
         chosen.check(&view)?;
         super::grants::check(&view.state, &binding, |check| check.service(chosen.key()))?;
         let (replica, node) = self.select_replica(&chosen, &view)?;

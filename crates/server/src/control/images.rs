@@ -47,6 +47,7 @@ impl Control {
         let Some(Part::Start(start)) = first.into_inner().part else {
             return Err(invalid("an image begins with start"));
         };
+        self.view_with_agents(|_, _| true).await?;
         let (mut uploads, mut nodes) = (JoinSet::new(), Vec::new());
         for (node, name) in self.relays.nodes(start.node.as_deref())? {
             let wanted = open::LoadImage { name: start.name.clone() };
@@ -103,6 +104,7 @@ impl Control {
         &self,
         request: Authorized<v1::ListImagesRequest>,
     ) -> Result<v1::ListImagesResponse, Status> {
+        self.view_with_agents(|_, _| true).await?;
         let node = request.node.as_deref();
         let found = self.ask(node, || open::Request::ListImages(open::ListImages { all: true })).await?;
         let (view, may_read) = (self.event_loop.local_view(), request.visible_namespaces());
@@ -122,7 +124,8 @@ impl Control {
         let may_read = asked.visible_namespaces();
         let request = asked.into_inner();
         let reference = request.reference;
-        let users = request.only_unused.then(|| ImageServices::of(&self.event_loop.local_view().state, None));
+        let view = self.view_with_agents(|_, _| true).await?;
+        let users = request.only_unused.then(|| ImageServices::of(&view.state, None));
         let uses = RemovalCheck { users, may_read };
         if let Some(images) = self.remove_pushed(&reference, &uses).await? {
             return Ok(v1::RemoveImageResponse { images });

@@ -17,6 +17,7 @@ impl Control {
     ) -> Result<v1::PullImageResponse, Status> {
         let may_read = asked.visible_namespaces();
         let v1::PullImageRequest { namespace, reference } = asked.into_inner();
+        self.view_with_agents(|_, _| true).await?;
         let ImageRef { reference, digest, from_registry, platforms } =
             self.resolve(&namespace, &reference, may_read.as_ref()).await?;
         let digest = digest.ok_or_else(|| Status::internal("the image has no digest"))?;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use manager::View;
-use model::{FeatureLevel, NodeId, NodeReadiness, ServiceKey, Timestamp};
+use model::{FeatureLevel, Millis, Node, NodeId, NodeReadiness, ServiceKey, Timestamp, UnreachableReason};
 use proto::{
     allow_from_to_wire,
     v1::{self, Reason, status_request::Services},
@@ -30,6 +30,8 @@ const MAX_EVENTS: usize = 1_000;
 /// The first change after a quiet period is sent at once, and changes within this time share an answer. People see no
 /// difference, and a large rollout causes few answers.
 const WATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// The time in which agents find a new leader. They pause for at most 5 s between their attempts.
+const AGENTS_WAIT: Millis = Millis(6_000);
 
 /// A validated `StatusRequest`.
 #[derive(Clone, Debug)]
@@ -99,6 +101,24 @@ impl Control {
         if view.is_leader { Ok(view) } else { Err(leadership_lost()) }
     }
 
+    /// Like [`Self::leaders_view`]. A new leader first gives the agents of the needed nodes time to connect.
+    pub(super) async fn view_with_agents(
+        &self,
+        is_needed: impl Fn(&View, &Node) -> bool,
+    ) -> Result<View, Status> {
+        let expected_since = |view: &View| {
+            view.state.nodes().find_map(|node| expected_since(view, node).filter(|_| is_needed(view, node)))
+        };
+        let (mut views, view) = (self.event_loop.views(), self.leaders_view().await?);
+        let Some(since) = expected_since(&view) else { return Ok(view) };
+        let left = (since + AGENTS_WAIT).since(view.clock.cluster_time(crate::clock::now()));
+        // The published view can still be one from before the election.
+        let all_connected = views.wait_for(|view| view.is_leader && expected_since(view).is_none());
+        // After that time, the request treats the missing nodes like any others without a session.
+        let _in_time = tokio::time::timeout(Duration::from_millis(left.0), all_connected).await.is_ok();
+        self.leaders_view().await
+    }
+
     fn status(&self, view: &View, wanted: &Wanted) -> v1::StatusResponse {
         let stale = wanted.allows_stale.then(|| self.staleness(view));
         v1::StatusResponse { stale, ..status(view, wanted) }
@@ -157,6 +177,12 @@ impl Control {
     }
 }
 
+/// Returns since when the leader waits for the first session of a node. `None` if the node is down.
+fn expected_since(view: &View, node: &Node) -> Option<Timestamp> {
+    let report = view.observed.node(node.info.id).filter(|_| node.down_since.is_none())?;
+    (report.unreachable_reason == Some(UnreachableReason::NotConnectedYet)).then_some(report.since)
+}
+
 /// The error of a server that has lost the leadership. The client retries with the new leader.
 pub(super) fn leadership_lost() -> Status {
     refuse(Reason::NoLeader, "this server is no longer the leader; try again")
@@ -190,7 +216,7 @@ fn differs(last: &v1::StatusResponse, next: &v1::StatusResponse) -> bool {
 
 fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
     let now = view.clock.cluster_time(crate::clock::now());
-    let has_name = |node: &&Arc<model::Node>| wanted.on_node.as_deref() == Some(node.info.name.as_str());
+    let has_name = |node: &&Arc<Node>| wanted.on_node.as_deref() == Some(node.info.name.as_str());
     let nodes: Vec<NodeId> = view.state.nodes().filter(has_name).map(|node| node.info.id).collect();
     let is_wanted = |replica: &model::Replica| {
         wanted.on_node.is_none() || replica.node.is_some_and(|node| nodes.contains(&node))
@@ -248,7 +274,7 @@ fn attempt_nodes(view: &View, service: &model::Service) -> impl Iterator<Item = 
 
 /// Returns the names of the nodes that do not enforce the rules about callers of a service.
 fn unprotected_nodes(view: &View, service: &model::Service) -> Vec<String> {
-    let is_too_old = |node: &&Arc<model::Node>| {
+    let is_too_old = |node: &&Arc<Node>| {
         let report = view.observed.node(node.info.id).filter(|report| report.unreachable_reason.is_none());
         report.is_some_and(|report| report.level < FeatureLevel::NETWORK_POLICY)
     };
@@ -274,7 +300,7 @@ fn replica_status(view: &View, replica: &model::Replica) -> v1::ReplicaStatus {
 fn node_statuses(view: &View) -> Vec<v1::NodeStatus> {
     let loads: BTreeMap<NodeId, _> =
         view.node_loads().into_iter().map(|load| (load.id, load.allocated)).collect();
-    let one = |node: &Arc<model::Node>| {
+    let one = |node: &Arc<Node>| {
         let id = node.info.id;
         let report = view.observed.node(id);
         let (readiness, allocated) = (view.readiness(node), loads.get(&id));

@@ -308,3 +308,32 @@ async fn refuses_unknown_services_and_slots() {
         assert!(status.message().contains(words), "{}", status.message());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_waits_for_the_agents_that_have_the_logs() {
+    let server = Server::start().await;
+    let (control, mut agent) = running(&server, 1).await;
+    let replica = agent.wanted(1).await.remove(0).replica;
+    drop((control, agent));
+    let server = server.restart().await;
+    let mut control = server.control().await;
+    let mut asking = std::pin::pin!(logs(&mut control, request(false)));
+    let early = tokio::time::timeout(std::time::Duration::from_millis(300), &mut asking).await;
+    assert!(early.is_err(), "the server has answered without the agent");
+
+    let mut agent = Agent::start_with(&server, 1, vec![ready(replica)]).await;
+    let mut lines = asking.await;
+    let relay = agent.relay().await;
+    relay.line(1, 1, "a line").await;
+    assert_eq!(line(&mut lines).await, "a line");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_reports_an_agent_that_does_not_return() {
+    let server = Server::start().await;
+    drop(running(&server, 1).await);
+    let server = server.restart().await;
+    let mut lines = logs(&mut server.control().await, request(false)).await;
+    let status = end(&mut lines).await.unwrap_err();
+    assert_eq!(proto::reason::reason(&status), Some(Reason::NodeSilent), "{status:?}");
+}

@@ -36,7 +36,12 @@ impl Control {
         let request = asked.into_inner().without_search_tail();
         let selection = Selection::read(&request)?;
         let views = self.event_loop.views();
-        let view = self.leaders_view().await?;
+        // A stream that follows adds each node when it connects.
+        let is_needed = |view: &manager::View, node: &model::Node| {
+            !request.follow
+                && (request.access || selection.chosen(view).iter().any(|it| it.is_on(view, node)))
+        };
+        let view = self.view_with_agents(is_needed).await?;
         let (to_user, outbound) = mpsc::channel(QUEUE);
         let (relays, names_services) = (self.relays.clone(), selection.can_be_several());
         let accessed = request.access.then(|| access::select(&request, &view)).transpose()?;

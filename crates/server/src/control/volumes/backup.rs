@@ -28,7 +28,10 @@ impl Control {
         asked: Authorized<v1::BackupVolumeRequest>,
     ) -> Result<Outbound<v1::BackupVolumeResponse>, Status> {
         let key = volume_key(asked.volume.clone())?;
-        let view = self.leaders_view().await?;
+        let has_volume = |view: &View, node: &model::Node| {
+            view.state.volumes().get(&key).is_some_and(|volume| volume.current.node == node.info.id)
+        };
+        let view = self.view_with_agents(has_volume).await?;
         crate::control::grants::check(&view.state, asked.binding(), |check| check.volume(&key))?;
         let present = view.state.volumes().get(&key).map(|volume| volume.current);
         let missing = || RequestError::Rejected(vec![Rejected::NoVolume(key.clone())]);

@@ -27,7 +27,7 @@ impl Control {
             return Err(invalid("a restore begins with start"));
         };
         let key = volume_key(start.volume)?;
-        let view = self.leaders_view().await?;
+        let view = self.view_with_agents(|_, _| true).await?;
         // The manager checks again after the upload.
         crate::control::grants::check(&view.state, &binding, |check| check.volume(&key))?;
         let node = self.restore_target(&view, &key, start.node.as_deref())?;
