@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use error_chain::chain;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::{net::TcpStream, time::Instant};
 
@@ -82,6 +83,7 @@ impl Relayed {
         };
         if !self.upload.waits_for_client() && self.upload.fault().is_none() {
             exchange.verdict = exchange.verdict.and(Some(Verdict::Failed));
+            exchange.log_error(format!("the response broke off: {}", chain(&error)));
         }
         Poll::Ready(Some(Err(error)))
     }

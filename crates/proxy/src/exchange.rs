@@ -88,6 +88,7 @@ impl Exchange {
             revision: None,
             bytes_sent: 0,
             duration: Default::default(),
+            error: None,
             user_agent: text(USER_AGENT),
             referer: text(REFERER),
             at: SystemTime::now(),
@@ -103,6 +104,22 @@ impl Exchange {
         let of_route = self.entry.as_ref().map(|entry| &entry.traffic);
         if let Some(traffic) = self.target.as_ref().map(|target| &target.traffic).or(of_route) {
             traffic.add(status, now - self.started);
+        }
+    }
+
+    /// Changes the replica, and forgets the error of the previous one.
+    pub fn set_target(&mut self, target: Option<Arc<Target>>) {
+        self.target = target;
+        if let Some(record) = &mut self.record {
+            record.error = None;
+        }
+    }
+
+    /// Logs what went wrong with the current replica.
+    pub fn log_error(&mut self, error: String) {
+        tracing::debug!(replica = ?self.target.as_ref().map(|target| target.address), "{error}");
+        if let Some(record) = &mut self.record {
+            record.error = Some(error);
         }
     }
 

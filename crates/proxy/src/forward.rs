@@ -60,27 +60,30 @@ pub(crate) async fn forward(
         (Attempts::new(&request.head.method), Vec::new(), exchange.started);
     loop {
         if let Some(text) = request.entry.listed.maintenance.as_ref().filter(|_| !request.entry.is_preview) {
-            exchange.target = None;
+            exchange.set_target(None);
             return Err(Refusal::Maintenance(text.clone()));
         }
         let Some(target) = request.choose(&tried, now).cloned() else {
             if !request.entry.listed.holds {
                 return Err(if tried.is_empty() { Refusal::NoReplica } else { Refusal::BadGateway });
             }
-            exchange.target = None;
+            exchange.set_target(None);
             request.entry = Box::pin(hold(&worker.shared, &request.entry, exchange.started)).await?;
             now = Instant::now();
             continue;
         };
         if let Some(claim) = target.replica.claim(Purpose::Request) {
-            (exchange.target, exchange.attempt) = (Some(target.clone()), Some((request.upload.clone(), now)));
+            exchange.set_target(Some(target.clone()));
+            exchange.attempt = Some((request.upload.clone(), now));
             let mut lease = Lease::new(worker.clone(), target.clone(), claim);
             let reuse = attempts.reuse(request.upload.will_be_kept());
             let failure = match request.attempt(&mut lease, reuse, tried.len(), now).await {
                 Ok((head, at)) => return relay(exchange, request, lease, head, at),
                 Err(failure) => failure,
             };
-            match judge(exchange, request, &mut attempts, failure)? {
+            let next = judge(exchange, request, &mut attempts, failure)?;
+            exchange.log_error(lease.explain(failure));
+            match next {
                 Next::OtherReplica => tried.push(target.replica.id),
                 Next::NewConnection => {}
                 Next::GiveUp if failure == Failure::TimedOut => return Err(Refusal::TimedOut),
@@ -202,6 +205,7 @@ fn relay(
     let source = if head.status == StatusCode::SWITCHING_PROTOCOLS {
         let Some((socket, unread)) = lease.into_upgraded().filter(|_| request.is_websocket) else {
             exchange.verdict = Some(Verdict::Failed);
+            exchange.log_error("status 101 for a request that is no WebSocket".to_owned());
             return Err(Refusal::BadGateway);
         };
         head.headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));

@@ -67,6 +67,8 @@ pub struct AccessRecord {
     pub bytes_sent: u64,
     /// From the head of the request to the end of the response.
     pub duration: Duration,
+    /// Why the last replica gave no response, or why its response broke off.
+    pub error: Option<String>,
     pub user_agent: Option<String>,
     pub referer: Option<String>,
     /// When the request arrived.

@@ -6,6 +6,7 @@ mod pool;
 
 use std::{
     future::poll_fn,
+    io,
     rc::Rc,
     sync::Arc,
     task::{Context, Poll},
@@ -55,6 +56,8 @@ pub(crate) struct Lease {
     is_last: bool,
     /// Whether the replica has answered, and has not announced that it closes the connection.
     is_reusable: bool,
+    /// The error that has ended the attempt, if one is known.
+    cause: Option<io::Error>,
     /// `None` for a response that does not delay the stop of the replica.
     pub claim: Option<Claim>,
 }
@@ -74,6 +77,7 @@ impl Lease {
             was_reused: false,
             is_last: false,
             is_reusable: false,
+            cause: None,
             claim: Some(claim),
         }
     }
@@ -99,8 +103,7 @@ impl Lease {
     pub async fn connect(&mut self, version: Version, limit: Duration) -> Result<(), Failure> {
         let connected = timeout(limit, TcpStream::connect(self.target.address)).await;
         let stream = connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
-            tracing::debug!("cannot connect to {}: {error}", self.target.address);
-            match Errno::from_io_error(&error) {
+            match Errno::from_io_error(self.cause.insert(error)) {
                 // A refusal costs little time. Avoiding the replica would hide a release that does not listen.
                 Some(Errno::CONNREFUSED) => return Failure::Refused,
                 Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {}
@@ -157,11 +160,21 @@ impl Lease {
                 Poll::Ready(Ok((head, connection.answered_at)))
             }
             Poll::Ready(Err(error)) => {
-                tracing::debug!("no response from {}: {}", self.target.address, chain(&error));
+                self.cause = Some(error);
                 Poll::Ready(Err(Failure::Closed { was_reused, was_sent: connection.has_written }))
             }
         })
         .await
+    }
+
+    /// Describes the failure of this attempt.
+    pub fn explain(&self, failure: Failure) -> String {
+        let what = match failure {
+            Failure::Refused | Failure::Unreachable => "cannot connect",
+            Failure::Closed { .. } => "no response",
+            Failure::TimedOut => "no response in time",
+        };
+        self.cause.as_ref().map_or(what.to_owned(), |cause| format!("{what}: {}", chain(cause)))
     }
 
     /// Returns the next part of the response's body. An incomplete body ends with an error.

@@ -180,3 +180,25 @@ fn counts_and_logs_responses_and_clients_that_leave() {
     assert_eq!((traffic.statuses, traffic.latencies.iter().sum::<u64>()), ([0, 0, 0, 1, 1], 2));
     assert_eq!(status.routes, ["shop.test/"]);
 }
+
+#[test]
+fn logs_why_a_response_is_missing_or_incomplete() {
+    let mut setup = Setup::new();
+    setup.change(|route| route.access_log = true);
+    let cases = [
+        ("", "502 no response: unexpected end of file"),
+        ("no HTTP\n\n", "502 no response: invalid head of the response"),
+        ("HTTP/1.1 200 OK\nContent-Length: 9\n\npart", "200 the response broke off: unexpected end of file"),
+    ];
+    for (response, expected) in cases {
+        let mut client = setup.client();
+        client.post();
+        let mut replica = setup.accept(1);
+        replica.message();
+        replica.send(response);
+        drop(replica);
+        let summary =
+            |it: &proxy::AccessRecord| format!("{} {}", it.status, it.error.as_deref().unwrap_or_default());
+        eventually(Some(expected.to_owned()), || setup.log.lock().unwrap().last().map(summary));
+    }
+}

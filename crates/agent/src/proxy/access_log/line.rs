@@ -25,6 +25,9 @@ pub(super) fn line(record: &AccessRecord) -> String {
     if let Some(backend) = record.backend {
         let _ = write!(line, " replica={backend}");
     }
+    if let Some(error) = &record.error {
+        add_text(&mut line, "error", error);
+    }
     if let Some(referer) = &record.referer {
         add_text(&mut line, "referer", &without_credentials(referer));
     }
@@ -34,7 +37,7 @@ pub(super) fn line(record: &AccessRecord) -> String {
     line
 }
 
-/// Adds a text of the client, in quotes unless it is one plain word.
+/// Adds a text, in quotes unless it is one plain word.
 fn add_text(line: &mut String, name: &str, text: &str) {
     let bytes = &text.as_bytes()[..text.len().min(MAX_TEXT_BYTES)];
     let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b"\"'\\=".contains(byte);

@@ -39,6 +39,7 @@ fn record(target: &str) -> AccessRecord {
         revision: Some(RevisionNumber(3)),
         bytes_sent: 12,
         duration: Duration::from_micros(1_500),
+        error: None,
         user_agent: None,
         referer: None,
         at: SystemTime::now(),
@@ -67,6 +68,8 @@ fn lines_have_no_credentials_and_no_control_characters() {
         r#"agent="x\" status=500\n\x1b[2J\xe2\x80\xae""#
     );
     assert_eq!(line(&record), expected);
+    let failed = AccessRecord { error: Some("no response".into()), ..self::record("/") };
+    assert!(line(&failed).ends_with(r#" replica=10.64.0.2:80 error="no response""#));
     assert!(line(&self::record(&"a".repeat(60_000))).len() < 1_300);
 }
 
