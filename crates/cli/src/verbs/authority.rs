@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{ClusterClient, views};
+use client::{Client, ClusterClient, views};
 use proto::v1;
 
 use crate::{
@@ -17,7 +17,8 @@ use crate::{
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REPUBLISH: &str = "if the dashboard is published, it needs `wharf ui publish` after the rotation";
 
-pub async fn run(client: &mut ClusterClient, verb: Authority) -> Result<Code, Failure> {
+pub async fn run(connection: &Client, verb: Authority) -> Result<Code, Failure> {
+    let client = &mut connection.cluster();
     match verb {
         Authority::Status(format) => {
             let seen = views::authority(get_authority(client).await?);
@@ -38,7 +39,7 @@ pub async fn run(client: &mut ClusterClient, verb: Authority) -> Result<Code, Fa
                     );
                     say(REPUBLISH);
                 }
-                false => follow(client, &before).await?,
+                false => follow(&mut connection.patient().cluster(), &before).await?,
             }
             Ok(Code::Done)
         }

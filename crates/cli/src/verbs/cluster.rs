@@ -26,7 +26,8 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
         Cluster::Lock(lock) => return recovery::lock(lock),
         verb => verb,
     };
-    let mut client = connect::connect(global).await?.cluster();
+    let connection = connect::connect(global).await?;
+    let mut client = connection.cluster();
     match verb {
         Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_) => {
             unreachable!("they need no server, and were handled before")
@@ -60,7 +61,7 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
             Ok(Code::Done)
         }
         Cluster::Settings(settings) => self::settings(&mut client, settings).await,
-        Cluster::Authority(verb) => authority::run(&mut client, verb).await,
+        Cluster::Authority(verb) => authority::run(&connection, verb).await,
         Cluster::Token(token) => self::token(&mut client, token).await,
     }
 }
