@@ -82,13 +82,11 @@ fn check(
         let is_new = || before.iter().all(|(_, known)| known != used);
         // The manager reports secrets that do not exist.
         let Some(values) = changed.as_ref().or_else(|| current.filter(|_| is_new())) else { continue };
-        let works = |(_, known): &(_, Use)| {
-            (known.purpose, &known.host) == (Purpose::Certificate, &used.host)
-                && (state.value_sets().current(&known.secret))
-                    .is_some_and(|content| check_validity(known, &content.values, now).is_ok())
+        let replaces_working = || {
+            used.purpose == Purpose::Certificate
+                && before.iter().any(|(_, known)| known.host == used.host && is_working(state, known, now))
         };
-        let replaces_working = used.purpose == Purpose::Certificate && before.iter().any(works);
-        let worse = || check_validity(used, values, now).err().filter(|_| replaces_working);
+        let worse = || check_validity(used, values, now).err().filter(|_| replaces_working());
         if let Some(problem) = problem(used, values).or_else(worse) {
             let (host, name) = (&used.host, &used.secret.name);
             return Err(format!(
@@ -125,6 +123,12 @@ fn declared_values(
     let mut values = current.filter(|_| declared.merge).cloned().unwrap_or_default();
     values.extend(declared.values.clone()?);
     Some(values)
+}
+
+/// Whether a route uses a secret whose present certificate is valid for it.
+fn is_working(state: &State, used: &Use, now: Timestamp) -> bool {
+    let content = state.value_sets().current(&used.secret).filter(|_| used.purpose == Purpose::Certificate);
+    content.is_some_and(|content| check_validity(used, &content.values, now).is_ok())
 }
 
 /// Fails unless the values are a certificate for the route's host that is valid now.
