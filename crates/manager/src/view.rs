@@ -66,6 +66,12 @@ impl View {
         scheduler::views(&self.state, &self.observed).1
     }
 
+    /// Returns since when this leader waits for the first session of a node. `None` if the node is down.
+    pub fn awaited_since(&self, node: &Node) -> Option<Timestamp> {
+        let report = self.observed.node(node.info.id).filter(|_| node.down_since.is_none())?;
+        (report.unreachable_reason == Some(model::UnreachableReason::NotConnectedYet)).then_some(report.since)
+    }
+
     /// Returns a node's readiness: its session with this leader combined with the committed decision whether it is
     /// down.
     pub fn readiness(&self, node: &Node) -> NodeReadiness {

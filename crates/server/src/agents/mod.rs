@@ -245,15 +245,8 @@ impl v1::agents_server::Agents for AgentService {
             v1::find_image_response::Giver { node: giver.0, address: address.to_string() }
         });
         let givers: Vec<_> = givers.collect();
-        let is_awaited = |node: &&Arc<model::Node>| {
-            let report = view.observed.node(node.info.id);
-            node.down_since.is_none()
-                && report.is_some_and(|report| {
-                    report.unreachable_reason == Some(model::UnreachableReason::NotConnectedYet)
-                })
-        };
         if givers.is_empty()
-            && let Some(node) = view.state.nodes().find(is_awaited)
+            && let Some(node) = view.state.nodes().find(|node| view.awaited_since(node).is_some())
         {
             let message = format!("node {} has not connected to the new leader yet", node.info.name);
             return Err(Status::unavailable(message));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use manager::View;
-use model::{FeatureLevel, Millis, Node, NodeId, NodeReadiness, ServiceKey, Timestamp, UnreachableReason};
+use model::{FeatureLevel, Millis, Node, NodeId, NodeReadiness, ServiceKey, Timestamp};
 use proto::{
     allow_from_to_wire,
     v1::{self, Reason, status_request::Services},
@@ -106,14 +106,14 @@ impl Control {
         &self,
         is_needed: impl Fn(&View, &Node) -> bool,
     ) -> Result<View, Status> {
-        let expected_since = |view: &View| {
-            view.state.nodes().find_map(|node| expected_since(view, node).filter(|_| is_needed(view, node)))
+        let awaited_since = |view: &View| {
+            view.state.nodes().find_map(|node| view.awaited_since(node).filter(|_| is_needed(view, node)))
         };
         let (mut views, view) = (self.event_loop.views(), self.leaders_view().await?);
-        let Some(since) = expected_since(&view) else { return Ok(view) };
+        let Some(since) = awaited_since(&view) else { return Ok(view) };
         let left = (since + AGENTS_WAIT).since(view.clock.cluster_time(crate::clock::now()));
         // The published view can still be one from before the election.
-        let all_connected = views.wait_for(|view| view.is_leader && expected_since(view).is_none());
+        let all_connected = views.wait_for(|view| view.is_leader && awaited_since(view).is_none());
         // After that time, the request treats the missing nodes like any others without a session.
         let _in_time = tokio::time::timeout(Duration::from_millis(left.0), all_connected).await.is_ok();
         self.leaders_view().await
@@ -175,12 +175,6 @@ impl Control {
         });
         Ok(Box::pin(ReceiverStream::new(outbound)))
     }
-}
-
-/// Returns since when the leader waits for the first session of a node. `None` if the node is down.
-fn expected_since(view: &View, node: &Node) -> Option<Timestamp> {
-    let report = view.observed.node(node.info.id).filter(|_| node.down_since.is_none())?;
-    (report.unreachable_reason == Some(UnreachableReason::NotConnectedYet)).then_some(report.since)
 }
 
 /// The error of a server that has lost the leadership. The client retries with the new leader.
