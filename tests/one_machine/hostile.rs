@@ -190,12 +190,18 @@ fn node_without_its_ledger_runs_every_replica_once() {
 #[test]
 fn containers_can_be_stopped_after_their_run_directory_was_deleted() {
     let cluster = started(2);
+    let before = cluster.pids("web");
     let containers = run_dir(&cluster).join("containers").display().to_string();
     sh(&format!("test -n \"$(ls {containers})\" && rm -rf {containers}/*"));
     cluster.kill("agent");
     wait_for("the next agent to adopt", SOON, || {
         let starts = cluster.log("agent.log").matches("the agent starts").count();
         if starts == 2 { Ok(()) } else { Err(starts) }
+    });
+    // The server shows the old containers as ready until the agent reports, and starts write to the directory.
+    wait_for("both containers to be started again", SOON, || match cluster.pids("web") {
+        pids if pids.len() == 2 && !pids.iter().any(|pid| before.contains(pid)) => Ok(()),
+        pids => Err(pids),
     });
     wait_until_ready(&cluster, 2);
     wait_for_programs(2);

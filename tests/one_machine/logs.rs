@@ -39,6 +39,12 @@ fn last_log_lines_of_a_failed_deploy_are_reported_and_kept() {
         "{description}"
     );
 
+    // A rollback ends before the failed replica is removed. Until then, its lines are part of the service's logs.
+    wait_for("the removal of the failed replica", Duration::from_secs(30), || {
+        let replicas = cluster.service("web")["status"]["replicas"].clone();
+        if replicas.as_array().is_some_and(|all| all.len() == 1) { Ok(()) } else { Err(replicas) }
+    });
+
     // The logs outlive the removed replica.
     let of_revision = cluster.ok(&["logs", "web", "--revision", "2"]);
     assert!(of_revision.starts_with("web.1 | FATAL-42\n"), "{of_revision}");

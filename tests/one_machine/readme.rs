@@ -1,8 +1,8 @@
 //! Runs every command of the tour in the README.
 
-use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
-use tests::{Cluster, cluster::program};
+use tests::{Cluster, cluster::program, wait_for};
 
 #[test]
 fn every_command_of_the_tour_works() {
@@ -34,6 +34,13 @@ fn every_command_of_the_tour_works() {
             String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{command}\n{text}\nagent: {}", cluster.log("agent.log"));
         told.push_str(&format!("$ {command}\n{text}"));
+        // The tour gives the node one second to report the kill, which a loaded machine can exceed.
+        if command.starts_with("kill ") {
+            wait_for("the event of the kill", Duration::from_secs(30), || {
+                let events = cluster.ok(&["events", "hello"]);
+                if events.contains("killed by SIGKILL") { Ok(()) } else { Err(events) }
+            });
+        }
     }
     for expected in
         ["https://hello.localhost", "version 2", "exit code 3", "rolled-back", "killed by SIGKILL"]

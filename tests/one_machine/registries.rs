@@ -1,12 +1,13 @@
 //! Images that nodes pull from a registry.
 
-use std::{fs::File, os::unix::fs::PermissionsExt as _};
+use std::{fs::File, os::unix::fs::PermissionsExt as _, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use tests::{
     Cluster, Registry,
     cluster::{CommandOutput, output_of, output_with_stdin},
+    wait_for,
 };
 
 use crate::images::{busybox_layout, run};
@@ -27,6 +28,15 @@ spec:
     cluster.apply("web", &manifest)
 }
 
+/// Waits until the first replica has printed a line, and returns its log. A deploy can end before that, because a
+/// replica without a probe is ready as soon as it has started.
+fn first_output(cluster: &Cluster) -> String {
+    wait_for("a line of web.1", Duration::from_secs(30), || {
+        let logs = cluster.ok(&["logs", "web.1"]);
+        if logs.ends_with('\n') { Ok(logs) } else { Err(logs) }
+    })
+}
+
 #[test]
 fn apply_resolves_tags_in_the_registry() {
     let mut cluster = Cluster::prepare(&[]);
@@ -37,7 +47,7 @@ fn apply_resolves_tags_in_the_registry() {
     let image = registry.push(&format!("oci:{layout}"), "team/box:1");
     let applied = apply(&cluster, &image, "");
     assert_eq!(applied.code, 0, "{applied:#?}\n{}", cluster.log("agent.log"));
-    assert_eq!(cluster.ok(&["logs", "web.1"]), "version yes\n");
+    assert_eq!(first_output(&cluster), "version yes\n");
     assert_eq!(registry.pulls(), 1, "look-ups are free, and the replicas share one pull");
     let listed = |name: &str| {
         let images = cluster.ok(&["image", "ls"]);
@@ -63,10 +73,10 @@ fn apply_resolves_tags_in_the_registry() {
     registry.push(&format!("oci:{layout}"), "team/box:1");
     let kept = apply(&cluster, &image, "  imagePolicy: keep\n");
     assert_eq!(kept.code, 0, "{kept:#?}");
-    assert_eq!(cluster.ok(&["logs", "web.1"]), "version yes\n");
+    assert_eq!(first_output(&cluster), "version yes\n");
     let moved = apply(&cluster, &image, "");
     assert_eq!(moved.code, 0, "{moved:#?}");
-    assert_eq!(cluster.ok(&["logs", "web.1"]), "version two\n");
+    assert_eq!(first_output(&cluster), "version two\n");
 
     // A missing image makes the apply fail with the registry's reason, and affects no running replica.
     let before = cluster.pids("web");
@@ -155,7 +165,7 @@ fn images_of_a_private_registry_need_the_login_of_their_namespace_or_node() {
     registry.push(&format!("oci:{layout}"), "team/box:1");
     let applied = apply(&cluster, &image, "");
     assert_eq!(applied.code, 0, "{applied:#?}");
-    assert_eq!(cluster.ok(&["logs", "web.1"]), "version two\n");
+    assert_eq!(first_output(&cluster), "version two\n");
     drop(registry);
     cluster.ok(&["delete", "web"]);
     cluster.end();

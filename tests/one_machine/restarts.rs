@@ -35,7 +35,8 @@ fn crashing_service_is_restarted_with_backoff() {
     std::fs::write(&path, manifest).expect("the manifest");
     cluster.ok(&["apply", "-f", path.to_str().expect("UTF-8")]);
     let replica = wait_for("backing off", Duration::from_secs(20), || {
-        let replica = cluster.replicas("web")[0].clone();
+        // The replica is created after the answer to the apply.
+        let replica = cluster.replicas("web").first().cloned().unwrap_or_default();
         if replica["state"] == "backing-off" { Ok(replica) } else { Err(replica) }
     });
     assert_eq!(replica["containers"][0]["lastExit"]["cause"], "exit code 1", "{replica:#}");

@@ -33,8 +33,12 @@ fn a_rollout_can_be_paused_and_continued() {
     let cluster = Cluster::start();
     assert_eq!(cluster.apply("web", &hello(3, ONE, "", "  update: {minReady: 2s}\n")).code, 0);
     let old = cluster.pids("web");
+    // The cordon keeps the rollout from replacing a replica before the pause arrives.
+    let node = cluster.ok(&["get", "nodes", "-o", "name"]);
+    cluster.ok(&["node", "cordon", node.trim()]);
     cluster.ok(&["set", "image", "web", TWO]);
     cluster.ok(&["rollout", "pause", "web"]);
+    cluster.ok(&["node", "uncordon", node.trim()]);
     let status = cluster.wharf(&["rollout", "status", "web"]);
     assert!(status.code == 4 && status.stdout.contains("paused"), "{status:#?}");
     let again = cluster.wharf(&["rollout", "pause", "web"]);
