@@ -109,8 +109,11 @@ fn hosts_prefer_their_own_replica_while_they_have_one() {
         assert!(answers.iter().all(|answer| answer.contains(&name)), "{name} {answers:?}");
         assert_eq!(by_name(pid), answers);
         // Only the virtual address prefers a replica. Other names lead to the other hosts, and out of the cluster.
-        let found = run_inside(pid, "getent hosts web-1 web-2 web-3 a.outside.test");
-        assert!(found.lines().count() == 4 && found.contains(&name_server::ANSWER.to_string()), "{found}");
+        wait_for("the names of all replicas", SOON, || {
+            let found = run_inside(pid, "getent hosts web-1 web-2 web-3 a.outside.test");
+            let has_all = found.lines().count() == 4 && found.contains(&name_server::ANSWER.to_string());
+            if has_all { Ok(()) } else { Err(found) }
+        });
     }
     hosts.cluster.ok(&["node", "drain", "host-2", "--wait"]);
     wait_for_replicas("answers of all replicas on other hosts", || at_host(2), 3, &none);

@@ -91,7 +91,11 @@ fn exporter_runs_on_each_host(hosts: &Hosts) {
     assert_eq!(cluster.pids("exporter"), pids, "the new agents have adopted the replicas");
 
     apply(cluster, "exporter", &format!("{spec}  env: {{VERSION: '2'}}\n"));
-    assert_eq!(daemons(), 3, "one of each replica");
+    // A replica can be ready before its daemon has started in the background.
+    wait_for("one daemon of each replica", SOON, || match daemons() {
+        3 => Ok(()),
+        count => Err(count),
+    });
     let path = cluster.folder().join("clash.yaml");
     fs::write(&path, busybox_service("clash", SERVER, &format!("{PROBED}  hostNetwork: true\n")))
         .expect("a file");

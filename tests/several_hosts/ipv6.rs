@@ -57,8 +57,12 @@ fn ipv6_clients_reach_replicas_on_all_hosts_also_while_an_agent_restarts() {
             let rules = rules();
             if rules.contains("tcp . 8080 : goto") { Ok(()) } else { Err(rules) }
         });
-        let answers: Vec<_> = (0..2).map(|_| get_at(ipv6_address(&hosts, host).into(), PORT, "/")).collect();
-        assert!(answers.iter().all(Result::is_ok) && answers[0] != answers[1], "{answers:?}");
+        // The first replica opens the port. The host may learn of the second one later.
+        wait_for("answers of both replicas in turn", SOON, || {
+            let answers = [(); 2].map(|()| get_at(ipv6_address(&hosts, host).into(), PORT, "/"));
+            assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+            if answers[0] != answers[1] { Ok(()) } else { Err(answers) }
+        });
     }
 
     let mut held =

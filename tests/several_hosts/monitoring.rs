@@ -130,16 +130,20 @@ fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
         });
     }
 
-    let there = prometheus.query("group by (__name__) ({__name__=~\"wharf_.*\"})").expect("names");
-    let there: BTreeSet<_> =
-        there.iter().filter_map(|sample| sample["metric"]["__name__"].as_str()).collect();
     let alerts = fs::read_to_string(deployed("wharf-alerts.yml")).expect("the alerts");
     let dashboard = fs::read_to_string(deployed("dashboard.json")).expect("the dashboard");
-    let missing: Vec<String> = metrics_in(&(alerts + &dashboard))
-        .into_iter()
-        .filter(|name| !there.contains(name.as_str()) && !CONDITIONAL_METRICS.contains(&name.as_str()))
-        .collect();
-    assert_eq!(missing, Vec::<String>::new(), "there are {there:?}");
+    let used = metrics_in(&(alerts + &dashboard));
+    // A scrape that times out hides all metrics of its host until the next one.
+    wait_for("all metrics of the alerts and the dashboard", Duration::from_secs(30), || {
+        let there = prometheus.query("group by (__name__) ({__name__=~\"wharf_.*\"})").expect("names");
+        let there: BTreeSet<_> =
+            there.iter().filter_map(|sample| sample["metric"]["__name__"].as_str()).collect();
+        let missing: Vec<&String> = used
+            .iter()
+            .filter(|name| !there.contains(name.as_str()) && !CONDITIONAL_METRICS.contains(&name.as_str()))
+            .collect();
+        if missing.is_empty() { Ok(()) } else { Err(format!("{missing:?} are not among {there:?}")) }
+    });
 
     let dashboard: Value = serde_json::from_str(&dashboard).expect("JSON");
     let panels = dashboard["panels"].as_array().expect("panels");

@@ -43,8 +43,12 @@ fn apply_and_diff_report_ports_in_use_on_any_host() {
         if output.stderr.contains(warning) { Ok(output.stderr) } else { Err(output) }
     });
     assert!(told.contains(" on host-2 listens on it") && !told.contains("host-1"), "{told}");
-    let applied = hosts.cluster.apply("git", &service(9022));
-    assert!(applied.code == 0 && applied.stderr.contains(warning), "{applied:#?}");
+    // Each command asks the nodes again, and leaves out those that do not answer within a second.
+    wait_for("the warning of an apply", Duration::from_secs(30), || {
+        let applied = hosts.cluster.apply("git", &service(9022));
+        assert_eq!(applied.code, 0, "{applied:#?}");
+        if applied.stderr.contains(warning) { Ok(()) } else { Err(applied) }
+    });
     program.kill().expect("it runs");
     program.wait().expect("it ends");
     assert!(!diff(9022).stderr.contains("9022"), "nobody listens there any more");

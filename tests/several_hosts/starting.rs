@@ -75,6 +75,8 @@ fn next_start_takes_over_or_removes_the_remains_of_a_kill() {
     assert!(left.exists());
     hosts.cluster.set_arguments(&["--nodes", "1"]);
     hosts.cluster.resume();
+    // The earlier server answers at the same socket until it has ended, so a ready node does not prove the start.
+    hosts.cluster.wait_for_text("Ctrl-C stops everything");
     assert!(!left.exists());
     assert!(before.iter().all(|pid| !Path::new(&format!("/proc/{pid}")).exists()), "{before:?}");
     hosts.end();

@@ -32,7 +32,11 @@ fn ca_is_rotated_without_downtime() {
     // The rotation waits for an unavailable host, and names it.
     cluster.kill("agent2");
     cluster.ok(&["cluster", "authority", "rotate", "--no-wait"]);
-    wait_for_rotation(&cluster, "waiting for node agent2");
+    // The list must name no other host: a leader that is killed before its own report would block the first step.
+    wait_for("the reports of all other hosts", SOON, || {
+        let now = said(&cluster, "rotation");
+        if now.ends_with("waiting for node agent2") { Ok(()) } else { Err(now) }
+    });
     assert_eq!(said(&cluster, "CA"), old, "the new one signs nothing yet");
     let again = cluster.ask("server1", &["cluster", "authority", "rotate"]);
     assert!(again.code == 1 && again.stderr.contains("a CA rotation is in progress"), "{again:#?}");
