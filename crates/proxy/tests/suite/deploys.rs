@@ -11,6 +11,7 @@ use crate::{
 };
 
 const LAST_RESPONSE: &str = "HTTP/1.1 204 X\nConnection: close\n\n";
+const UNKNOWN_HOST: &str = "GET / HTTP/1.1\nHost: no.test\n\n";
 
 #[test]
 fn a_removed_replica_drains_until_its_requests_and_idle_connections_are_gone() {
@@ -97,11 +98,16 @@ fn a_sticky_cookie_holds_until_its_replica_has_no_share() {
 #[test]
 fn a_retiring_proxy_answers_the_next_request_of_an_idle_client() {
     let mut setup = Setup::new();
-    let mut client = setup.client();
-    assert_eq!(client.send("GET / HTTP/1.1\nHost: no.test\n\n").status(), 404);
+    let (mut client, mut probe) = (setup.client(), setup.client());
+    for accepted in [&mut client, &mut probe] {
+        assert_eq!(accepted.send(UNKNOWN_HOST).status(), 404);
+    }
     let proxy = setup.proxy.clone();
     let retiring = std::thread::spawn(move || proxy.retire(PATIENCE * 10));
     eventually(true, || TcpStream::connect(setup.http).is_err());
+    // The proxy closes its listeners before it begins to end connections.
+    eventually(true, || probe.send(UNKNOWN_HOST).message().0.get("connection") == Some("close"));
+    drop(probe);
     setup.set_ready(&[2]);
     client.post();
     setup.accept(2).serve();

@@ -69,6 +69,8 @@ fn timeouts_count_against_the_revision_only_if_the_replica_is_the_slow_side() {
     client.ask("GET /", "");
     let _silent = setup.accept(1);
     assert_eq!(client.status(), 504);
+    // The next replica sends its head, so only the idle timeout may end its response.
+    setup.change(|route| route.timeouts.response = Millis::from_secs(60));
     client.ask("GET /", "");
     let mut stalling = setup.accept(1);
     stalling.head();

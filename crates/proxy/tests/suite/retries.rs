@@ -22,7 +22,7 @@ fn preferring_second() -> (Setup, impl Sized) {
 #[test]
 fn a_post_goes_to_another_replica_if_the_connection_is_refused() {
     let (mut setup, _busy) = preferring_second();
-    setup.listeners.remove(&2);
+    let _reserved = setup.refuse_connections(2);
     let mut client = setup.client();
     for _ in 0..2 {
         client.post();
@@ -117,7 +117,7 @@ fn posts_get_new_connections_after_a_replica_has_closed_a_young_one() {
 fn a_revision_without_a_share_gets_no_retries() {
     let mut setup = Setup::new();
     setup.service.split = Some(Split { new: RevisionNumber(2), old: RevisionNumber(1), percent: 0 });
-    setup.listeners.remove(&1);
+    let _reserved = setup.refuse_connections(1);
     setup.set_ready(&[1, 2]);
     assert_eq!(setup.client().ask("GET /", "").status(), 502);
 }

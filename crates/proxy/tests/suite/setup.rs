@@ -11,6 +11,7 @@ use model::{
     ServiceKey, Tls,
 };
 use proxy::{AccessRecord, Limits, Options, Proxy, Scheme};
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use crate::wire::{Wire, eventually};
 
@@ -90,6 +91,21 @@ impl Setup {
     pub fn set_ready(&mut self, ready: &[u8]) {
         self.ready = ready.to_vec();
         self.apply();
+    }
+
+    /// Moves a replica to a port that refuses connections, and returns the socket that reserves this port. Another test
+    /// could get the port of a closed listener.
+    #[must_use]
+    pub fn refuse_connections(&mut self, replica: u8) -> impl Sized + use<> {
+        let socket =
+            rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
+                .unwrap();
+        rustix::net::bind(&socket, &SocketAddr::from((address(replica), 0))).unwrap();
+        let port = SocketAddr::try_from(rustix::net::getsockname(&socket).unwrap()).unwrap().port();
+        self.listeners.remove(&replica);
+        self.service.routes[0].ports.insert(RevisionNumber(replica.into()), port);
+        self.apply();
+        socket
     }
 
     pub fn apply(&mut self) -> Vec<String> {
