@@ -7,6 +7,7 @@ mod forwarding;
 mod upstream;
 
 use std::{
+    net::{Ipv4Addr, SocketAddrV4},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -96,9 +97,8 @@ async fn a_failure_of_all_upstreams_is_reported_without_a_retry() {
 #[tokio::test]
 async fn clients_get_an_error_without_reachable_upstreams() {
     assert_eq!(Resolver::start(&[]).udp("example.com").await.code, RCODE::ServerFailure);
-    let stopped = Upstream::start(Behavior::Answer).await;
-    let resolver = Resolver::start(&[&stopped]);
-    stopped.stop().await;
+    let refusing = Upstream::start(Behavior::Refuse).await;
+    let resolver = Resolver::start(&[&refusing]);
     assert_eq!(resolver.udp("example.com").await.code, RCODE::ServerFailure);
     assert_eq!(resolver.udp("web").await.code, RCODE::NoError);
 }
@@ -130,7 +130,10 @@ async fn changes_of_the_upstreams_are_noticed() {
 
 #[tokio::test]
 async fn the_address_is_free_after_a_stop() {
-    let resolver = Resolver::start(&[]);
+    // No other test can take this address while it is free: the host is unique to the process, and the port is not
+    // ephemeral.
+    let own = SocketAddrV4::new(Ipv4Addr::from_bits(0x7f80_0000 | std::process::id()), 7_453);
+    let resolver = Resolver::start_on(Sockets::bind(own).unwrap(), &[], "");
     let mut open = resolver.tcp().await;
     ask_over_tcp(&mut open, 1, "web").await;
     let Resolver { server, zone, resolv_conf } = resolver;
@@ -157,8 +160,10 @@ async fn one_client_has_a_limited_number_of_connections() {
         !matches!(received, Ok(1..))
     };
     assert!(is_closed(resolver.tcp().await).await);
-    // Idle connections make room after a while.
-    assert!(is_closed(streams.remove(0)).await);
+    // Idle connections make room after a while. The resolver may count the first one until the others have ended too.
+    for stream in streams {
+        assert!(is_closed(stream).await);
+    }
     ask_over_tcp(&mut resolver.tcp().await, 129, "web").await;
 }
 

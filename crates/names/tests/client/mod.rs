@@ -50,8 +50,8 @@ impl Resolver {
     pub fn start_on(sockets: Sockets, upstreams: &[&Upstream], options: &str) -> Resolver {
         let mut lines: String = upstreams.iter().map(|upstream| upstream.line()).collect();
         // The resolver skips its own address. Without any line, it would ask port 53 of this machine.
-        let own = sockets.udp.local_addr().unwrap().port();
-        lines += &format!("nameserver 127.0.0.1#{own}\noptions {options}\n");
+        let own = sockets.udp.local_addr().unwrap();
+        lines += &format!("nameserver {}#{}\noptions {options}\n", own.ip(), own.port());
         let mut resolv_conf = NamedTempFile::new().unwrap();
         resolv_conf.write_all(lines.as_bytes()).unwrap();
         let (zone, receiver) = watch::channel(Arc::new(zone(3)));

@@ -30,6 +30,8 @@ pub enum Behavior {
     Silent,
     /// SERVFAIL.
     Fail,
+    /// The kernel reports that nothing listens on the UDP port.
+    Refuse,
     WrongId,
     WrongQuestion,
     /// Answers come from another port than the one that was asked.
@@ -44,7 +46,7 @@ pub struct Upstream {
     port: u16,
     queries: Arc<Mutex<Vec<String>>>,
     is_released: watch::Sender<bool>,
-    tasks: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
 
 impl Upstream {
@@ -55,13 +57,17 @@ impl Upstream {
                 break (udp, tcp);
             }
         };
+        if behavior == Behavior::Refuse {
+            // A connected socket refuses other senders. Unlike a closed one, it keeps its port from other tests.
+            udp.connect(udp.local_addr().unwrap()).await.unwrap();
+        }
         let port = udp.local_addr().unwrap().port();
         let queries = Arc::new(Mutex::new(Vec::new()));
         let (is_released, released) = watch::channel(false);
         let mut tasks = JoinSet::new();
         tasks.spawn(serve_udp(udp, behavior, Arc::clone(&queries), released));
         tasks.spawn(serve_tcp(tcp, behavior, Arc::clone(&queries)));
-        Upstream { port, queries, is_released, tasks }
+        Upstream { port, queries, is_released, _tasks: tasks }
     }
 
     /// The line for this server in a `resolv.conf`.
@@ -76,10 +82,6 @@ impl Upstream {
 
     pub fn release(&self) {
         self.is_released.send_replace(true);
-    }
-
-    pub async fn stop(mut self) {
-        self.tasks.shutdown().await;
     }
 }
 
