@@ -206,7 +206,8 @@ fn exit_records_survive_a_full_run_directory(host: &Host) {
 
 fn a_full_disk_does_not_block_the_application(host: &Host) {
     let disk = SmallDisk::new(host.dir.path().join("disk"));
-    let script = "trap 'echo after; echo last; exit 0' USR1; seq 1 20000; echo > /tmp/full; while :; do sleep 0.01; done";
+    // When `seq` ends, 80 KiB can still be in the pipe and the keeper. The 8,000 lines before those overfill the disk.
+    let script = "trap 'echo after; echo last; exit 0' USR1; seq 1 22000; echo > /tmp/full; while :; do sleep 0.01; done";
     let mut request = host.request(script);
     request.log = LogTarget { path: disk.0.join("log"), max_bytes: 1 << 20, max_files: 2, is_exact: false };
     host.start(&request);
@@ -226,6 +227,6 @@ fn a_full_disk_does_not_block_the_application(host: &Host) {
         log[..log.len() - 2].iter().partition(|line| line.starts_with("wharf: "));
     let told = |line: &&String| line.split(' ').nth(1).unwrap().parse::<u64>().unwrap();
     assert_eq!(notices.iter().map(told).sum::<u64>(), record.dropped_log_entries);
-    assert_eq!(lines.len() as u64 + record.dropped_log_entries, 20_000, "every line is there or counted");
+    assert_eq!(lines.len() as u64 + record.dropped_log_entries, 22_000, "every line is there or counted");
     assert!(lines.iter().all(|line| line.parse::<u32>().is_ok()), "only whole entries are there");
 }
