@@ -34,17 +34,22 @@ fn restarts_a_container_that_exceeds_its_ephemeral_storage() {
         let shown = replicas();
         if shown.contains(" 3.0Mi") { Ok(()) } else { Err(shown) }
     });
-    write(2, "/more");
+    // The container may be stopped before this command has ended.
+    cluster.wharf(&["exec", "db", "--", "/bin/sh", "-c", "dd if=/dev/urandom of=/more bs=1M count=2"]);
     wait_for("a restart", Duration::from_secs(60), || {
         let shown = replicas();
         let cause = "ephemeral storage exceeded (limit 4Mi, written ";
-        if shown.contains(cause) && shown.contains(" running ") { Ok(()) } else { Err(shown) }
+        // The replica already counts as running while its new container is being started.
+        if shown.contains(cause) && shown.contains(" yes ") { Ok(()) } else { Err(shown) }
     });
     let sizes =
         cluster.ok(&["exec", "db", "--", "/bin/sh", "-c", "ls /cache /more /data/table 2>/dev/null; true"]);
     assert_eq!(sizes, "/data/table\n");
-    let events = cluster.ok(&["events", "db"]);
-    assert!(events.contains("that it had written outside mounts and volumes are lost"), "{events}");
+    wait_for("the event", Duration::from_secs(60), || {
+        let events = cluster.ok(&["events", "db"]);
+        let loss = "that it had written outside mounts and volumes are lost";
+        if events.contains(loss) { Ok(()) } else { Err(events) }
+    });
 
     // A revision that always exceeds its limit does not replace a working one.
     let greedy = SERVICE.replace(
