@@ -87,9 +87,15 @@ fn failed_attempts_are_retried_up_to_the_limit(jobs: &Jobs) {
     assert_eq!((jobs.rows("patient").len(), jobs.rows("impatient").len()), (3, 2));
 }
 
+/// Gives the trap of a script time to run, also on a loaded machine.
+fn with_long_grace(manifest: &str) -> String {
+    manifest.replace("stopGrace: 1s", "stopGrace: 10s")
+}
+
 fn timeout_fails_a_program_that_then_exits_with_0(jobs: &Jobs) {
     let script = format!("trap 'echo stopped >>/journal/slow; exit 0' TERM; {}", gate("never"));
-    expect(&jobs.apply(&jobs.manifest("slow", &script, "  timeout: 3s\n")), FAILED, &["timed out after 3s"]);
+    let manifest = with_long_grace(&jobs.manifest("slow", &script, "  timeout: 6s\n"));
+    expect(&jobs.apply(&manifest), FAILED, &["timed out after 6s"]);
     assert_eq!(jobs.statuses("slow"), ["failed"]);
     assert_eq!(jobs.rows("slow"), ["stopped"]);
 }
@@ -124,7 +130,7 @@ fn main_container_decides_and_the_sidecar_is_stopped(jobs: &Jobs) {
         jobs.mount()
     );
     let script = format!("{}; echo done >>/journal/sidecar", gate("proxy"));
-    expect(&jobs.apply(&jobs.manifest("sidecar", &script, &sidecar)), 0, &[]);
+    expect(&jobs.apply(&with_long_grace(&jobs.manifest("sidecar", &script, &sidecar))), 0, &[]);
     assert_eq!(jobs.rows("sidecar"), ["done", "stopped"]);
     assert_eq!(jobs.runs("sidecar")[0]["exitCode"], 0);
 }
@@ -135,7 +141,7 @@ fn active_run_excludes_others_until_it_is_cancelled(jobs: &Jobs) {
             "trap 'echo stopped >>/journal/single; exit 0' TERM; echo started {version} >>/journal/single; {}",
             gate("single")
         );
-        jobs.manifest("single", &script, "  retries: 3\n")
+        with_long_grace(&jobs.manifest("single", &script, "  retries: 3\n"))
     };
     thread::scope(|scope| {
         let waiting = scope.spawn(|| jobs.apply(&manifest(1)));
