@@ -47,7 +47,12 @@ fn apply_and_diff_report_ports_in_use_on_any_host() {
     wait_for("the warning of an apply", Duration::from_secs(30), || {
         let applied = hosts.cluster.apply("git", &service(9022));
         assert_eq!(applied.code, 0, "{applied:#?}");
-        if applied.stderr.contains(warning) { Ok(()) } else { Err(applied) }
+        if applied.stderr.contains(warning) {
+            return Ok(());
+        }
+        // The warning has to come from the apply that publishes the port.
+        hosts.cluster.ok(&["delete", "git", "--wait"]);
+        Err(applied)
     });
     program.kill().expect("it runs");
     program.wait().expect("it ends");
