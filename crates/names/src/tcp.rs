@@ -36,6 +36,11 @@ pub async fn serve(listener: TcpListener, resolver: Arc<Resolver>) {
     let mut clients: HashMap<Id, Ipv4Addr> = HashMap::new();
     loop {
         tokio::select! {
+            // Connections that have ended must not count against the limit of a client.
+            biased;
+            Some(ended) = connections.join_next_with_id() => {
+                clients.remove(&ended.map_or_else(|panic| panic.id(), |(id, ())| id));
+            }
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
                 Ok((stream, SocketAddr::V4(client))) => {
                     let client = *client.ip();
@@ -50,9 +55,6 @@ pub async fn serve(listener: TcpListener, resolver: Arc<Resolver>) {
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             },
-            Some(ended) = connections.join_next_with_id() => {
-                clients.remove(&ended.map_or_else(|panic| panic.id(), |(id, ())| id));
-            }
         }
     }
 }
