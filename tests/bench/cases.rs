@@ -11,8 +11,8 @@ use crate::{
 
 /// The pause between measurements, so that cleanup work does not affect the next one.
 const SETTLE: Duration = Duration::from_millis(500);
-/// The pause after which memory is measured, because daemons continue to work after starting containers.
-const REST: Duration = Duration::from_secs(2);
+/// The pause after which memory is measured, because daemons continue to work for some seconds after starting containers.
+const REST: Duration = Duration::from_secs(5);
 const DEADLINE: Duration = Duration::from_secs(120);
 
 const UP: [u32; 3] = [1, 10, 50];

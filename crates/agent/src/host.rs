@@ -141,7 +141,8 @@ pub(crate) struct Sandbox {
     pub(crate) service: ServiceKey,
     pub(crate) slot: Slot,
     pub(crate) address: Ipv4Addr,
-    pub(crate) containers: HashMap<Name, Startable>,
+    /// Boxed, because the map has room for at least four, and most replicas have one.
+    pub(crate) containers: HashMap<Name, Box<Startable>>,
     pub(crate) stop_grace: Duration,
     pub(crate) publishes_ports: bool,
     /// Whether the containers are in the network namespace of the host.

@@ -99,7 +99,7 @@ impl Host {
         for container in assignment.template.containers() {
             let Some((image, user)) = images.remove(&container.name) else { continue };
             let startable = self.prepare_container(&shared, container, (image, user), &mut notes)?;
-            containers.insert(container.name.clone(), startable);
+            containers.insert(container.name.clone(), Box::new(startable));
         }
         let (service, slot) = (assignment.service.clone(), assignment.slot);
         let stop_grace = Duration::from_millis(assignment.template.stop_grace.0);

@@ -237,7 +237,7 @@ impl Sandbox {
     /// Returns notes for users about a replica that runs normally.
     pub(super) fn note(&self) -> Option<String> {
         let mut volumes: Vec<&str> =
-            self.containers.values().flat_map(Startable::unmounted_volumes).collect();
+            self.containers.values().flat_map(|startable| startable.unmounted_volumes()).collect();
         volumes.sort_unstable();
         let volumes = (!volumes.is_empty()).then(|| {
             let paths = volumes.join(" and ");
@@ -258,7 +258,7 @@ impl Sandbox {
 
     /// Returns a container. The error lists the containers that exist.
     pub(crate) fn container(&self, name: &Name) -> Result<&Startable, String> {
-        self.containers.get(name).ok_or_else(|| {
+        self.containers.get(name).map(Box::as_ref).ok_or_else(|| {
             let mut known: Vec<&str> = self.containers.keys().map(Name::as_str).collect();
             known.sort_unstable();
             format!("{} has no container {name}, only {}", self.label(), known.join(", "))

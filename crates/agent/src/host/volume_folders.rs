@@ -29,7 +29,7 @@ impl Host {
             Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
         });
         for (container, mount) in mounts {
-            if let Some(startable) = sandbox.containers.get(&container.name) {
+            if let Some(startable) = sandbox.containers.get(&container.name).map(Box::as_ref) {
                 self.fill_folder(assignment, (container, startable), mount)?;
             }
         }

@@ -10,7 +10,12 @@
 //! With transparent huge pages, the kernel may back a few hundred KiB of data with several pages of 2 MiB.
 //! [`disable_huge_pages`] prevents that.
 
-use std::{fs, io, time::Duration};
+use std::{
+    cell::Cell,
+    fs, io,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use rustix::mm::{Advice, madvise};
 
@@ -18,6 +23,8 @@ use rustix::mm::{Advice, madvise};
 const STARTUP: Duration = Duration::from_secs(10);
 /// The interval of later releases, for example after a large deployment.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(600);
+/// The time after which an idle blocking thread ends.
+const IDLE_THREAD_LIFE: Duration = Duration::from_secs(1);
 
 /// Disables transparent huge pages for this process. Child processes inherit the setting, so an agent must call this
 /// after it has forked the launcher: containers keep the setting of the host.
@@ -34,6 +41,25 @@ pub fn release_freed() {
         safe fn mi_collect(force: bool);
     }
     mi_collect(true);
+}
+
+/// Makes the threads of a runtime return their freed memory after a burst of work.
+///
+/// A blocking thread that ends for lack of work is the sign of that. The workers follow when they are next idle: each
+/// has memory that only it can return.
+pub fn release_after_bursts(runtime: &mut tokio::runtime::Builder) {
+    static ENDED_THREADS: AtomicU64 = AtomicU64::new(0);
+    thread_local!(static SEEN: Cell<u64> = const { Cell::new(0) });
+    runtime.thread_keep_alive(IDLE_THREAD_LIFE).on_thread_stop(|| {
+        release_freed();
+        ENDED_THREADS.fetch_add(1, Ordering::Relaxed);
+    });
+    runtime.on_thread_park(|| {
+        let ended = ENDED_THREADS.load(Ordering::Relaxed);
+        if SEEN.replace(ended) != ended {
+            release_freed();
+        }
+    });
 }
 
 /// Releases the pages with code after startup and then periodically. Code that is still in use comes back from the page

@@ -31,9 +31,6 @@ const WARM_SANDBOXES: usize = 8;
 /// limits, 18 in total. The remaining threads are for short, urgent work such as kills.
 const BLOCKING_THREADS: usize = 32;
 
-/// The time after which an idle thread ends, and returns its memory.
-const IDLE_THREAD_LIFE: std::time::Duration = std::time::Duration::from_secs(1);
-
 pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(
@@ -58,7 +55,7 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     let (stop_now, stop_on_exit) = (args.stop_now, args.stop_on_exit);
     let config = config(args)?;
     let mut tokio = tokio::runtime::Builder::new_multi_thread();
-    tokio.thread_keep_alive(IDLE_THREAD_LIFE).on_thread_stop(memory::release_freed);
+    memory::release_after_bursts(&mut tokio);
     let tokio = tokio.worker_threads(2).max_blocking_threads(BLOCKING_THREADS).enable_all().build();
     let tokio = tokio.or_fail("the agent cannot start")?;
     let stop = async move {
