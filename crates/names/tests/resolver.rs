@@ -12,10 +12,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use client::{Client, DEADLINE, Resolver, ask_over_tcp, bind, zone};
+use client::{Client, DEADLINE, Resolver, ask_over_tcp, bind, framed_query, zone};
 use names::{Sockets, Zone, serve};
 use simple_dns::RCODE;
-use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
 use upstream::{Behavior, Upstream};
 
 #[tokio::test]
@@ -159,11 +163,12 @@ async fn one_client_has_a_limited_number_of_connections() {
             timeout(DEADLINE, stream.read(&mut [0])).await.expect("the connection is closed in time");
         !matches!(received, Ok(1..))
     };
-    assert!(is_closed(resolver.tcp().await).await);
-    // Idle connections make room after a while. The resolver may count the first one until the others have ended too.
-    for stream in streams {
-        assert!(is_closed(stream).await);
-    }
+    let mut surplus = resolver.tcp().await;
+    // The resolver may have closed the connection already.
+    let _ = surplus.write_all(&framed_query(128, "web")).await;
+    assert!(is_closed(surplus).await, "it has got an answer");
+    // Idle connections make room after a while.
+    assert!(is_closed(streams.remove(0)).await);
     ask_over_tcp(&mut resolver.tcp().await, 129, "web").await;
 }
 

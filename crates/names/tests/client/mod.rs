@@ -149,9 +149,13 @@ pub async fn ask_over_tcp(stream: &mut TcpStream, id: u16, name: &str) -> Reply 
 }
 
 pub async fn send_over_tcp(stream: &mut TcpStream, id: u16, name: &str) {
+    stream.write_all(&framed_query(id, name)).await.unwrap();
+}
+
+/// Returns a query with its length before it, as TCP carries it.
+pub fn framed_query(id: u16, name: &str) -> Vec<u8> {
     let message = query(id, name);
-    stream.write_u16(message.len() as u16).await.unwrap();
-    stream.write_all(&message).await.unwrap();
+    [&(message.len() as u16).to_be_bytes()[..], &message].concat()
 }
 
 pub async fn receive_over_tcp(stream: &mut TcpStream) -> Reply {
