@@ -1,6 +1,9 @@
 //! Rollouts and rollbacks under load.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use tests::{Cluster, load::Load, wait_for};
 
@@ -43,12 +46,17 @@ fn a_rollout_can_be_paused_and_continued() {
     assert!(status.code == 4 && status.stdout.contains("paused"), "{status:#?}");
     let again = cluster.wharf(&["rollout", "pause", "web"]);
     assert!(again.code == 1 && again.stderr.contains("nothing to pause"), "{again:#?}");
-    // The first replica is ready after two seconds, and would then replace an old one.
-    wait_for("the new replica to be ready", Duration::from_secs(20), || match cluster.pids("web").len() {
-        4 => Ok(()),
-        other => Err(other),
+    let started =
+        wait_for("the first new replica", Duration::from_secs(20), || match cluster.pids("web").len() {
+            4 => Ok(Instant::now()),
+            other => Err(other),
+        });
+    // Without the pause, it would replace an old one after `minReady`.
+    wait_for("twice minReady", Duration::from_secs(20), || {
+        let pids = cluster.pids("web");
+        assert!(old.iter().all(|pid| pids.contains(pid)), "no replica is replaced");
+        if started.elapsed() > Duration::from_secs(4) { Ok(()) } else { Err(pids) }
     });
-    assert!(old.iter().all(|pid| cluster.pids("web").contains(pid)), "no replica is replaced");
     cluster.ok(&["rollout", "resume", "web", "--wait"]);
     assert!(!old.iter().any(|pid| cluster.pids("web").contains(pid)), "all replicas are replaced");
     cluster.end();
