@@ -11,7 +11,8 @@ use crate::{
 
 /// The pause between measurements, so that cleanup work does not affect the next one.
 const SETTLE: Duration = Duration::from_millis(500);
-/// The pause after which memory is measured, because daemons continue to work for some seconds after starting containers.
+/// The pause after which memory is measured, because daemons continue to work after starting containers. wharf's agent
+/// measures writable layers after 1, 3 and 7 s, and keeps the threads for that one second longer.
 const REST: Duration = Duration::from_secs(5);
 const DEADLINE: Duration = Duration::from_secs(120);
 

@@ -89,6 +89,7 @@ fn failed_attempts_are_retried_up_to_the_limit(jobs: &Jobs) {
 
 /// Gives the trap of a script time to run, also on a loaded machine.
 fn with_long_grace(manifest: &str) -> String {
+    assert!(manifest.contains("stopGrace: 1s"), "{manifest}");
     manifest.replace("stopGrace: 1s", "stopGrace: 10s")
 }
 

@@ -35,12 +35,13 @@ fn restarts_a_container_that_exceeds_its_ephemeral_storage() {
         if shown.contains(" 3.0Mi") { Ok(()) } else { Err(shown) }
     });
     // The container may be stopped before this command has ended.
-    cluster.wharf(&["exec", "db", "--", "/bin/sh", "-c", "dd if=/dev/urandom of=/more bs=1M count=2"]);
+    let written =
+        cluster.wharf(&["exec", "db", "--", "/bin/sh", "-c", "dd if=/dev/urandom of=/more bs=1M count=2"]);
     wait_for("a restart", Duration::from_secs(60), || {
         let shown = replicas();
         let cause = "ephemeral storage exceeded (limit 4Mi, written ";
-        // The replica already counts as running while its new container is being started.
-        if shown.contains(cause) && shown.contains(" yes ") { Ok(()) } else { Err(shown) }
+        // STATE is already `running` while the new container is being started, so READY decides.
+        if shown.contains(cause) && shown.contains(" yes ") { Ok(()) } else { Err((shown, &written)) }
     });
     let sizes =
         cluster.ok(&["exec", "db", "--", "/bin/sh", "-c", "ls /cache /more /data/table 2>/dev/null; true"]);

@@ -121,7 +121,7 @@ fn init_forwards_signals(host: &Host) {
 }
 
 fn init_reaps_orphans(host: &Host) {
-    // Each inner shell ends at once and leaves its child to PID 1. A child stays in /proc until it is reaped.
+    // Each inner shell ends at once and leaves its child to PID 1. The script ends only when all are reaped.
     let script = "for pid in $(for i in 1 2 3 4 5 6 7 8 9; do sh -c 'sleep 0.05 & echo $!'; done); do \
                   while [ -e /proc/$pid ]; do sleep 0.02; done; done; cat /proc/[0-9]*/stat | grep -c ' Z '";
     assert_eq!(host.run(script).1, ["0"]);

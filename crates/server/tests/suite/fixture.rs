@@ -32,7 +32,7 @@ pub(crate) type Control = ControlClient<Channel>;
 /// to this host.
 pub(crate) fn own_address() -> SocketAddr {
     static DRAWN: AtomicU32 = AtomicU32::new(0);
-    // Each process gets 32 addresses, so they repeat only after 131,072 process ids.
+    // Under nextest, each test has a process. With up to 32 addresses each, they repeat after 131,072 process ids.
     let number = std::process::id().wrapping_mul(32).wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed));
     SocketAddr::from((Ipv4Addr::from_bits(0x7f40_0000 | number & 0x003f_ffff), 7_400))
 }
