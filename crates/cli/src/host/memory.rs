@@ -5,7 +5,7 @@
 //! drops it.
 //!
 //! The allocator keeps freed memory until further allocations make it look at its timers, which an idle process does
-//! not do. [`release_freed`] returns that memory to the kernel.
+//! not do. [`release_freed`] returns that memory to the kernel, and [`release_after_bursts`] makes a runtime call it.
 //!
 //! With transparent huge pages, the kernel may back a few hundred KiB of data with several pages of 2 MiB.
 //! [`disable_huge_pages`] prevents that.
@@ -43,10 +43,10 @@ pub fn release_freed() {
     mi_collect(true);
 }
 
-/// Makes the threads of a runtime return their freed memory after a burst of work.
+/// Makes idle blocking threads end soon, and return their freed memory.
 ///
-/// A blocking thread that ends for lack of work is the sign of that. The workers follow when they are next idle: each
-/// has memory that only it can return.
+/// Such an end suggests that a burst of work is over, so each worker then returns its own freed memory after its next
+/// task. No other thread can do that for it.
 pub fn release_after_bursts(runtime: &mut tokio::runtime::Builder) {
     static ENDED_THREADS: AtomicU64 = AtomicU64::new(0);
     thread_local!(static SEEN: Cell<u64> = const { Cell::new(0) });
