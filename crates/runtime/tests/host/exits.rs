@@ -82,7 +82,7 @@ fn containers_are_killed_at_their_deadline_unless_it_is_postponed(host: &Host) {
     let watch = host.runtime.watch(&request.id).unwrap();
     let last = first + 2_000;
     file.write_all_at(&last.to_le_bytes(), 0).unwrap();
-    assert!(!watch.wait((last - 1_000).saturating_sub(boottime_ms()) as u32 as _).unwrap(), "it was put off");
+    assert!(!watch.wait((last - 300).saturating_sub(boottime_ms()) as u32 as _).unwrap(), "it was put off");
     assert_eq!(host.finish(&request).0.ending, Ending::Signal(9));
     let now = boottime_ms();
     assert!((last..last + 2_000).contains(&now), "it was to end at {last}, and ended at {now}");
