@@ -42,10 +42,7 @@ fn cordoned_node_gets_no_new_replicas_and_is_named_as_the_reason() {
     let waiting = unplaceable(&cluster);
     assert!(waiting.contains("the only node is cordoned"), "{waiting}");
     // The leader shows the reason before its event is committed.
-    wait_for("the event", Duration::from_secs(20), || {
-        let events = cluster.ok(&["events", "web"]);
-        if events.contains("the only node is cordoned") { Ok(()) } else { Err(events) }
-    });
+    cluster.wait_for_event("web", "the only node is cordoned");
 
     cluster.ok(&["node", "uncordon", &name]);
     has_two_ready(&cluster);

@@ -1,8 +1,8 @@
 //! Runs every command of the tour in the README.
 
-use std::{fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
-use tests::{Cluster, cluster::program, wait_for};
+use tests::{Cluster, cluster::program};
 
 #[test]
 fn every_command_of_the_tour_works() {
@@ -36,10 +36,7 @@ fn every_command_of_the_tour_works() {
         told.push_str(&format!("$ {command}\n{text}"));
         // The tour gives the node one second to report the kill, which a loaded machine can exceed.
         if command.starts_with("kill ") {
-            wait_for("the event of the kill", Duration::from_secs(30), || {
-                let events = cluster.ok(&["events", "hello"]);
-                if events.contains("killed by SIGKILL") { Ok(()) } else { Err(events) }
-            });
+            cluster.wait_for_event("hello", "killed by SIGKILL");
         }
     }
     for expected in

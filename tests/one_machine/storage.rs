@@ -46,11 +46,7 @@ fn restarts_a_container_that_exceeds_its_ephemeral_storage() {
     let sizes =
         cluster.ok(&["exec", "db", "--", "/bin/sh", "-c", "ls /cache /more /data/table 2>/dev/null; true"]);
     assert_eq!(sizes, "/data/table\n");
-    wait_for("the event", Duration::from_secs(60), || {
-        let events = cluster.ok(&["events", "db"]);
-        let loss = "that it had written outside mounts and volumes are lost";
-        if events.contains(loss) { Ok(()) } else { Err(events) }
-    });
+    cluster.wait_for_event("db", "that it had written outside mounts and volumes are lost");
 
     // A revision that always exceeds its limit does not replace a working one.
     let greedy = SERVICE.replace(

@@ -227,6 +227,14 @@ impl Cluster {
         });
     }
 
+    /// Waits until an event of the service contains the text.
+    pub fn wait_for_event(&self, service: &str, text: &str) {
+        wait_for(&format!("the event {text:?}"), Duration::from_secs(20), || {
+            let events = self.ok(&["events", service]);
+            if events.contains(text) { Ok(()) } else { Err(events) }
+        });
+    }
+
     /// Sets the additional arguments for the next start.
     pub fn set_arguments(&mut self, arguments: &[&str]) {
         self.arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
