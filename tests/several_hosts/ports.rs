@@ -2,7 +2,10 @@
 
 use std::{process::Command, time::Duration};
 
-use tests::{Hosts, wait_for};
+use rustix::process::Signal;
+use tests::{Hosts, cluster::signal, wait_for};
+
+const UNCHECKED: &str = "ports were not checked for conflicts";
 
 fn service(port: u16) -> String {
     format!(
@@ -38,18 +41,20 @@ fn apply_and_diff_report_ports_in_use_on_any_host() {
         .spawn()
         .expect("a program of host 2");
     let warning = "publishes port 9022/tcp, but busybox (process ";
-    let told = wait_for("a warning", Duration::from_secs(30), || {
+    let told = wait_for("the answers of all nodes", Duration::from_secs(30), || {
         let output = diff(9022);
-        if output.stderr.contains(warning) { Ok(output.stderr) } else { Err(output) }
+        let is_complete = output.stderr.contains(warning) && !output.stderr.contains(UNCHECKED);
+        if is_complete { Ok(output.stderr) } else { Err(output) }
     });
     assert!(told.contains(" on host-2 listens on it") && !told.contains("host-1"), "{told}");
-    // Each command asks the nodes again, and leaves out those that do not answer within a second.
+    // Each command asks the nodes again, and a busy one can miss its second.
     wait_for("the warning of an apply", Duration::from_secs(30), || {
         let applied = hosts.cluster.apply("git", &service(9022));
         assert_eq!(applied.code, 0, "{applied:#?}");
         if applied.stderr.contains(warning) {
             return Ok(());
         }
+        assert!(names_host_2_as_unchecked(&applied.stderr), "{applied:#?}");
         // The warning has to come from the apply that publishes the port.
         hosts.cluster.ok(&["delete", "git", "--wait"]);
         Err(applied)
@@ -57,5 +62,15 @@ fn apply_and_diff_report_ports_in_use_on_any_host() {
     program.kill().expect("it runs");
     program.wait().expect("it ends");
     assert!(!diff(9022).stderr.contains("9022"), "nobody listens there any more");
+
+    let agent = hosts.agent(2);
+    signal(agent, Signal::STOP);
+    let output = diff(9022);
+    signal(agent, Signal::CONT);
+    assert!(names_host_2_as_unchecked(&output.stderr), "{output:#?}");
     hosts.end();
+}
+
+fn names_host_2_as_unchecked(stderr: &str) -> bool {
+    stderr.lines().any(|line| line.contains(UNCHECKED) && line.contains("host-2"))
 }

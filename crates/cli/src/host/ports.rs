@@ -87,6 +87,19 @@ pub fn blocking_firewalls(planned: &[v1::ApplyResult]) -> Vec<String> {
     lines.collect::<BTreeSet<String>>().into_iter().collect()
 }
 
+/// Returns a warning about the nodes whose conflicts are unknown.
+pub fn unchecked_nodes(planned: &[v1::ApplyResult]) -> Option<String> {
+    let names: BTreeSet<String> =
+        planned.iter().flat_map(|result| &result.unchecked_nodes).map(|name| printable(name)).collect();
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "ports were not checked for conflicts on {names}, which did not answer; see `wharf get nodes`, \
+             and repeat the check with `wharf diff`"
+        )
+    })
+}
+
 /// Returns the ports of these services on which programs on this machine listen. Ignores children of this process: the
 /// agent of `wharf dev` accepts the IPv6 clients of published ports.
 pub fn local_conflicts<'a>(

@@ -6540,6 +6540,10 @@ pub struct ApplyResult {
     /// Only in the answer to a dry run: the replicas for which the scheduler would find no node.
     #[prost(message, repeated, tag = "25")]
     pub unfit: ::prost::alloc::vec::Vec<UnfitReplicas>,
+    /// Only in the answer to a dry run: the names of the nodes that did not answer, so that `port_conflicts` and
+    /// `blocking_firewalls` lack their entries.
+    #[prost(string, repeated, tag = "26")]
+    pub unchecked_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {

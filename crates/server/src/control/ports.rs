@@ -2,7 +2,7 @@
 //!
 //! A published port silently takes connections away from a program of the host that listens on the same port, and other
 //! firewalls may drop connections to replicas. So a dry run asks every node about both; stored reports would be
-//! outdated. The result is only a warning, so nodes that do not answer in time are left out.
+//! outdated. The result is only a warning, so it names the nodes that do not answer in time instead of waiting.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -68,14 +68,18 @@ impl Control {
             _ => None,
         };
         let found = self.relays.request_all(open::Request::ListListeners(wanted), PATIENCE, read).await;
+        let silent = self.nodes_missing_in(&found);
         for result in results {
             let service = result.service.clone().and_then(|service| service.try_into().ok());
             let Some(needs) = service.and_then(|service: ServiceKey| published.get(&service)) else {
                 continue;
             };
+            let needs_proxy = |node: &Name| needs.has_routes && proxy_nodes.contains(node);
+            let unchecked = silent.iter().filter(|node| !needs.ports.is_empty() || needs_proxy(node));
+            result.unchecked_nodes = unchecked.map(Name::to_string).collect();
             for (node, list) in &found {
                 result.port_conflicts.extend(conflicts(node, list, &needs.ports));
-                if needs.has_routes && proxy_nodes.contains(node) {
+                if needs_proxy(node) {
                     let taken = conflicts(node, list, &of_proxy).into_iter();
                     result.port_conflicts.extend(taken.map(|it| PortConflict { is_for_proxy: true, ..it }));
                 }
@@ -84,6 +88,12 @@ impl Control {
                 }
             }
         }
+    }
+
+    fn nodes_missing_in(&self, answers: &[(Name, ListenerList)]) -> BTreeSet<Name> {
+        let view = self.event_loop.local_view();
+        let names = view.state.nodes().map(|node| &node.info.name);
+        names.filter(|name| answers.iter().all(|(node, _)| node != *name)).cloned().collect()
     }
 
     /// Returns the ports of the proxies, and the names of the nodes that run one.

@@ -226,6 +226,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
         unfit: applied.unfit.iter().map(unfit).collect(),
         port_conflicts: Vec::new(),
         blocking_firewalls: Vec::new(),
+        unchecked_nodes: Vec::new(),
         namespace_allow_from: allow_from_to_wire(applied.namespace_rules.as_deref()),
     }
 }

@@ -108,6 +108,7 @@ impl Plan {
         let results: Vec<v1::ApplyResult> = self.0.iter().filter_map(result).collect();
         warn_of(&ports::node_conflicts(&results)?);
         warn_of(&ports::blocking_firewalls(&results));
+        warn_of(ports::unchecked_nodes(&results).as_slice());
         warn_of(&moved_routes::warnings(&results));
         for planned in &self.0 {
             if let Planned::Service(_, result) | Planned::Affected(result) = planned {
