@@ -8,7 +8,7 @@ use super::{http1::Http1, http2::Http2};
 use crate::{
     core::retry::{MAX_IDLE, Reuse, YOUNG},
     limits::MAX_STREAMS,
-    replicas::{Claim, Purpose},
+    replicas::{Claim, Purpose, Replica},
     table::Target,
 };
 
@@ -38,9 +38,7 @@ impl Pool {
         while let Some(mut connection) = idle.pop() {
             let age = now - connection.answered_at;
             if !connection.is_idle() || reuse == Reuse::Young && !connection.is_open() {
-                if age < YOUNG {
-                    target.replica.closes_early.begin(DISTRUST);
-                }
+                note_close(&target.replica, age);
                 continue;
             }
             return Some(connection).filter(|_| reuse.allows(age));
@@ -53,8 +51,8 @@ impl Pool {
             self.update(target, |all| {
                 all.http1.extend((all.http1.len() < MAX_IDLE_CONNECTIONS).then_some(connection));
             });
-        } else if connection.has_ended && connection.answered_at.elapsed() < YOUNG {
-            target.replica.closes_early.begin(DISTRUST);
+        } else if connection.has_ended {
+            note_close(&target.replica, connection.answered_at.elapsed());
         }
     }
 
@@ -87,9 +85,22 @@ impl Pool {
     pub fn sweep(&self) {
         let now = Instant::now();
         self.0.borrow_mut().retain(|_, Connections { http1, http2, claim }| {
-            http1.retain_mut(|connection| now - connection.answered_at < MAX_IDLE && connection.is_idle());
+            http1.retain_mut(|connection| {
+                let (age, is_idle) = (now - connection.answered_at, connection.is_idle());
+                if !is_idle {
+                    note_close(&claim.replica, age);
+                }
+                is_idle && age < MAX_IDLE
+            });
             http2.retain(|(it, used_at)| !it.is_closed() && (it.streams() > 0 || now - *used_at < MAX_IDLE));
             !claim.replica.is_removed() && http1.len() + http2.len() > 0
         });
+    }
+}
+
+/// Records that a replica has closed a connection, at most `age` after its last response.
+fn note_close(replica: &Replica, age: Duration) {
+    if age < YOUNG {
+        replica.closes_early.begin(DISTRUST);
     }
 }

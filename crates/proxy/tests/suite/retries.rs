@@ -1,13 +1,13 @@
 //! Replicas that fail, and idle connections that they close.
 
 use std::{
-    net::TcpStream,
+    net::{Shutdown, TcpStream},
     time::{Duration, Instant},
 };
 
 use model::{RevisionNumber, Split};
 
-use crate::setup::Setup;
+use crate::{setup::Setup, wire::eventually};
 
 /// Returns a setup in which replica 1 is busy, so that the next request goes to replica 2 first.
 fn preferring_second() -> (Setup, impl Sized) {
@@ -111,6 +111,32 @@ fn posts_get_new_connections_after_a_replica_has_closed_a_young_one() {
         client.post();
         open.push_mut(setup.accept(1)).serve();
     }
+}
+
+#[test]
+fn posts_get_new_connections_if_a_change_of_routes_finds_a_young_one_closed() {
+    // An attempt counts only if the proxy has found the connection closed while it was young.
+    eventually(true, || {
+        let mut setup = Setup::new();
+        let (mut client, began) = (setup.client(), Instant::now());
+        client.post();
+        let mut closing = setup.accept(1);
+        closing.serve();
+        assert_eq!(client.status(), 200);
+        closing.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        setup.change(|_| {});
+        assert_eq!(closing.rest(), "");
+        if began.elapsed() >= Duration::from_millis(500) {
+            return false;
+        }
+        let mut open = Vec::new();
+        for _ in 0..2 {
+            client.post();
+            open.push_mut(setup.accept(1)).serve();
+            assert_eq!(client.status(), 200);
+        }
+        true
+    });
 }
 
 #[test]
