@@ -33,17 +33,10 @@ mod wait;
 
 use std::process::ExitCode;
 
-use mimalloc::MiMalloc;
-
 use crate::{
     args::{Verb, completion, foreign},
     exit::{Code, Failure, OrFail as _},
 };
-
-/// Servers allocate requests on one thread and free them on another. With the C library's allocator, a server handles a
-/// quarter fewer writes per second (`bench writes`). This allocator costs an idle agent about a megabyte.
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
     std::sync::LazyLock::force(&output::clock::STARTED);

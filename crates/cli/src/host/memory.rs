@@ -4,18 +4,10 @@
 //! resident memory of an idle agent. It would stay mapped until the host runs short of memory. [`release_code_pages`]
 //! drops it.
 //!
-//! The allocator keeps freed memory until further allocations make it look at its timers, which an idle process does
-//! not do. [`release_freed`] returns that memory to the kernel, and [`release_after_bursts`] makes a runtime call it.
-//!
 //! With transparent huge pages, the kernel may back a few hundred KiB of data with several pages of 2 MiB.
 //! [`disable_huge_pages`] prevents that.
 
-use std::{
-    cell::Cell,
-    fs, io,
-    sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
-};
+use std::{fs, io, time::Duration};
 
 use rustix::mm::{Advice, madvise};
 
@@ -23,8 +15,6 @@ use rustix::mm::{Advice, madvise};
 const STARTUP: Duration = Duration::from_secs(10);
 /// The interval of later releases, for example after a large deployment.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(600);
-/// The time after which an idle blocking thread ends.
-const IDLE_THREAD_LIFE: Duration = Duration::from_secs(1);
 
 /// Disables transparent huge pages for this process. Child processes inherit the setting, so an agent must call this
 /// after it has forked the launcher: containers keep the setting of the host.
@@ -32,34 +22,6 @@ pub fn disable_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "transparent huge pages cannot be disabled");
     }
-}
-
-/// Returns the freed memory of the calling thread, and of all threads that have ended, to the kernel.
-pub fn release_freed() {
-    // SAFETY: this is the signature in mimalloc.h, and the function may be called at any time, by any thread.
-    unsafe extern "C" {
-        safe fn mi_collect(force: bool);
-    }
-    mi_collect(true);
-}
-
-/// Makes idle blocking threads end soon, and return their freed memory.
-///
-/// Such an end suggests that a burst of work is over, so each worker then returns its own freed memory after its next
-/// task. No other thread can do that for it.
-pub fn release_after_bursts(runtime: &mut tokio::runtime::Builder) {
-    static ENDED_THREADS: AtomicU64 = AtomicU64::new(0);
-    thread_local!(static SEEN: Cell<u64> = const { Cell::new(0) });
-    runtime.thread_keep_alive(IDLE_THREAD_LIFE).on_thread_stop(|| {
-        release_freed();
-        ENDED_THREADS.fetch_add(1, Ordering::Relaxed);
-    });
-    runtime.on_thread_park(|| {
-        let ended = ENDED_THREADS.load(Ordering::Relaxed);
-        if SEEN.replace(ended) != ended {
-            release_freed();
-        }
-    });
 }
 
 /// Releases the pages with code after startup and then periodically. Code that is still in use comes back from the page

@@ -15,7 +15,7 @@ use super::server::{end_with_parent, stop_signal};
 use crate::{
     args, demo,
     exit::{Code, Failure, OrFail as _},
-    host::{memory, node_name, process_lock::ProcessLock},
+    host::{allocator, memory, node_name, process_lock::ProcessLock},
 };
 
 /// How long SIGTERM waits for a SIGPWR that was sent before it.
@@ -30,6 +30,8 @@ const WARM_SANDBOXES: usize = 8;
 /// because the agent would keep the memory that the threads used. Pulls, copies, starts and removals have their own
 /// limits, 18 in total. The remaining threads are for short, urgent work such as kills.
 const BLOCKING_THREADS: usize = 32;
+/// The time after which an idle thread of that pool ends.
+const IDLE_THREAD_LIFE: std::time::Duration = std::time::Duration::from_secs(1);
 
 pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     if !rustix::process::geteuid().is_root() {
@@ -44,8 +46,8 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     let kept_sockets = KeptSockets::take();
     let containers =
         runtime::Config { state_dir: args.run.join("containers"), cgroup_parent: args.prefix.clone() };
-    // Each start copies the page tables of the launcher twice.
-    memory::release_freed();
+    // Before the fork, because each start copies the page tables of the launcher twice.
+    allocator::prefer_low_memory();
     let runtime = runtime::Runtime::fork(containers).or_fail("the launcher cannot be started")?;
     crate::output::logging::start(args.log.format);
     memory::disable_huge_pages();
@@ -55,7 +57,8 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     let (stop_now, stop_on_exit) = (args.stop_now, args.stop_on_exit);
     let config = config(args)?;
     let mut tokio = tokio::runtime::Builder::new_multi_thread();
-    memory::release_after_bursts(&mut tokio);
+    // The end of a thread suggests that a burst of work is over.
+    tokio.thread_keep_alive(IDLE_THREAD_LIFE).on_thread_stop(allocator::release_freed);
     let tokio = tokio.worker_threads(2).max_blocking_threads(BLOCKING_THREADS).enable_all().build();
     let tokio = tokio.or_fail("the agent cannot start")?;
     let stop = async move {
