@@ -46,7 +46,7 @@ fn sandboxes(config: &Config, label: &str) -> Result<(), Box<dyn Error>> {
     for round in 0..ROUNDS {
         // Wait until the pool is full, so that only taking a sandbox from it is measured.
         while network.pooled() < config.pool_size {
-            std::thread::yield_now();
+            std::thread::sleep(std::time::Duration::from_millis(1));
         }
         let id = format!("s{round}");
         let address = addresses.allocate(&id)?;

@@ -9,6 +9,7 @@ use std::{
     os::fd::AsFd,
     sync::{Arc, Condvar, Mutex, PoisonError},
     thread::{self, JoinHandle},
+    time::{Duration, Instant},
 };
 
 use rustix::rand::{GetRandomFlags, getrandom};
@@ -28,6 +29,10 @@ use crate::{
         route,
     },
 };
+
+/// The time without a new sandbox after which the pool is filled. Until then, the containers that use the sandboxes need
+/// the processors.
+const REFILL_DELAY: Duration = Duration::from_millis(100);
 
 /// A namespace that is connected to the bridge and has no address yet.
 pub(crate) struct AttachedNamespace {
@@ -198,20 +203,36 @@ struct PoolShared {
 struct State {
     ready: Vec<AttachedNamespace>,
     wanted: usize,
-    /// The last attempt failed; the next one waits for a call of [`Pool::refill`].
-    failed: bool,
+    /// The earliest time to create a namespace. `None` from a failed attempt until the next [`Pool::refill`].
+    fill_at: Option<Instant>,
 }
 
 impl PoolShared {
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Waits until a namespace is to be created. Returns `false` if the pool was stopped.
+    fn await_need(&self) -> bool {
+        let mut state = self.state();
+        while state.wanted > 0 {
+            let fill_at = state.fill_at.filter(|_| state.ready.len() < state.wanted);
+            state = match fill_at.map(|at| at.saturating_duration_since(Instant::now())) {
+                Some(Duration::ZERO) => return true,
+                Some(left) => {
+                    self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
+                }
+                None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+            };
+        }
+        false
+    }
 }
 
 impl Pool {
     pub(crate) fn start(factory: Arc<NamespaceFactory>, wanted: usize) -> Result<Pool, Error> {
         let shared = Arc::new(PoolShared {
-            state: Mutex::new(State { ready: Vec::new(), wanted, failed: false }),
+            state: Mutex::new(State { ready: Vec::new(), wanted, fill_at: Some(Instant::now()) }),
             changed: Condvar::new(),
         });
         let filler = match wanted {
@@ -230,10 +251,9 @@ impl Pool {
         self.shared.state().ready.pop()
     }
 
-    /// Fills the pool up again. Callers do this after they have configured their namespace, because both need the
-    /// kernel's single rtnetlink lock.
+    /// Fills the pool up again, once this has not been called for [`REFILL_DELAY`].
     pub(crate) fn refill(&self) {
-        self.shared.state().failed = false;
+        self.shared.state().fill_at = Some(Instant::now() + REFILL_DELAY);
         self.shared.changed.notify_all();
     }
 
@@ -268,16 +288,7 @@ impl Drop for Pool {
 }
 
 fn fill(factory: &NamespaceFactory, shared: &PoolShared) {
-    loop {
-        {
-            let mut state = shared.state();
-            while state.wanted > 0 && (state.failed || state.ready.len() >= state.wanted) {
-                state = shared.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-            }
-            if state.wanted == 0 {
-                return;
-            }
-        }
+    while shared.await_need() {
         let made = factory.make();
         let mut state = shared.state();
         match made {
@@ -287,7 +298,7 @@ fn fill(factory: &NamespaceFactory, shared: &PoolShared) {
                     error = &error as &dyn std::error::Error,
                     "no sandbox could be created for the pool"
                 );
-                state.failed = true;
+                state.fill_at = None;
             }
         }
     }
