@@ -6,7 +6,9 @@
 use std::fs::{self, File};
 use std::os::fd::{AsFd, OwnedFd};
 
+use super::overlay::Layers;
 use super::prepare::{self, Prepared, comes_prepared};
+use super::rootfs;
 use crate::failure::{At, Failure, Step};
 use crate::frame;
 use crate::plan::{IdRange, MountKind, Plan};
@@ -26,10 +28,16 @@ fn translate(ranges: &[IdRange], id: u32) -> u32 {
     ranges.iter().find(inside).map_or(NOBODY, |range| range.host + (id - range.container))
 }
 
-/// In the parent: completes the user namespace, if there is one, and sends the mounts. Returns those from NFS servers.
-pub(super) fn send(plan: &Plan, pid: i32, channel: &OwnedFd) -> Result<Vec<OwnedFd>, Failure> {
+/// In the parent: completes the user namespace, if there is one, and sends the mounts. Returns those from NFS servers,
+/// and the layers of [`rootfs::mount`].
+pub(super) fn send(
+    plan: &Plan,
+    pid: i32,
+    channel: &OwnedFd,
+) -> Result<(Vec<OwnedFd>, Option<Layers>), Failure> {
     let userns = if plan.namespaces.uids.is_empty() { None } else { Some(complete_userns(plan, pid)?) };
-    let Prepared { root, mounts } = prepare::all(plan, userns.as_ref())?;
+    let (root, layers) = rootfs::mount(&plan.rootfs, userns.as_ref(), on_host(plan, 0, 0))?;
+    let mounts = prepare::mounts(plan, userns.as_ref())?;
     let fds: Vec<_> = [&root].into_iter().chain(&mounts).map(AsFd::as_fd).collect();
     match frame::send(channel.as_fd(), b"m", &fds) {
         // The child has ended already, and has left its error in the channel.
@@ -38,7 +46,7 @@ pub(super) fn send(plan: &Plan, pid: i32, channel: &OwnedFd) -> Result<Vec<Owned
     }
     let planned = plan.mounts.iter().filter(|mount| comes_prepared(plan, mount));
     let from_servers = planned.zip(mounts).filter(|(mount, _)| matches!(mount.kind, MountKind::Nfs(_)));
-    Ok(from_servers.map(|(_, mount)| mount).collect())
+    Ok((from_servers.map(|(_, mount)| mount).collect(), layers))
 }
 
 fn complete_userns(plan: &Plan, pid: i32) -> Result<OwnedFd, Failure> {

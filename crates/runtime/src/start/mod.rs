@@ -5,7 +5,7 @@
 //! 1. Create the run directory, log and cgroups (here).
 //! 2. Clone into new namespaces, with the mounts of `template.rs`; the child continues in `child.rs`.
 //! 3. While the child creates its own namespaces, create the root filesystem and host paths as detached mounts
-//!    (`prepare.rs`), and send them to the child (`child_setup.rs`).
+//!    (`rootfs.rs`, `prepare.rs`), and send them to the child (`child_setup.rs`).
 //! 4. Write the state file, so that the container can be found and killed after any later failure; then the plan for
 //!    later execs, still under a temporary name.
 //! 5. Wait until the child reports that it is about to execute, and its channel closes: the application runs
@@ -87,7 +87,7 @@ pub(crate) fn run(
 
 /// Mounts only the root filesystem, in the same way as a start.
 pub(crate) fn mount_rootfs(rootfs: &crate::Rootfs) -> Result<OwnedFd, Failure> {
-    rootfs::mount(rootfs, None, (0, 0))
+    rootfs::mount(rootfs, None, (0, 0)).map(|(root, _layers)| root)
 }
 
 struct Start<'a> {
@@ -166,11 +166,13 @@ impl<'a> Start<'a> {
         let pid = child.pid.as_raw_nonzero().get();
         // The child waits for its mounts, so it has no children yet that would keep the score of the agent.
         set_oom_score(self.context, plan, pid)?;
-        self.nfs = child_setup::send(plan, pid, &ours)?;
+        let (nfs, layers) = child_setup::send(plan, pid, &ours)?;
+        self.nfs = nfs;
         state.first = Some(ProcessId::of(pid).at(Step::Namespaces, "first process")?);
         state.write(&self.run_dir).at(Step::RunDirectory, self.run_dir.display())?;
-        // The child does not depend on these files, so they are written while it is busy.
+        // The child does not depend on these two steps, so they happen while it is busy.
         self.write_rest(body)?;
+        drop(layers);
         let terminal = sync::await_exec(&ours, &plan.process.argv[0])?;
         drop(ours);
         fs::rename(self.run_dir.join("plan.tmp"), self.run_dir.join("plan"))

@@ -39,10 +39,8 @@ fn joins_network(plan: &Plan) -> bool {
     plan.namespaces.joins(LinuxNamespaceType::Network)
 }
 
-/// Creates all mounts. With `userns`, files of root in the root filesystem, and in mounts with this option, belong to
-/// the root of that namespace.
-pub(super) fn all(plan: &Plan, userns: Option<&OwnedFd>) -> Result<Prepared, Failure> {
-    let root = super::rootfs::mount(&plan.rootfs, userns, super::child_setup::on_host(plan, 0, 0))?;
+/// Creates [`Prepared::mounts`]. With `userns`, files of root in id-mapped mounts belong to the root of that namespace.
+pub(super) fn mounts(plan: &Plan, userns: Option<&OwnedFd>) -> Result<Vec<OwnedFd>, Failure> {
     let mut mounts = Vec::new();
     for mount in plan.mounts.iter().filter(|mount| comes_prepared(plan, mount)) {
         mounts.push(match &mount.kind {
@@ -61,7 +59,7 @@ pub(super) fn all(plan: &Plan, userns: Option<&OwnedFd>) -> Result<Prepared, Fai
             MountKind::Cgroup => continue,
         });
     }
-    Ok(Prepared { root, mounts })
+    Ok(mounts)
 }
 
 fn open_inner(source: &Path, first: &Path, further: &[PathBuf]) -> Result<OwnedFd, Failure> {

@@ -13,14 +13,17 @@ use crate::failure::{At, Failure, Step};
 use crate::sys::MountAttr;
 
 /// `owner` is the host's id of root in the user namespace, if there is one.
+///
+/// Also returns the layers of an overlay, which the mount no longer needs. Dropping an id-mapped one waits for an RCU
+/// grace period, several milliseconds on a busy host, so the caller chooses the moment.
 pub(super) fn mount(
     rootfs: &Rootfs,
     userns: Option<&OwnedFd>,
     owner: (u32, u32),
-) -> Result<OwnedFd, Failure> {
+) -> Result<(OwnedFd, Option<Layers>), Failure> {
     match rootfs {
         Rootfs::Dir(path) => {
-            detached(path, false, MountAttr::default(), userns).at(Step::Rootfs, path.display())
+            Ok((detached(path, false, MountAttr::default(), userns).at(Step::Rootfs, path.display())?, None))
         }
         Rootfs::Overlay { lowers, upper, work, is_kept } => {
             if lowers.is_empty() {
@@ -32,10 +35,11 @@ pub(super) fn mount(
             }
             let layers = find(lowers, upper, work, userns)?;
             let mount = || overlay::mount(&layers, upper, work, *is_kept);
-            match userns {
-                None => mount(),
-                Some(_) => with_fs_ids(owner, mount),
-            }
+            let root = match userns {
+                None => mount()?,
+                Some(_) => with_fs_ids(owner, mount)?,
+            };
+            Ok((root, Some(layers)))
         }
     }
 }

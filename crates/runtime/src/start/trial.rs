@@ -67,7 +67,7 @@ fn layers(dir: &Path, userns: &OwnedFd) -> Result<(), Failure> {
         fs::create_dir(path).at(Step::Rootfs, path.display())?;
     }
     let rootfs = Rootfs::Overlay { lowers: vec![lower], upper: upper.clone(), work, is_kept: false };
-    let root = rootfs::mount(&rootfs, Some(userns), (OWNER, OWNER))?;
+    let (root, _) = rootfs::mount(&rootfs, Some(userns), (OWNER, OWNER))?;
     rootfs::with_fs_ids((OWNER, OWNER), || {
         rustix::fs::mkdirat(&root, "made", Mode::from_raw_mode(0o755)).at(Step::Rootfs, subject)
     })?;
