@@ -9,7 +9,7 @@ use super::client::{Client, Connection, Failure, Protocol};
 /// Short, because the speed of a shared machine changes within seconds.
 const LASTS: Duration = Duration::from_millis(500);
 /// The number of concurrent requests.
-const WORKERS: u32 = 64;
+pub(super) const WORKERS: u32 = 64;
 /// The number of concurrent requests on one HTTP/2 connection.
 const STREAMS: u32 = 8;
 /// The requests per second of [`Case::FixedRate`].

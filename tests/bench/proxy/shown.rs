@@ -3,7 +3,7 @@
 use super::{
     CASES, Column, Round,
     client::Protocol,
-    load::{Case, RATE},
+    load::{Case, RATE, WORKERS},
 };
 
 const LABEL: usize = 54;
@@ -17,14 +17,20 @@ pub(super) fn table(columns: &[Column], connections: u64) -> String {
             columns.iter().map(|column| column.rounds[index].iter().map(value).collect()).collect()
         };
         let efficiency = values(|round| round.per_processor_second);
+        let p99 = |load: String| {
+            let times: Vec<f64> = columns.iter().map(|column| p99_ms(&column.rounds[index])).collect();
+            line(&format!("{load}, in ms"), times.iter().map(|time| format!("{time:.2}")))
+                + &line(
+                    "  as a multiple of wharf's",
+                    times.iter().map(|time| format!("{:.2}x", time / times[0])),
+                )
+        };
         text += &match case {
             Case::Requests(protocol) => {
                 rates(&format!("{}: requests per processor second", name(protocol)), &efficiency)
+                    + &p99(format!("{}: p99 with {WORKERS} open requests", name(protocol)))
             }
-            Case::FixedRate => {
-                let label = format!("HTTPS/1.1: p99 at {RATE} requests per second, in ms");
-                line(&label, columns.iter().map(|column| format!("{:.2}", p99_ms(&column.rounds[index]))))
-            }
+            Case::FixedRate => p99(format!("HTTPS/1.1: p99 at {RATE} requests per second")),
             Case::Handshakes => {
                 rates("TLS handshakes with one request, per second", &values(|round| round.per_second))
                     + &rates("TLS handshakes with one request, per processor second", &efficiency)
