@@ -3,7 +3,7 @@
 pub(crate) mod exec;
 pub(crate) mod ipv6;
 mod limits;
-pub(crate) mod loopback;
+mod loopback;
 pub(crate) mod monitor;
 pub(crate) mod probe;
 pub(crate) mod stop;

@@ -17,6 +17,7 @@ pub(crate) mod firewalls;
 pub(crate) mod freezes;
 mod granted_folders;
 mod guard;
+pub(crate) mod history;
 mod host_network;
 mod host_paths;
 pub(crate) mod kept_logs;
@@ -65,13 +66,13 @@ use crate::{
     config::Config,
     core::ContainerId,
     counters::Counters,
-    history::History,
     state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
 };
 
 pub(crate) use copy_locks::CopyLock;
 pub use error::HostError;
 pub(crate) use exits::{exit_of, unknown_exit};
+use history::History;
 pub(crate) use node::node_info;
 use puller::Puller;
 use tunnel_keys::TunnelKeys;

@@ -39,6 +39,7 @@ mod config;
 mod counters;
 mod fault;
 pub mod listening;
+mod proxy_identity;
 mod tls;
 
 pub use agent::{Shutdown, run};

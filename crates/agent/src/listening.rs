@@ -11,7 +11,7 @@ use std::{
 
 use network::{Listener, Protocol};
 
-use crate::proxy::{PROCESS_NAME, USER_ID};
+use crate::proxy_identity::{PROCESS_NAME, USER_ID};
 
 /// A process that holds a listening socket.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -40,7 +40,6 @@ use crate::{
     host::Host,
 };
 
-pub(crate) use confine::{PROCESS_NAME, USER_ID};
 pub(crate) use contents::used_by_routes;
 pub use serve::{ServeError, serve};
 

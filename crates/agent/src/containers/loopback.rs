@@ -4,7 +4,7 @@
 
 use std::{convert::Infallible, net::SocketAddr, path::Path, time::Duration};
 
-use model::{ProbeAction, Protocol, ReplicaTemplate, probe::ProbePort};
+use model::Protocol;
 use network::Listener;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -17,23 +17,6 @@ use crate::{
 /// The first pause. Later ones grow by half, so that there are three observations within the default `minReady`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LAST_PAUSE: Duration = Duration::from_secs(60);
-
-/// Returns the ports at which callers and probes expect a program.
-pub(crate) fn expected_ports(template: &ReplicaTemplate) -> Vec<(Protocol, u16)> {
-    // Probes reach the loopback address of the host.
-    let health = template.containers().filter(|_| !template.host_network).map(|container| &container.health);
-    let probes = health.flat_map(|health| [&health.startup, &health.readiness, &health.liveness]).flatten();
-    let probed = probes.filter_map(|probe| match &probe.action {
-        ProbeAction::Http { port: ProbePort::Number(port), .. }
-        | ProbeAction::Tcp { port: ProbePort::Number(port) } => Some((Protocol::Tcp, *port)),
-        ProbeAction::Http { .. } | ProbeAction::Tcp { .. } | ProbeAction::Exec { .. } => None,
-    });
-    let mut ports: Vec<_> =
-        template.ports.iter().map(|port| (port.protocol, port.port)).chain(probed).collect();
-    ports.sort_unstable();
-    ports.dedup();
-    ports
-}
 
 /// Reports changes until all expected ports are open to callers, and then waits until the future is dropped.
 pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, net::Ipv4Addr, path::Path, sync::Arc, time::Duration};
 
 use image::{Prepared, User};
-use model::{Assignment, ContainerSpec, ReplicaId};
+use model::{Assignment, ContainerSpec, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, probe::ProbePort};
 
 use super::{
     Host, Sandbox, Startable, devices, error::Failure, granted_folders, host_network, host_paths, ulimits,
@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     compile::{self, entrypoint},
-    containers::loopback,
     core::{self, ActionError},
 };
 
@@ -104,7 +103,7 @@ impl Host {
         let (service, slot) = (assignment.service.clone(), assignment.slot);
         let stop_grace = Duration::from_millis(assignment.template.stop_grace.0);
         let copies = assignment.volumes.values().copied().collect();
-        let ports = loopback::expected_ports(&assignment.template);
+        let ports = expected_ports(&assignment.template);
         let publishes_ports = assignment.template.ports.iter().any(|port| port.publish.is_some());
         let sandbox = Sandbox {
             service,
@@ -224,4 +223,21 @@ impl Host {
 fn unusable_image(container: &ContainerSpec, source: image::Error) -> Failure {
     let reference = container.image.reference.clone();
     Failure::Image { container: container.name.to_string(), reference, source: Box::new(source) }
+}
+
+/// Returns the ports at which callers and probes expect a program.
+fn expected_ports(template: &ReplicaTemplate) -> Vec<(Protocol, u16)> {
+    // Probes reach the loopback address of the host.
+    let health = template.containers().filter(|_| !template.host_network).map(|container| &container.health);
+    let probes = health.flat_map(|health| [&health.startup, &health.readiness, &health.liveness]).flatten();
+    let probed = probes.filter_map(|probe| match &probe.action {
+        ProbeAction::Http { port: ProbePort::Number(port), .. }
+        | ProbeAction::Tcp { port: ProbePort::Number(port) } => Some((Protocol::Tcp, *port)),
+        ProbeAction::Http { .. } | ProbeAction::Tcp { .. } | ProbeAction::Exec { .. } => None,
+    });
+    let mut ports: Vec<_> =
+        template.ports.iter().map(|port| (port.protocol, port.port)).chain(probed).collect();
+    ports.sort_unstable();
+    ports.dedup();
+    ports
 }

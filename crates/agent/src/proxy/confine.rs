@@ -4,7 +4,6 @@
 //! that of the access log, so it can open no other file.
 
 use std::{
-    ffi::CStr,
     fs, io,
     os::unix::fs::{DirBuilderExt as _, chown},
     path::Path,
@@ -18,12 +17,7 @@ use rustix::{
     },
 };
 
-/// The user and group id. Debian and systemd do not assign it, and it also exists on hosts that are containers with
-/// 65,536 ids. With `nobody`, other daemons could send signals to the proxy.
-pub(crate) const USER_ID: u32 = 65_520;
-
-/// The name in the lists of processes and sockets.
-pub(crate) const PROCESS_NAME: &CStr = c"wharf-proxy";
+use crate::proxy_identity::{PROCESS_NAME, USER_ID};
 
 /// A directory that exists even if the disk is full, and that leads to no other file.
 const EMPTY_ROOT: &str = "/proc/self/fdinfo";

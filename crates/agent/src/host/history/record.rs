@@ -11,18 +11,18 @@ use proto::{history::COARSE_INTERVAL_MS, v1::HistorySample};
 use sha2::{Digest as _, Sha256};
 
 /// Identifies a service with a fixed size.
-pub(super) type Key = u64;
+pub(crate) type Key = u64;
 /// The key of the whole host.
-pub(super) const HOST: Key = 0;
+pub(crate) const HOST: Key = 0;
 
 const MAX_RECORD_BYTES: u32 = 8 << 20;
 
-pub(super) fn key_of(namespace: &str, name: &str) -> Key {
+pub(crate) fn key_of(namespace: &str, name: &str) -> Key {
     hash(&format!("{namespace}/{name}"))
 }
 
 /// Returns a cryptographic hash, so that nobody can choose a name that reads the history of another namespace.
-pub(super) fn hash(text: &str) -> u64 {
+pub(crate) fn hash(text: &str) -> u64 {
     Sha256::digest(text).iter().take(8).fold(0, |hash, byte| hash << 8 | u64::from(*byte))
 }
 
