@@ -6,8 +6,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     core::{Event, Overview},
-    images::fetch::WantedImage,
     state::ledger::LedgerError,
+    wanted_image::WantedImage,
 };
 
 /// Everything that the event loop reacts to, besides time and shutdown.

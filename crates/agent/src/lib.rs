@@ -37,10 +37,12 @@ mod volumes;
 mod async_fd;
 mod config;
 mod counters;
+mod descriptor_limit;
 mod fault;
 pub mod listening;
 mod proxy_identity;
 mod tls;
+mod wanted_image;
 
 pub use agent::{Shutdown, run};
 pub use config::{Config, Registries, ServerAddress};

@@ -3,6 +3,7 @@
 //! Servers never connect to agents. A server requests a stream in the session, and the agent opens it from its side.
 //! Start at [`serve`].
 
+mod access_log;
 mod attach;
 mod connect;
 pub(crate) mod exec;
@@ -113,7 +114,7 @@ async fn dial_back(
             .await
             .map_err(StreamError::from),
         Some(Request::AccessLog(request)) => {
-            crate::proxy::access_log::send(&host.config.access_log_dir(), request, &mut stream).await
+            access_log::send(&host.config.access_log_dir(), request, &mut stream).await
         }
         Some(Request::ReadHistory(request)) => measure::serve_history(&host, request, &stream).await,
         None => {

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use model::{Directory, NodeId, NodeInfo, Subnet, Timestamp};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
     config::Config,
     core::{ContainerStatus, Inventory, Record},
+    descriptor_limit,
     error::Error,
     host::{self, Host},
     session::ServerEndpoints,
@@ -63,7 +63,7 @@ pub(crate) fn recover(
     subnet: Subnet,
     runtime: runtime::Runtime,
 ) -> Result<RecoveredState, Error> {
-    raise_descriptor_limit();
+    descriptor_limit::raise();
     let (ledger, records) = Ledger::load(&config.ledger_path(), clock::wall())?;
     let latest = records.iter().flatten().map(Record::latest).max().filter(|at| *at > Timestamp(0));
     let path = config.clock_path();
@@ -81,18 +81,6 @@ pub(crate) fn recover(
         records => Some((records.unwrap_or_default(), inventory)),
     };
     Ok(RecoveredState { host, ledger, directory, lease, leased_until, replicas })
-}
-
-/// Raises the soft limit of open files to the hard limit.
-///
-/// Each replica needs a few descriptors, and the usual soft limit of 1,024 exists for programs that use select(2).
-/// Containers do not inherit the change, because the launcher was forked earlier.
-pub(crate) fn raise_descriptor_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, "cannot raise the limit of open files");
-    }
 }
 
 pub(crate) fn random() -> std::io::Result<u64> {

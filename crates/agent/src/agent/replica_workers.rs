@@ -18,11 +18,9 @@ use crate::{
     core::{Action, ActionError, ContainerId, Event, Fault},
     event::{EventSender, LoopEvent},
     host::Host,
-    images::{
-        copy::Copier,
-        fetch::{Fetcher, WantedImage},
-    },
+    images::{copy::Copier, fetch::Fetcher},
     values,
+    wanted_image::WantedImage,
 };
 
 /// Limit of concurrent preparations and starts. More of them would only wait for kernel locks and the disk.

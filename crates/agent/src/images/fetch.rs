@@ -18,8 +18,9 @@ use crate::{
     host::{Host, puller::PullFailure},
     images::{
         copy::{Copier, Extent, Patience},
-        pull::{self, InRegistry, Login},
+        pull,
     },
+    wanted_image::{InRegistry, Login, Purpose, WantedImage},
 };
 
 #[derive(Debug)]
@@ -27,23 +28,6 @@ pub(crate) struct Fetcher {
     copier: Copier,
     /// One lock for each image that is being fetched.
     in_progress: Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
-}
-
-#[derive(Debug)]
-pub(crate) struct WantedImage {
-    pub(crate) digest: Digest,
-    pub(crate) purpose: Purpose,
-    /// `None` for an image that was pushed or loaded.
-    pub(crate) registry: Option<InRegistry>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    Run,
-    /// The node holds one of the cluster's copies, so it needs the compressed layers.
-    Provide,
-    /// Like `Provide`, with the layers of all platforms. Only other nodes are asked for them.
-    ProvideAllPlatforms,
 }
 
 impl Fetcher {

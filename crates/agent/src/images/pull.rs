@@ -26,26 +26,13 @@ use crate::{
         puller::{PullFailure, RESOLVE_TIMEOUT},
     },
     images::chunks::{self, Chunks},
+    wanted_image::{InRegistry, Login},
 };
 
 /// The number of chunks that may wait to be written to disk.
 const QUEUED_CHUNKS: usize = 32;
 /// Timeout for requesting credentials from the server.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The name of an image in its registry, and the login for it.
-#[derive(Debug)]
-pub(crate) struct InRegistry {
-    pub(crate) reference: String,
-    pub(crate) login: Login,
-}
-
-#[derive(Debug)]
-pub(crate) enum Login {
-    Given(Option<Credentials>),
-    /// The login of a namespace, which is requested from the server.
-    OfNamespace(Name),
-}
 
 pub(crate) async fn pull(
     host: &Host,

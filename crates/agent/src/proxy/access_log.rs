@@ -1,4 +1,4 @@
-//! The access logs of services. The proxy process writes them ([`Writer`]), and the agent reads them ([`send`]).
+//! The access logs of services. The proxy process writes them ([`Writer`]), and the agent reads them (`relay`).
 //!
 //! Each service has one log on each node, in the format of container logs ([`runtime::logs`]).
 
@@ -8,99 +8,13 @@ mod line;
 mod tests;
 mod writer;
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
 
-use error_chain::chain;
 use model::ServiceKey;
-use proto::v1::{self, relay_frame::Frame};
-use runtime::logs::{self, LogError, LogFollower, LogLine, Stream};
-use tokio::{io::Interest, task::spawn_blocking, time::sleep};
 
 pub use self::writer::Writer;
-use crate::{
-    async_fd,
-    relay::{RelayStream, StreamError},
-};
 
-/// The pause between two checks for the directory, which is created when the proxy starts for the first time.
-const DIRECTORY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// More than the longest line that the proxy writes.
-const MAX_LINE_BYTES: usize = 32 << 10;
-
-/// Sends the existing lines of a log, and with `follow` all later ones until the server closes the stream.
-pub(crate) async fn send(
-    dir: &Path,
-    request: v1::open::AccessLog,
-    stream: &mut RelayStream,
-) -> Result<(), StreamError> {
-    let service =
-        ServiceKey::try_from(request.service.unwrap_or_default()).map_err(|error| failed(&error))?;
-    let v1::LogsRequest { follow: follows, tail, since_unix_ms, .. } = request.request.unwrap_or_default();
-    let tail = tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
-    let path = dir.join(files::name(&service, 0));
-    if !follows {
-        let lines = blocking(move || logs::read(&path, tail, since_unix_ms)).await?;
-        return send_lines(lines, stream).await;
-    }
-    while !dir.exists() {
-        tokio::select! {
-            frame = stream.receive() => { frame?; }
-            () = sleep(DIRECTORY_INTERVAL) => {}
-        }
-    }
-    follow(path, tail, since_unix_ms, stream).await
-}
-
-async fn follow(
-    path: PathBuf,
-    mut tail: Option<usize>,
-    mut since_unix_ms: Option<u64>,
-    stream: &mut RelayStream,
-) -> Result<(), StreamError> {
-    // Start at the beginning, so that no line is lost between reading and following.
-    let mut follower = blocking(move || LogFollower::open(&path, logs::From::Beginning)).await?;
-    let watched = async_fd::watch(&follower, Interest::READABLE).map_err(|error| failed(&error))?;
-    loop {
-        let mut lines;
-        (lines, follower) = blocking(move || Ok((follower.poll_lines()?, follower))).await?;
-        // The limits apply to existing lines only.
-        if let Some(since) = since_unix_ms.take() {
-            lines.retain(|line| line.unix_ns / 1_000_000 >= since);
-        }
-        send_lines(logs::last_lines(lines, tail.take().unwrap_or(usize::MAX)), stream).await?;
-        tokio::select! {
-            // The server sends no frames in this stream. It can only close it.
-            frame = stream.receive() => { frame?; }
-            ready = watched.readable() => ready.map_err(|error| failed(&error))?.clear_ready(),
-        }
-    }
-}
-
-async fn send_lines(lines: Vec<LogLine>, relay: &RelayStream) -> Result<(), StreamError> {
-    for LogLine { unix_ns, stream, complete: _, mut text } in lines {
-        // The proxy escapes its lines, but it is exposed to the internet and not trusted.
-        text.truncate(MAX_LINE_BYTES);
-        text.iter_mut().filter(|byte| !(b' '..=b'~').contains(byte)).for_each(|byte| *byte = b'?');
-        let stream = match stream {
-            Stream::Stdout => v1::OutputStream::Stdout,
-            Stream::Stderr => v1::OutputStream::Stderr,
-        };
-        let line = v1::LogLine { stream: stream.into(), unix_ns, text: text.into(), ..Default::default() };
-        relay.send(Frame::LogLine(line)).await?;
-    }
-    Ok(())
-}
-
-async fn blocking<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
-) -> Result<T, StreamError> {
-    spawn_blocking(read).await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
-}
-
-fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(chain(error))
+/// Returns the file in `dir` with the newest lines of a service.
+pub(crate) fn current_file(dir: &Path, service: &ServiceKey) -> PathBuf {
+    dir.join(files::name(service, 0))
 }

@@ -30,7 +30,7 @@ use super::{
     confine::confine,
     protocol::{self, Listen, Reply, Request, VERSION},
 };
-use crate::startup::raise_descriptor_limit;
+use crate::descriptor_limit;
 
 /// Each thread costs memory and its own connections to replicas, which need the other processors of a large host.
 const MAX_THREADS: usize = 16;
@@ -53,7 +53,7 @@ pub fn serve(access_log_dir: &Path) -> Result<(), ServeError> {
     let agents = io::stdin().as_fd().try_clone_to_owned().ok();
     let agents = agents.filter(|socket| socket_acceptconn(socket) == Ok(true)).ok_or(ServeError::NoAgent)?;
     let agents = UnixListener::from(agents);
-    raise_descriptor_limit();
+    descriptor_limit::raise();
     // This reads the files of the control group, which are out of reach afterwards.
     let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get).min(MAX_THREADS);
     let writer = match confine(access_log_dir).map_err(ServeError::Confine)?.and_then(Writer::open) {

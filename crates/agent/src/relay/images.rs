@@ -21,9 +21,9 @@ use crate::{
     host::{Host, puller::PullFailure},
     images::{
         chunks::Chunks,
-        fetch::{Purpose, WantedImage},
-        pull::{self, InRegistry, Login, credentials},
+        pull::{self, credentials},
     },
+    wanted_image::{InRegistry, Login, Purpose, WantedImage},
 };
 
 /// The number of chunks that may wait for the image store.

@@ -13,7 +13,7 @@ use super::{RelayStream, StreamError, images};
 use crate::{
     event::{EventSender, LoopEvent},
     host::Host,
-    images::fetch::{Purpose, WantedImage},
+    wanted_image::{Purpose, WantedImage},
 };
 
 /// The size limit of a manifest, as in the image store.
