@@ -27,7 +27,6 @@ mod lookup;
 mod manifests;
 mod output;
 mod signals;
-mod value_folder;
 mod verbs;
 mod wait;
 

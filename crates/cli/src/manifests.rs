@@ -7,6 +7,7 @@ mod input;
 pub mod projects;
 pub mod same_images;
 pub mod subfolders;
+pub mod value_folder;
 
 use std::{
     cell::RefCell,
@@ -25,7 +26,7 @@ use crate::{
 };
 use files::{File, Origin, collect};
 pub use files::{has_manifests, read_limited};
-pub use input::Input;
+pub use input::{Input, needs};
 use projects::Projects;
 
 /// Reads all manifests and Compose files with the files that they name. The errors of all manifests are reported
@@ -174,8 +175,8 @@ impl Parser<'_> {
         let read_folder = |manifest: &str, path: &str| {
             let folder = value_path(manifest, path);
             let files = match self.unreadable {
-                Unreadable::Error => crate::value_folder::read(&folder)?,
-                Unreadable::Empty => crate::value_folder::read(&folder).unwrap_or_default(),
+                Unreadable::Error => value_folder::read(&folder)?,
+                Unreadable::Empty => value_folder::read(&folder).unwrap_or_default(),
             };
             self.values.borrow_mut().extend(files.keys().flat_map(|key| folder.join(key).canonicalize()));
             Ok(files)

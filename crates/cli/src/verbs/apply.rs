@@ -37,7 +37,6 @@ pub use application::{ANNOTATION, Ownership};
 pub use deployment::Deployment;
 use plan::{Plan, Planned};
 pub use projects::{deploy, preview, start};
-pub use prune::needs;
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     let ownership = Ownership::from(&args.manifests);

@@ -19,9 +19,9 @@ use crate::{
     connect::connect,
     credentials::hidden_input,
     exit::{Code, Failure, OrFail as _},
-    manifests::read_limited,
+    manifests::{read_limited, value_folder},
     output::{eprint, notices, plan, print, print_raw, say},
-    value_folder, wait,
+    wait,
 };
 
 pub async fn run(global: &Global, kind: ValueSetKind, verb: ValueSet) -> Result<Code, Failure> {

@@ -11,15 +11,13 @@ use client::{
     text::{lines, one_line},
     volumes::{self, VolumeView},
 };
-use model::{
-    Declaration, Name, ObjectKey, Route, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind, VolumeKey,
-};
+use model::{Declaration, Name, ObjectKey, ServiceKey, ValueSetKind, VolumeKey};
 use owo_colors::OwoColorize;
 use proto::v1;
 use serde_json::{Value as Json, json};
 
 use super::{application::Application, inventory::Inventory};
-use crate::{exit::Failure, output::say, verbs::volume, wait::WaitTarget};
+use crate::{exit::Failure, manifests::needs, output::say, verbs::volume, wait::WaitTarget};
 
 #[derive(Debug, Default)]
 pub(super) struct Pruning {
@@ -188,16 +186,4 @@ fn why_secret_stays(key: &ObjectKey, known: &Inventory) -> Option<String> {
         let name = set.qualified_name();
         format!("the data in volumes of its namespace may need it; delete it with `wharf secret rm {name}`")
     })
-}
-
-/// Iterates over the objects without which new replicas of a service cannot start, or its routes do not work.
-pub fn needs(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ObjectKey> {
-    let service =
-        |name: &Name| ObjectKey::Service(ServiceKey { namespace: key.namespace.clone(), name: name.clone() });
-    let sets = spec.template.value_refs().map(|used| ObjectKey::ValueSet(used.set(&key.namespace)));
-    let of_routes = spec.routes.iter().flat_map(Route::secrets).map(|name| {
-        let (namespace, name) = (key.namespace.clone(), name.clone());
-        ObjectKey::ValueSet(ValueSetKey { kind: ValueSetKind::Secret, namespace, name })
-    });
-    spec.depends_on.iter().chain(&spec.placement.with).map(service).chain(sets).chain(of_routes)
 }

@@ -7,7 +7,7 @@ use model::{
     value_set::{MAX_KEY_BYTES, MAX_SET_BYTES, is_key},
 };
 
-use crate::manifests::read_limited;
+use super::read_limited;
 
 /// Returns all files by their relative paths, and a key for each empty subfolder. Links are followed.
 pub fn read(folder: &Path) -> Result<Values, String> {
