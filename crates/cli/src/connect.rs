@@ -4,12 +4,7 @@ use std::path::Path;
 
 use client::{Client, ConnectOptions, ConnectionTarget, Consistency, IfRefused};
 
-use crate::{
-    args::{Global, SelectedCluster},
-    credentials::login,
-    exit::Failure,
-    output::eprint,
-};
+use crate::{args::Global, exit::Failure, output::report_wait};
 
 const WAITING: ConnectOptions = ConnectOptions {
     consistency: Consistency::Linearizable,
@@ -18,27 +13,12 @@ const WAITING: ConnectOptions = ConnectOptions {
 };
 const IMMEDIATE: ConnectOptions = ConnectOptions { if_refused: IfRefused::Fail, ..WAITING };
 
-pub fn report_wait(line: &str) {
-    eprint(&format!("{line}\n"));
-}
-
-/// Returns the selected cluster with its credentials. A CI job logs in for that.
-pub async fn target(global: &Global) -> Result<ConnectionTarget, Failure> {
-    match global.cluster()? {
-        SelectedCluster::Target(target) => Ok(target),
-        SelectedCluster::Login(locator) => {
-            let remote = login::for_this_process(locator, global.chosen_namespace().cloned());
-            Ok(ConnectionTarget::Remote(Box::new(Box::pin(remote).await?)))
-        }
-    }
-}
-
 pub async fn connect(global: &Global) -> Result<Client, Failure> {
     connect_for(global, Consistency::Linearizable).await
 }
 
 pub async fn connect_for(global: &Global, consistency: Consistency) -> Result<Client, Failure> {
-    Ok(Client::connect(&target(global).await?, ConnectOptions { consistency, ..WAITING }).await?)
+    Ok(Client::connect(&global.connection_target().await?, ConnectOptions { consistency, ..WAITING }).await?)
 }
 
 pub async fn connect_to(target: &ConnectionTarget) -> Result<Client, Failure> {
@@ -47,7 +27,8 @@ pub async fn connect_to(target: &ConnectionTarget) -> Result<Client, Failure> {
 
 /// Fails at once if no server listens, also if one may be starting.
 pub async fn connect_now(global: &Global, consistency: Consistency) -> Result<Client, Failure> {
-    Ok(Client::connect(&target(global).await?, ConnectOptions { consistency, ..IMMEDIATE }).await?)
+    Ok(Client::connect(&global.connection_target().await?, ConnectOptions { consistency, ..IMMEDIATE })
+        .await?)
 }
 
 /// Connects to the server on this host, regardless of the selected cluster.

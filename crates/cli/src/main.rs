@@ -8,7 +8,7 @@
 //! | `host`, `demo` | what daemons need of their host; the built-in demo image |
 //! | `connect`, `lookup` | connections through the crate `client`; names with two meanings |
 //! | `args` | the grammar of the command line, its completion, and the choice of the cluster |
-//! | `contexts` | the user's file with the addresses and tokens of clusters |
+//! | `contexts`, `login` | the user's file with the addresses and tokens of clusters; the login of CI jobs |
 //! | `output`, `signals` | tables, JSON and progress; Ctrl-C |
 //! | `exit` | errors and exit codes |
 //!
@@ -23,6 +23,7 @@ mod exit;
 #[cfg(test)]
 mod golden_tests;
 mod host;
+mod login;
 mod lookup;
 mod manifests;
 mod output;

@@ -16,6 +16,7 @@ use crate::{
     args::{Global, OptionSource},
     contexts::Contexts,
     exit::{Failure, OrFail as _},
+    login,
 };
 
 pub const TOKEN_VARIABLE: &str = "WHARF_TOKEN";
@@ -108,6 +109,18 @@ fn token_of(variable: Option<OsString>) -> Option<Zeroizing<String>> {
 }
 
 impl Global {
+    /// Returns the selected cluster with its credentials. A CI job logs in for that.
+    pub async fn connection_target(&self) -> Result<ConnectionTarget, Failure> {
+        match self.cluster()? {
+            SelectedCluster::Target(target) => Ok(target),
+            SelectedCluster::Login(locator) => {
+                let remote =
+                    login::for_this_process(locator, self.chosen_namespace().cloned(), CLUSTER_VARIABLE);
+                Ok(ConnectionTarget::Remote(Box::new(Box::pin(remote).await?)))
+            }
+        }
+    }
+
     /// Applies [`RULES`] to the options and the environment of this process.
     pub fn cluster(&self) -> Result<SelectedCluster, Failure> {
         let token = token_of(env::var_os(TOKEN_VARIABLE));

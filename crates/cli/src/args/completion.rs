@@ -114,9 +114,8 @@ fn ask<T: Default, F: Future<Output = Result<T, Failure>>>(query: impl FnOnce(Cl
         if_refused: IfRefused::Fail,
         on_wait: |_| {},
     };
-    let asked = async {
-        query(Client::connect(&crate::connect::target(&global).await?, options).await?, global).await
-    };
+    let asked =
+        async { query(Client::connect(&global.connection_target().await?, options).await?, global).await };
     let answer = runtime.block_on(async { tokio::time::timeout(TIMEOUT, asked).await });
     answer.ok().and_then(Result::ok).unwrap_or_default()
 }

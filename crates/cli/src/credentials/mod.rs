@@ -2,6 +2,4 @@
 
 pub mod docker_logins;
 pub mod hidden_input;
-mod id_token;
 pub mod key_files;
-pub mod login;

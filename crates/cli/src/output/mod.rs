@@ -84,6 +84,11 @@ pub fn eprint(text: &str) {
     }
 }
 
+/// Prints the reason of a long wait for a server.
+pub fn report_wait(line: &str) {
+    eprint(&format!("{line}\n"));
+}
+
 /// Prints an error, a warning or a prompt on standard error, also with `--quiet`.
 pub fn report(text: &str) {
     let mut out = anstream::stderr().lock();

@@ -24,7 +24,7 @@ use crate::{
         node_name::{self, host_name},
         services,
     },
-    output::{clock, say},
+    output::{clock, report_wait, say},
     verbs::agent::host_address,
 };
 
@@ -175,7 +175,7 @@ async fn request_certificate(
     request: v1::JoinRequest,
 ) -> Result<v1::JoinResponse, Failure> {
     let mut client =
-        client::join_client(token.token.cluster, token.token.pin, addresses, connect::report_wait).await?;
+        client::join_client(token.token.cluster, token.token.pin, addresses, report_wait).await?;
     let answer = client.join(request).await;
     answer
         .map(tonic::Response::into_inner)

@@ -9,8 +9,8 @@ use proto::v1;
 use crate::{
     args::{Global, ListOptions, NewRule, Oidc},
     connect::connect,
-    credentials,
     exit::{Code, Failure, OrFail as _},
+    login,
     output::{
         clock::{self, Clock},
         format::List,
@@ -19,7 +19,7 @@ use crate::{
 };
 
 pub async fn login(global: &Global) -> Result<Code, Failure> {
-    let (token, _) = credentials::login::log_in(&Global::locator()?, global.chosen_namespace()).await?;
+    let (token, _) = login::log_in(&Global::locator()?, global.chosen_namespace()).await?;
     print(&format!("{}\n", *token.reveal()))?;
     Ok(Code::Done)
 }

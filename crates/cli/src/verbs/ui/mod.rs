@@ -35,7 +35,7 @@ pub async fn run(global: &Global, args: args::Ui) -> Result<Code, Failure> {
 }
 
 async fn serve(global: &Global, args: &args::Ui) -> Result<Code, Failure> {
-    let target = connect::target(global).await?;
+    let target = global.connection_target().await?;
     let port = args.port.map_or(Port::Preferably(USUAL_PORT), Port::Exactly);
     let dashboard = Loopback::bind(connect_to(&target).await?, cluster_name(&target), port).await?;
     let mut interrupts = Signals::ctrl_c_or(&[SignalKind::terminate()])?;

@@ -7,9 +7,8 @@ use tokio::{net::TcpListener, signal::unix::SignalKind};
 
 use crate::{
     args::Global,
-    connect::report_wait,
     exit::{Code, Failure, OrFail as _},
-    output::say,
+    output::{report_wait, say},
     signals::Signals,
 };
 

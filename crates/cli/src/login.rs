@@ -1,5 +1,7 @@
 //! The login of a CI job: exchanges its ID token for an access token, and keeps that valid while the command runs.
 
+mod id_token;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use client::RemoteCluster;
@@ -9,11 +11,9 @@ use tokio::sync::Mutex;
 use tonic::Code;
 use trust::token::{access::AccessTokenText, login::Locator};
 
-use super::id_token;
 use crate::{
-    args::CLUSTER_VARIABLE,
-    connect::report_wait,
     exit::{Failure, OrFail as _},
+    output::report_wait,
 };
 
 /// The logins of this process by their namespace. Some commands connect several times.
@@ -44,16 +44,20 @@ pub async fn log_in(
     ))
 }
 
-/// Logs in, unless this process has done so, and extends the login until the process ends.
-pub async fn for_this_process(locator: Locator, namespace: Option<Name>) -> Result<RemoteCluster, Failure> {
+/// Logs in, unless this process has done so, and extends the login until the process ends. `selected_by` names the source
+/// of the locator in messages.
+pub async fn for_this_process(
+    locator: Locator,
+    namespace: Option<Name>,
+    selected_by: &str,
+) -> Result<RemoteCluster, Failure> {
     let mut logins = LOGINS.lock().await;
     if let Some(known) = logins.get(&namespace) {
         return Ok(known.clone());
     }
     let (token, lifetime) = log_in(&locator, namespace.as_ref()).await?;
     let (id, addresses) = (token.id(), locator.addresses.clone());
-    let cluster =
-        RemoteCluster { selected_by: CLUSTER_VARIABLE.to_owned(), addresses, token, pin: locator.pin };
+    let cluster = RemoteCluster { selected_by: selected_by.to_owned(), addresses, token, pin: locator.pin };
     logins.insert(namespace.clone(), cluster.clone());
     tokio::spawn(extend(locator, namespace, id, lifetime));
     Ok(cluster)
