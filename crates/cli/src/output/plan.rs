@@ -3,7 +3,13 @@
 mod forecast;
 mod value_sets;
 
-use client::{display, policy, routes, status::decoded, text::count};
+use client::{
+    amend::Unfit,
+    display, policy, routes,
+    status::decoded,
+    text::count,
+    views::{self, Metadata, to_json},
+};
 use manifest::{Change, DeclaredNamespace, Style};
 use model::{Mode, Namespace, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec};
 use owo_colors::OwoColorize;
@@ -11,7 +17,8 @@ use proto::{
     allow_from_from_wire,
     v1::{self, apply_result::Outcome},
 };
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
 
 pub use self::{
     forecast::unfit_warnings,
@@ -147,16 +154,30 @@ fn namespace_changes(
     Ok(manifest::diff_namespace(previous, manifest.into()))
 }
 
+/// An item of a plan in JSON and YAML, except for a service that is applied.
+#[derive(Serialize)]
+struct PlannedObject<C> {
+    kind: &'static str,
+    metadata: Metadata,
+    outcome: &'static str,
+    changes: Vec<C>,
+}
+
+/// The planned deletion of an object.
+pub fn deletion_json(kind: &'static str, metadata: Metadata) -> Json {
+    to_json(PlannedObject::<views::Change> { kind, metadata, outcome: "deleted", changes: Vec::new() })
+}
+
 /// The planned change of a namespace.
 pub fn namespace_json(
     manifest: &NamespaceDeclaration,
     result: &v1::NamespaceResult,
 ) -> Result<Json, Failure> {
-    Ok(json!({
-        "kind": "Namespace",
-        "metadata": { "name": result.name },
-        "outcome": outcome(result.outcome()),
-        "changes": namespace_changes(manifest, result)?.into_iter().map(client::views::change).collect::<Vec<_>>(),
+    Ok(to_json(PlannedObject {
+        kind: "Namespace",
+        metadata: Metadata::without_namespace(&result.name),
+        outcome: outcome(result.outcome()),
+        changes: namespace_changes(manifest, result)?.into_iter().map(views::change).collect(),
     }))
 }
 
@@ -185,6 +206,21 @@ fn resolved(result: &v1::ApplyResult) -> Result<Option<ServiceSpec>, Failure> {
     Ok(decoded(result.resolved.clone().map(ServiceSpec::try_from).transpose())?)
 }
 
+/// The item of a plan for a service or job that is applied.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PlannedService {
+    kind: &'static str,
+    metadata: Metadata,
+    outcome: &'static str,
+    revision: u64,
+    rollout: bool,
+    changes: Vec<views::Change>,
+    starts_run: bool,
+    next_times: Vec<String>,
+    unfit: Vec<Unfit>,
+}
+
 /// The planned change of a service. There is no manifest if only its configs or secrets change.
 pub fn service_json(
     manifest: Option<&ServiceDeclaration>,
@@ -199,16 +235,16 @@ pub fn service_json(
     }
     let resolved = resolved(result)?;
     let spec = manifest.map(|manifest| &manifest.spec).or(resolved.as_ref());
-    Ok(json!({
-        "kind": if spec.is_some_and(ServiceSpec::is_job) { "Job" } else { "Service" },
-        "metadata": { "name": key.name.to_string(), "namespace": key.namespace.to_string() },
-        "outcome": outcome(result.outcome()),
-        "revision": result.revision,
-        "rollout": result.rollout,
-        "changes": changes.into_iter().map(client::views::change).collect::<Vec<_>>(),
-        "startsRun": spec.map(|spec| forecast::starts_run(spec, result)).transpose()?.unwrap_or_default(),
-        "nextTimes": spec.map(|spec| forecast::next_times(spec, clock::now())).unwrap_or_default(),
-        "unfit": client::amend::unfit(result)?,
+    Ok(to_json(PlannedService {
+        kind: if spec.is_some_and(ServiceSpec::is_job) { "Job" } else { "Service" },
+        metadata: Metadata::new(&key.name, &key.namespace),
+        outcome: outcome(result.outcome()),
+        revision: result.revision,
+        rollout: result.rollout,
+        changes: changes.into_iter().map(views::change).collect(),
+        starts_run: spec.map(|spec| forecast::starts_run(spec, result)).transpose()?.unwrap_or_default(),
+        next_times: spec.map(|spec| forecast::next_times(spec, clock::now())).unwrap_or_default(),
+        unfit: client::amend::unfit(result)?,
     }))
 }
 

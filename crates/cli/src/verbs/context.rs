@@ -5,7 +5,8 @@ use std::{
     path::Path,
 };
 
-use serde_json::{Value as Json, json};
+use client::views;
+use serde::Serialize;
 use trust::{bundle::TrustBundle, certificate::Pin, token::access::AccessTokenText};
 use zeroize::Zeroizing;
 
@@ -106,15 +107,25 @@ fn read_pin(text: &str) -> Result<Pin, Failure> {
     Ok(trust.signer().pin())
 }
 
+/// A context in a list. An unusable one has no cluster and no addresses.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedContext<'a> {
+    name: &'a str,
+    in_use: bool,
+    cluster: Option<String>,
+    addresses: Vec<String>,
+}
+
 fn list(known: &Contexts, options: &ListOptions) -> Result<List, Failure> {
     let is_in_use = |name: &String| known.current.as_ref() == Some(name);
     let to_json = |&(name, context): &(&String, &Context)| {
         let remote = context.remote_cluster(name).ok();
-        json!({
-            "name": name,
-            "inUse": is_in_use(name),
-            "cluster": remote.as_ref().map(|remote| remote.token.token.cluster.to_string()),
-            "addresses": remote.as_ref().map(|remote| remote.addresses.clone()).unwrap_or_default(),
+        views::to_json(ListedContext {
+            name,
+            in_use: is_in_use(name),
+            cluster: remote.as_ref().map(|remote| remote.token.token.cluster.to_string()),
+            addresses: remote.as_ref().map(|remote| remote.addresses.clone()).unwrap_or_default(),
         })
     };
     let row = |&(name, context): &(&String, &Context)| {
@@ -133,6 +144,17 @@ fn list(known: &Contexts, options: &ListOptions) -> Result<List, Failure> {
     })
 }
 
+/// The details of a context, with only the id of its token.
+#[derive(Serialize)]
+struct ShownContext<'a> {
+    name: &'a str,
+    cluster: String,
+    addresses: &'a [String],
+    ca: String,
+    token: String,
+    file: String,
+}
+
 fn show(name: Option<String>, output: &Output) -> Result<(), Failure> {
     let known = Contexts::read()?;
     let name = name.or_else(|| known.current.clone()).ok_or_else(|| {
@@ -143,14 +165,14 @@ fn show(name: Option<String>, output: &Output) -> Result<(), Failure> {
     let remote = context.remote_cluster(&name)?;
     let (file, token) = (contexts::path()?, &remote.token.token);
     let kept = context.token_file.as_deref().unwrap_or(&file);
-    let json: Json = json!({
-        "name": name,
-        "cluster": token.cluster.to_string(),
-        "addresses": remote.addresses,
-        "ca": remote.pin.to_string(),
-        "token": token.id.to_string(),
-        "file": kept.display().to_string(),
-    });
+    let view = ShownContext {
+        name: &name,
+        cluster: token.cluster.to_string(),
+        addresses: &remote.addresses,
+        ca: remote.pin.to_string(),
+        token: token.id.to_string(),
+        file: kept.display().to_string(),
+    };
     let text = || {
         format!(
             "context    {name}\ncluster    {}\naddresses  {}\nCA         {}\ntoken      {}, in {}\n",
@@ -161,5 +183,5 @@ fn show(name: Option<String>, output: &Output) -> Result<(), Failure> {
             kept.display(),
         )
     };
-    print(&output.render(&json, text)?)
+    print(&output.render(&view, text)?)
 }

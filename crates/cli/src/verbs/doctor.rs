@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use client::text::count;
+use client::{text::count, views::to_json};
 use model::ReplicaRange;
 use owo_colors::OwoColorize;
+use serde::Serialize;
 
 use crate::{
     args,
@@ -13,6 +14,7 @@ use crate::{
 };
 
 /// The result of one check.
+#[derive(Serialize)]
 struct Finding {
     part: &'static str,
     name: String,
@@ -21,7 +23,8 @@ struct Finding {
     cost: Option<String>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
 enum Status {
     Ok,
     Warning,
@@ -43,8 +46,7 @@ pub fn run(args: args::Doctor) -> Result<Code, Failure> {
         return Err(Failure::new("the checks must run as root").help("use sudo"));
     }
     let findings = findings(&args.data);
-    let json: Vec<_> = findings.iter().map(as_json).collect();
-    print(&args.format.output.render(&json, || findings.iter().map(render).collect())?)?;
+    print(&args.format.output.render(&findings, || findings.iter().map(render).collect())?)?;
     let missing = findings.iter().filter(|finding| finding.status == Status::Missing).count();
     if missing > 0 {
         return Err(Failure::new(format!(
@@ -60,7 +62,7 @@ pub(super) fn report(data: &Path) -> String {
     if !rustix::process::geteuid().is_root() {
         return "not checked, because root is required\n".to_owned();
     }
-    findings(data).iter().map(|finding| format!("{}\n", as_json(finding))).collect()
+    findings(data).iter().map(|finding| format!("{}\n", to_json(finding))).collect()
 }
 
 /// Runs all checks. `data` does not need to exist.
@@ -107,14 +109,4 @@ fn render(finding: &Finding) -> String {
         text.push_str(&format!("{:<32}{}\n", "", cost.dimmed()));
     }
     text
-}
-
-fn as_json(finding: &Finding) -> serde_json::Value {
-    serde_json::json!({
-        "part": finding.part,
-        "name": finding.name,
-        "status": finding.status.as_str(),
-        "detail": finding.detail,
-        "cost": finding.cost,
-    })
 }

@@ -4,14 +4,18 @@ use std::{collections::BTreeMap, io::IsTerminal as _, path::Path};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
-use client::{Client, value_sets};
+use client::{
+    Client, value_sets,
+    views::{self, Metadata},
+};
 use manifest::env_file::{self, EnvFile};
 use model::{
     ValueSetKey, ValueSetKind,
     value_set::{MAX_SET_BYTES, UNNAMED},
 };
 use proto::v1;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
 
 use super::{apply, get};
 use crate::{
@@ -62,17 +66,29 @@ pub async fn run(global: &Global, kind: ValueSetKind, verb: ValueSet) -> Result<
     Ok(Code::Done)
 }
 
+/// A config or secret with its values, in JSON and YAML.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ValuesView<'a> {
+    metadata: Metadata,
+    data: BTreeMap<&'a str, &'a str>,
+    data_base64: BTreeMap<&'a str, String>,
+}
+
 /// The values as texts. Those that are not UTF-8 are in base64, as `dataBase64`.
 fn to_json(key: &ValueSetKey, values: &BTreeMap<String, Bytes>) -> Json {
     let (mut data, mut binary) = (BTreeMap::new(), BTreeMap::new());
     for (key, value) in values {
         match std::str::from_utf8(value) {
-            Ok(text) => drop(data.insert(key, text)),
-            Err(_) => drop(binary.insert(key, BASE64.encode(value))),
+            Ok(text) => drop(data.insert(key.as_str(), text)),
+            Err(_) => drop(binary.insert(key.as_str(), BASE64.encode(value))),
         }
     }
-    let metadata = json!({ "name": key.name.to_string(), "namespace": key.namespace.to_string() });
-    json!({ "metadata": metadata, "data": data, "dataBase64": binary })
+    views::to_json(ValuesView {
+        metadata: Metadata::new(&key.name, &key.namespace),
+        data,
+        data_base64: binary,
+    })
 }
 
 async fn delete(client: &mut Client, keys: &[ValueSetKey]) -> Result<(), Failure> {

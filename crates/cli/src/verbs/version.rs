@@ -2,7 +2,7 @@
 
 use client::{ConnectionTarget, Consistency};
 use proto::v1;
-use serde_json::json;
+use serde::Serialize;
 
 use crate::{
     args::{CLUSTER_VARIABLE, Global, Output, SelectedCluster},
@@ -10,6 +10,13 @@ use crate::{
     exit::{Code, Failure},
     output::print,
 };
+
+/// The versions of both sides. That of an unreachable server is `None`.
+#[derive(Serialize)]
+struct Versions {
+    client: &'static str,
+    server: Option<String>,
+}
 
 pub async fn run(global: &Global, output: &Output) -> Result<Code, Failure> {
     let answer = match connect_now(global, Consistency::Linearizable).await {
@@ -30,7 +37,7 @@ pub async fn run(global: &Global, output: &Output) -> Result<Code, Failure> {
         },
     };
     let client = env!("CARGO_PKG_VERSION");
-    let json = json!({ "client": client, "server": version });
-    print(&output.render(&json, || format!("client {client}\nserver {server}\n"))?)?;
+    let view = Versions { client, server: version };
+    print(&output.render(&view, || format!("client {client}\nserver {server}\n"))?)?;
     Ok(Code::Done)
 }

@@ -6,9 +6,8 @@ use manifest::{DeclaredNamespace, DeclaredValues, Form};
 use model::{Namespace, ValueSet, ValueSetKind};
 use proto::{v1, values_from_wire};
 use serde::Serialize;
-use serde_json::json;
 
-use super::{Time, WithStatus};
+use super::{Metadata, Time, WithStatus, to_json};
 use crate::{display, namespaces::NamespaceView};
 
 #[derive(Clone, Debug, Serialize)]
@@ -87,12 +86,25 @@ fn namespace_manifest(declared: &Namespace) -> serde_json::Value {
     manifest::namespace_to_json(declared, Form::Short)
 }
 
+/// A manifest that only names its object.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BareManifest {
+    api_version: &'static str,
+    kind: &'static str,
+    metadata: Metadata,
+}
+
 /// The manifest contains only the name if the namespace was not declared.
 pub fn namespace(found: &NamespaceView) -> WithStatus<NamespaceStatus> {
     let declared = found.declared.as_ref();
     let manifest = match declared {
         Some(declared) => namespace_manifest(declared),
-        None => json!({ "apiVersion": "wharf/v1", "kind": "Namespace", "metadata": { "name": found.name } }),
+        None => to_json(BareManifest {
+            api_version: "wharf/v1",
+            kind: "Namespace",
+            metadata: Metadata::without_namespace(&found.name),
+        }),
     };
     let usage = found.uses.iter().map(|(quantity, of)| {
         (quantity.as_str(), LimitUsage { used: of.used, limit: of.limit, unlimited: of.unlimited.clone() })

@@ -1,13 +1,18 @@
 //! The planned and completed changes of configs and secrets.
 
-use client::{status::decoded, text::printable};
+use client::{
+    status::decoded,
+    text::printable,
+    views::{Metadata, to_json},
+};
 use model::{ValueSetKey, ValueSetKind};
 use owo_colors::OwoColorize;
 use proto::v1::{self, apply_result::Outcome};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
+use serde_json::Value as Json;
 use similar::{ChangeTag, TextDiff};
 
-use super::outcome;
+use super::{PlannedObject, outcome};
 use crate::exit::Failure;
 
 /// Limit of the listed keys of a new config or secret, which can be a folder with thousands of files.
@@ -76,13 +81,23 @@ fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
     Ok(decoded(result.set.clone().unwrap_or_default().try_into())?)
 }
 
+/// A change that names the key and omits the values.
+#[derive(Serialize)]
+struct ChangedKey {
+    path: String,
+}
+
 /// The planned change of a config or secret, without its values.
 pub fn value_set_json(result: &v1::ValueSetResult) -> Result<Json, Failure> {
     let key = value_set_key(result)?;
-    Ok(json!({
-        "kind": if key.kind == ValueSetKind::Config { "Config" } else { "Secret" },
-        "metadata": { "name": key.name.to_string(), "namespace": key.namespace.to_string() },
-        "outcome": outcome(result.outcome()),
-        "changes": result.changes.iter().map(|change| json!({ "path": format!("data.{}", change.key) })).collect::<Vec<_>>(),
+    Ok(to_json(PlannedObject {
+        kind: if key.kind == ValueSetKind::Config { "Config" } else { "Secret" },
+        metadata: Metadata::new(&key.name, &key.namespace),
+        outcome: outcome(result.outcome()),
+        changes: result
+            .changes
+            .iter()
+            .map(|change| ChangedKey { path: format!("data.{}", change.key) })
+            .collect(),
     }))
 }

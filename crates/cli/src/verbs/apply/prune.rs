@@ -9,15 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::{
     Client,
     text::{lines, one_line},
+    views::Metadata,
     volumes::{self, VolumeView},
 };
 use model::{Declaration, Name, ObjectKey, ServiceKey, ValueSetKind, VolumeKey};
 use owo_colors::OwoColorize;
 use proto::v1;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use super::{application::Application, inventory::Inventory};
-use crate::{exit::Failure, manifests::needs, output::say, verbs::volume, wait::WaitTarget};
+use crate::{
+    exit::Failure,
+    manifests::needs,
+    output::{plan::deletion_json, say},
+    verbs::volume,
+    wait::WaitTarget,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct Pruning {
@@ -131,12 +138,8 @@ impl Pruning {
                 ObjectKey::ValueSet(key) => &key.name,
                 ObjectKey::Namespace(name) => name,
             };
-            json!({
-                "kind": if known.is_job(key) { "Job" } else { key.kind().as_str() },
-                "metadata": { "name": name.as_str(), "namespace": key.namespace().as_str() },
-                "outcome": "deleted",
-                "changes": [],
-            })
+            let kind = if known.is_job(key) { "Job" } else { key.kind().as_str() };
+            deletion_json(kind, Metadata::new(name, key.namespace()))
         })
     }
 
