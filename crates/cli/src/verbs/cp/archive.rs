@@ -1,4 +1,6 @@
 //! The archives in which `wharf cp` transfers files: written to a container, and read from it.
+//!
+//! This module uses the crate `tar`, because `tarball` only parses archives: it neither writes them nor creates files.
 
 use std::{
     io::{Read, Write},
