@@ -191,6 +191,52 @@ fn crates_have_only_allowed_dependencies() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
+/// Returns the first segment of each path after `crate::`, also of those in a group such as `crate::{a::{b, c}, d}`.
+fn imported_modules(code: &str) -> BTreeSet<String> {
+    let first_word =
+        |path: &str| path.trim_start().chars().take_while(|&c| c.is_alphanumeric() || c == '_').collect();
+    let mut modules = BTreeSet::new();
+    for path in code.split("crate::").skip(1) {
+        modules.insert(first_word(path));
+        let mut depth = 0;
+        for (at, character) in path.char_indices() {
+            depth += i32::from(character == '{') - i32::from(character == '}');
+            match (depth, character) {
+                (0, _) => break,
+                (1, '{' | ',') => modules.insert(first_word(&path[at + 1..])),
+                _ => continue,
+            };
+        }
+    }
+    modules
+}
+
+/// Unit tests at the end of a file may import any module.
+#[test]
+fn top_level_modules_of_cli_and_agent_have_no_import_cycle() {
+    let mut cycles = BTreeMap::new();
+    for name in ["cli", "agent"] {
+        let sources = crates().join(name).join("src");
+        let mut imports = BTreeSet::new();
+        for file in rust_files(&sources) {
+            let top = file.ancestors().find(|path| path.parent() == Some(&sources));
+            let module = top.and_then(Path::file_stem).expect("a module").to_string_lossy();
+            let mut used = imported_modules(code(&file).split("mod tests {").next().unwrap_or_default());
+            used.remove(&*module);
+            imports.extend(used.into_iter().map(|used| (module.to_string(), used)));
+        }
+        // An import is in no cycle unless one leads to it and one continues it.
+        let mut before = BTreeSet::new();
+        while before != imports {
+            before.clone_from(&imports);
+            let (importing, imported): (BTreeSet<_>, BTreeSet<_>) = before.iter().cloned().unzip();
+            imports.retain(|(from, to)| imported.contains(from) && importing.contains(to));
+        }
+        cycles.insert(name, imports);
+    }
+    assert!(cycles.values().all(BTreeSet::is_empty), "these imports form cycles: {cycles:?}");
+}
+
 /// Returns a file and those that it names with `#[path]`, which can belong to another crate.
 fn with_included_files(file: PathBuf) -> Vec<PathBuf> {
     let text = fs::read_to_string(&file).expect("a source file");
