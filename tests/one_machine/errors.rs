@@ -60,6 +60,9 @@ fn doctor_reports_findings_and_dry_run_changes_nothing() {
     std::fs::write(&path, hello(1, ONE, "", "")).expect("the manifest");
     let shown = cluster.ok(&["apply", "--dry-run", "-f", path.to_str().expect("UTF-8")]);
     assert!(shown.contains("created") && shown.contains("nothing was changed"), "{shown}");
+    let hiding = cluster.wharf(&["apply", "--dry-run", "-n", "dev", "-f", path.to_str().expect("UTF-8")]);
+    let warning = "is also a top-level domain, so no replica of the cluster can reach web.dev outside";
+    assert!(hiding.code == 0 && hiding.stderr.contains(warning), "{hiding:#?}");
     assert_eq!(cluster.wharf(&["get", "services", "web"]).code, 1);
     cluster.end();
 }

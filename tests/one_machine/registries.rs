@@ -121,16 +121,20 @@ fn images_of_a_private_registry_need_the_login_of_their_namespace_or_node() {
     // A wrong login is not stored. A key of several lines is used whole.
     let (key, text) = (cluster.folder().join("key.json"), "{\n  \"private_key\": \"made-up\"\n}");
     std::fs::write(&key, format!("{text}\n")).expect("a key");
-    let store_key = || {
-        let mut login = cluster.command(&["registry", "login", &registry.address, "-u", "_json_key"]);
+    let store_key = |user: &str| {
+        let mut login = cluster.command(&["registry", "login", &registry.address, "-u", user]);
         output_with_stdin(&mut login, File::open(&key).expect("the key").into())
     };
-    let rejected = store_key();
+    let rejected = store_key("_json_key");
     assert!(rejected.code == 1 && rejected.stderr.contains("rejects the login"), "{rejected:#?}");
     assert!(!cluster.ok(&["registry", "ls"]).contains("_json_key"));
     registry.require_login("_json_key", text);
-    let stored = store_key();
+    let stored = store_key("_json_key");
     assert!(stored.code == 0 && stored.stderr.is_empty(), "{stored:#?}");
+    registry.require_login("AWS", text);
+    let expiring = store_key("AWS");
+    let warning = "logins of Amazon ECR expire after 12 hours, and the cluster does not renew this one";
+    assert!(expiring.code == 0 && expiring.stderr.contains(warning), "{expiring:#?}");
     registry.require_login("shop-bot", "a secret");
 
     // The login as `docker login` stores it, first for another namespace.

@@ -191,7 +191,7 @@ fn context_survives_the_loss_of_servers_and_stale_reads_need_no_quorum() {
     assert!(stale.stderr.contains(&format!("stale read from server {}:", others[1])), "{stale:#?}");
     println!("a stale answer without a quorum took {took:?}: {}", seen["stale"]);
     let now = output_of(&mut cluster.from_afar(&[], &["get", "services", "web"]));
-    refused(now, "no leader");
+    refused(now, "can reach no leader: it is cut off from the other servers, or they have none");
     let audit = cluster.ask(others[1], &["audit"]);
     for lost in [leader.as_str(), others[0]] {
         refused(audit.clone(), &format!("the entries of server {lost} are missing"));

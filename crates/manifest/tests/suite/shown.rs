@@ -85,6 +85,12 @@ fn schema_equals_the_golden_file() {
 }
 
 #[test]
+fn schema_lists_the_default_capabilities_of_the_model() {
+    let listed = format!("the default capabilities: {}.", model::Capabilities::DEFAULT.join(", "));
+    assert!(manifest::schema().to_string().contains(&listed), "the schema lacks {listed:?}");
+}
+
+#[test]
 fn colours_do_not_change_the_text() {
     let errors = manifest::parse("x.yaml", "a: 1\n").unwrap_err();
     let mut coloured = errors.render(&Style::COLOURS);
