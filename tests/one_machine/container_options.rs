@@ -20,7 +20,7 @@ const OPTIONS: &str = "\
   user: '1000:1000'
   groups: [audio, '44']
   shmSize: 10Mi
-  ulimits: {nofile: {soft: 300, hard: 400}, core: 0}
+  ulimits: {nofile: {soft: 300, hard: 400}, core: 0, as: 536870912}
   resources: {memory: unlimited, pids: unlimited, reserve: {memory: 24Mi}}
   health: {readiness: {exec: {command: [sh, -c, 'test $(ulimit -n) = 300 -a ! -t 1']}, interval: 100ms}}
   mounts:
@@ -93,6 +93,11 @@ fn check_process(cluster: &Cluster) {
     let blocks = (10 << 20) / rustix::param::page_size();
     let expected = format!("777\n555\n33\n300\n400\n1000 29 44\n{name}\n{name}\n{name} mail\n{blocks}");
     assert_eq!(sh(cluster, &["app"], script), expected);
+    // The launcher has more address space than the limit, and needs new memory for these variables.
+    let large: Vec<String> =
+        (0..10).map(|number| format!("--env=V{number}={}", "x".repeat(100_000))).collect();
+    let arguments: Vec<&str> = ["app"].into_iter().chain(large.iter().map(String::as_str)).collect();
+    assert_eq!(sh(cluster, &arguments, "ulimit -v; echo ${#V9}"), "524288\n100000");
     assert_eq!(sh(cluster, &["app", "--user", "0"], "id -G"), "0 29 44");
     assert_eq!(sh(cluster, &["app", "-c", "side"], "cat /proc/sys/kernel/shmmni"), "555");
     let granted = sh(cluster, &["app", "-c", "side"], "ulimit -n");

@@ -147,16 +147,27 @@ fn close_on_exec(number: RawFd) {
 
 /// Calls execveat(2) for the file behind `program`. Returns only on failure.
 pub(crate) fn execute(program: BorrowedFd<'_>, argv: &[CString], envp: &[CString]) -> io::Error {
+    prepare_execution(program, argv, envp)()
+}
+
+/// Returns a function that does the same as [`execute`], and allocates no memory.
+pub(crate) fn prepare_execution<'a>(
+    program: BorrowedFd<'a>,
+    argv: &'a [CString],
+    envp: &'a [CString],
+) -> impl FnOnce() -> io::Error + use<'a> {
     let pointers = |strings: &[CString]| -> Vec<*const libc::c_char> {
         strings.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
     };
     let (argv, envp) = (pointers(argv), pointers(envp));
-    // SAFETY: both vectors are null-terminated arrays of C strings that outlive the call.
-    unsafe {
-        let (fd, path) = (program.as_raw_fd(), c"".as_ptr());
-        libc::syscall(libc::SYS_execveat, fd, path, argv.as_ptr(), envp.as_ptr(), libc::AT_EMPTY_PATH);
+    move || {
+        // SAFETY: both vectors are null-terminated arrays of C strings, which stay borrowed for `'a`.
+        unsafe {
+            let (fd, path) = (program.as_raw_fd(), c"".as_ptr());
+            libc::syscall(libc::SYS_execveat, fd, path, argv.as_ptr(), envp.as_ptr(), libc::AT_EMPTY_PATH);
+        }
+        io::Error::last_os_error()
     }
-    io::Error::last_os_error()
 }
 
 /// Creates a sealed, executable memory file.

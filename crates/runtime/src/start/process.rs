@@ -33,7 +33,8 @@ pub(crate) fn become_application(
     program: &OwnedFd,
     channel: &OwnedFd,
 ) -> Result<Infallible, Failure> {
-    plan.rlimits.iter().try_for_each(set_rlimit)?;
+    let is_of_memory = |limit: &&Rlimit| matches!(limit.resource, libc::RLIMIT_AS | libc::RLIMIT_DATA);
+    plan.rlimits.iter().filter(|limit| !is_of_memory(limit)).try_for_each(set_rlimit)?;
     enter_working_directory(&plan.cwd)?;
     if !plan.no_new_privileges {
         // Without no_new_privs, installing a filter requires a capability that the next steps drop, so the filter
@@ -63,7 +64,11 @@ pub(crate) fn become_application(
     if plan.no_new_privileges {
         install_seccomp(seccomp)?;
     }
-    let error = sys::execute(program.as_fd(), &argv, &envp);
+    let execute = sys::prepare_execution(program.as_fd(), &argv, &envp);
+    // The mappings that this process has inherited can exceed these limits, and then allocations fail. After
+    // `raise_own_limits`, setting them needs no capability.
+    plan.rlimits.iter().filter(is_of_memory).try_for_each(set_rlimit)?;
+    let error = execute();
     // The sealed program itself is valid, so its arguments are the cause: too large an environment, or too little
     // memory.
     Err(Failure::of(Step::Exec, &plan.argv[0], &error))
