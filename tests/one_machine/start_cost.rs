@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    path::PathBuf,
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
@@ -47,6 +48,7 @@ spec:
 /// Returns the calls of the agent, its launcher and their new children while the service grows to this size. Calls of
 /// keepers and containers are not counted.
 fn cost_of_scaling(cluster: &Cluster, replicas: usize) -> Cost {
+    wait_for_full_pool(replicas - 1);
     let agent = cluster.daemons("agent")[0];
     let launcher = processes().iter().find(|process| process.parent == agent).expect("the launcher").pid;
     let trace = cluster.folder().join("trace");
@@ -66,9 +68,22 @@ fn cost_of_scaling(cluster: &Cluster, replicas: usize) -> Cost {
         if status.contains("TracerPid:\t0") { Err(status) } else { Ok(()) }
     });
     assert_eq!(cluster.apply("web", &manifest(replicas)).code, 0);
+    wait_for_full_pool(replicas);
     signal(strace.id() as i32, Signal::INT);
     strace.wait().expect("strace ends");
     count(&fs::read_to_string(trace).expect("the trace"))
+}
+
+/// Waits until the agent has replaced the sandboxes that the replicas have taken from its pool.
+fn wait_for_full_pool(replicas: usize) {
+    const POOL: usize = 8;
+    wait_for("a full pool of sandboxes", Duration::from_secs(30), || {
+        let links = fs::read_dir("/sys/class/net").expect("sysfs").flatten().map(|link| link.path());
+        let is_up =
+            |link: &PathBuf| fs::read_to_string(link.join("operstate")).is_ok_and(|state| state == "up\n");
+        let ports = links.filter(|link| link.join("brport").exists()).filter(is_up).count();
+        if ports == replicas + POOL { Ok(()) } else { Err(ports) }
+    });
 }
 
 fn count(trace: &str) -> Cost {

@@ -2,7 +2,7 @@
 //!
 //! Creating a namespace costs half a millisecond and connecting it by a veth pair as much again, mostly inside the
 //! kernel. Neither step depends on the sandbox, so both can happen in advance. The address, the route and the name of
-//! the sandbox are set last, and are cheap.
+//! the sandbox are set last, and are cheap. The pool is filled again after a burst of starts, not during it.
 
 use std::{
     net::Ipv4Addr,
