@@ -61,7 +61,11 @@ fn apply_and_diff_report_ports_in_use_on_any_host() {
     });
     program.kill().expect("it runs");
     program.wait().expect("it ends");
-    assert!(!diff(9022).stderr.contains("9022"), "nobody listens there any more");
+    let told = wait_for("the answers of all nodes", Duration::from_secs(30), || {
+        let output = diff(9022);
+        if output.stderr.contains(UNCHECKED) { Err(output) } else { Ok(output.stderr) }
+    });
+    assert!(!told.contains("9022"), "nobody listens there any more: {told}");
 
     let agent = hosts.agent(2);
     signal(agent, Signal::STOP);

@@ -89,13 +89,15 @@ pub fn blocking_firewalls(planned: &[v1::ApplyResult]) -> Vec<String> {
 
 /// Returns a warning about the nodes whose conflicts are unknown.
 pub fn unchecked_nodes(planned: &[v1::ApplyResult]) -> Option<String> {
+    const SHOWN: usize = 5;
     let names: BTreeSet<String> =
         planned.iter().flat_map(|result| &result.unchecked_nodes).map(|name| printable(name)).collect();
-    let names = Vec::from_iter(names).join(", ");
+    let more = (names.len() > SHOWN).then(|| format!("and {} more", names.len() - SHOWN));
+    let names = Vec::from_iter(names.into_iter().take(SHOWN).chain(more)).join(", ");
     (!names.is_empty()).then(|| {
         format!(
-            "ports were not checked for conflicts on {names}, which did not answer; see `wharf get nodes`, \
-             and repeat the check with `wharf diff`"
+            "ports were not checked for conflicts on {names}: the agent was slow or unreachable, or could not \
+             list them; `wharf diff` checks again"
         )
     })
 }

@@ -90,9 +90,10 @@ impl Control {
         }
     }
 
+    /// Leaves out nodes that are down, which `wharf status` reports.
     fn nodes_missing_in(&self, answers: &[(Name, ListenerList)]) -> BTreeSet<Name> {
         let view = self.event_loop.local_view();
-        let names = view.state.nodes().map(|node| &node.info.name);
+        let names = view.state.nodes().filter(|node| node.down_since.is_none()).map(|node| &node.info.name);
         names.filter(|name| answers.iter().all(|(node, _)| node != *name)).cloned().collect()
     }
 
