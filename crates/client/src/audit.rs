@@ -71,12 +71,8 @@ impl Line {
 
     /// Returns the first of the objects, and the number of the others.
     pub fn about_briefly(&self) -> String {
-        match self.about.split_at_checked(4) {
-            Some((first, others)) if others.len() > 1 => {
-                format!("{} and {} more", first.join(", "), others.len())
-            }
-            _ => self.about.join(", "),
-        }
+        // A single further object is about as short as its count.
+        model::listing::first_few(&self.about, if self.about.len() == 5 { 5 } else { 4 })
     }
 
     /// Returns the reason of the outcome, and says if lines before this one are missing in the file.

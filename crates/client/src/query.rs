@@ -2,7 +2,7 @@
 //!
 //! The errors suggest the object that was probably meant. Start at [`status`].
 
-use model::{Mode, Name, ServiceKey, ServiceSpec};
+use model::{Mode, Name, ServiceKey, ServiceSpec, listing::first_few};
 use proto::v1::{self, Reason, status_request::Services};
 
 use crate::{
@@ -233,10 +233,7 @@ pub fn no_such_node(answer: &ClusterStatus, name: &str) -> Error {
 /// Lists the first names. The commands that list objects show all of them.
 fn list<'a>(intro: &str, names: impl Iterator<Item = &'a str>) -> String {
     const SHOWN: usize = 8;
-    let names: Vec<&str> = names.collect();
-    let more = names.len().saturating_sub(SHOWN);
-    let shown = names.iter().take(SHOWN).copied().collect::<Vec<_>>().join(", ");
-    if more == 0 { format!("{intro}: {shown}") } else { format!("{intro}: {shown} and {more} more") }
+    format!("{intro}: {}", first_few(names, SHOWN))
 }
 
 #[cfg(test)]

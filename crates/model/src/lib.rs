@@ -20,6 +20,7 @@ mod host_name;
 pub mod id;
 pub mod job;
 mod limits;
+pub mod listing;
 pub mod member;
 pub mod namespace;
 mod namespace_limits;

@@ -96,10 +96,8 @@ fn table(problems: &[Problem], clock: &Clock, width: Width) -> String {
 
 /// Continues a reason: `; affects web, shop/api`.
 fn affected(problem: &Problem) -> String {
-    let named: Vec<String> = problem.affected.iter().take(MAX_AFFECTED).map(ToString::to_string).collect();
-    match problem.affected.len() - named.len() {
-        _ if named.is_empty() => String::new(),
-        0 => format!("; affects {}", named.join(", ")),
-        more => format!("; affects {} and {more} more", named.join(", ")),
+    match problem.affected.is_empty() {
+        true => String::new(),
+        false => format!("; affects {}", model::listing::first_few(&problem.affected, MAX_AFFECTED)),
     }
 }

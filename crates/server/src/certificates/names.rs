@@ -72,11 +72,7 @@ fn finding(host: &HostName, found: &Addresses) -> String {
 }
 
 fn list(addresses: &Addresses) -> String {
-    let shown: Vec<String> = addresses.iter().take(MAX_SHOWN).map(IpAddr::to_string).collect();
-    match addresses.len() - shown.len() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
+    model::listing::first_few(addresses, MAX_SHOWN)
 }
 
 #[cfg(test)]

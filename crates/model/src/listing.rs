@@ -1,0 +1,23 @@
+//! Lists of names in messages.
+
+use std::fmt::Display;
+
+/// Joins at most `limit` items with commas, and counts the others: `a, b and 3 more`.
+pub fn first_few(items: impl IntoIterator<Item = impl Display>, limit: usize) -> String {
+    let mut items = items.into_iter();
+    let shown = Vec::from_iter(items.by_ref().take(limit).map(|item| item.to_string())).join(", ");
+    match items.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_only_the_items_beyond_the_limit() {
+        assert_eq!([0, 2, 5].map(|count| first_few(1..=count, 2)), ["", "1, 2", "1, 2 and 3 more"]);
+    }
+}
