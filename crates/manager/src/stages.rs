@@ -1,6 +1,6 @@
 //! Requests of users about the stages of a rollout, and the responses by which rollouts are judged.
 
-use model::{Responses, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp};
+use model::{Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp};
 use store::{AFTER_STAGES, Command, Rejected, Step};
 
 use crate::{Codec, Manager, RequestError, RunError, requests::no_service};
@@ -32,6 +32,11 @@ pub enum StageError {
         "the rollout of service {0} is being rolled back already; `wharf rollout status {0}` shows the progress"
     )]
     RollingBack(ServiceKey),
+    #[error(
+        "service {service} has returned to revision {back_to} already ({reason}), so there is nothing to abort; apply a \
+         corrected manifest"
+    )]
+    RolledBack { service: ServiceKey, back_to: RevisionNumber, reason: String },
     #[error(
         "service {0} has no earlier revision that worked and can run now, so the rollout cannot be aborted; apply a \
          corrected manifest, or delete the service"
@@ -69,9 +74,10 @@ impl<C: Codec> Manager<C> {
             RolloutPhase::Progressing | RolloutPhase::Paused { .. } | RolloutPhase::RollingBack { .. } => {
                 return Err(StageError::RollingBack(key).into());
             }
-            RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => {
-                return Err(StageError::Ended(key).into());
+            RolloutPhase::RolledBack { back_to, ref reason, .. } => {
+                return Err(StageError::RolledBack { service: key, back_to, reason: reason.clone() }.into());
             }
+            RolloutPhase::Completed { .. } => return Err(StageError::Ended(key).into()),
         }
         match orchestrator::abort(self.proposed_state(), service) {
             Some(steps) => Ok(Command::Progress { service: key, based_on: service.version, steps, at }),
