@@ -70,7 +70,10 @@ pub(crate) fn check<'a>(
         let names: BTreeSet<&Name> = service.spec.routes.iter().flat_map(Route::secrets).collect();
         let sets = names.into_iter().map(|name| secret(service, name));
         let sets = sets.filter(|set| after.value_sets().get(set).is_none());
-        missing.extend(sets.map(|set| ValueError::NoSet { service: service.key.clone(), set }));
+        missing.extend(sets.map(|set| {
+            let is_certificate = service.spec.routes.iter().any(|it| it.tls == Tls::Secret(set.name.clone()));
+            ValueError::NoRouteSecret { service: service.key.clone(), set, is_certificate }
+        }));
     }
     after.check_proxy_ports(before)?;
     if missing.is_empty() { Ok(()) } else { Err(RequestError::Values(missing)) }

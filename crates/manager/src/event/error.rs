@@ -298,6 +298,13 @@ pub enum ValueError {
         create(set)
     )]
     NoSet { service: ServiceKey, set: ValueSetKey },
+    #[error(
+        "a route of service {service} uses {set}, which does not exist: apply both together, or create it with \
+         `wharf secret set {} {}`",
+        set.qualified_name(),
+        if *.is_certificate { "--file tls.crt=FILE --file tls.key=FILE" } else { "--file USER=PASSWORD_FILE" }
+    )]
+    NoRouteSecret { service: ServiceKey, set: ValueSetKey, is_certificate: bool },
     #[error("service {service} uses the key {key:?} of {set}, which has {}", described(.keys))]
     NoKey { service: ServiceKey, set: ValueSetKey, key: String, keys: Vec<String> },
     #[error("service {service} uses {set} without a `key`, and the set has {}", described(.keys))]

@@ -51,6 +51,11 @@ async fn unusable_secrets_are_refused_and_expired_ones_are_reported() {
     };
     let routes = "{host: a.shop.test, tls: {secret: own}, basicAuth: {secret: staff}}";
     refuses(apply_of([web(routes)]), "it needs the keys tls.crt and tls.key").await;
+    let absent = "{host: a.shop.test, tls: {secret: pair}, basicAuth: {secret: team}}";
+    for advice in ["set pair --file tls.crt=FILE --file tls.key=FILE`", "set team --file USER=PASSWORD_FILE`"]
+    {
+        refuses(apply_of([web(absent)]), advice).await;
+    }
     set_secret(&site, "own", &[("tls.crt", &old_chain), ("tls.key", &old_key)]).await;
     refuses(apply_of([web(routes)]), "secret staff: entry 3 lacks the name or the password").await;
     set_secret(&site, "staff", &[("ann", "open sesame")]).await;
