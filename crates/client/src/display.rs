@@ -5,8 +5,8 @@
 use jiff::tz::TimeZone;
 use model::{
     Bytes, ContainerObserved, ContainerState, Desired, Observed, Phase, Probe, ProbeAction, Replica,
-    RevisionStatus, RolloutPhase, Scheduling, Service, ServiceKey, ServiceSpec, Strategy, Timestamp,
-    probe::ProbePort, value_set::UNNAMED, waiting::roughly,
+    Revision, RevisionStatus, RolloutPhase, Scheduling, Service, ServiceKey, ServiceSpec, Strategy,
+    Timestamp, probe::ProbePort, value_set::UNNAMED, waiting::roughly,
 };
 use proto::v1::{self, certificate_status::State};
 
@@ -150,9 +150,12 @@ pub fn node_state(found: &NodeView) -> String {
     format!("{},{scheduling}", found.readiness.as_str())
 }
 
-/// The result of a revision and the reason of a failure.
-pub fn revision_status(status: &RevisionStatus) -> (&'static str, &str) {
-    match status {
+/// The result of a revision of a service, and the reason why it is not stable.
+pub fn revision_status<'a>(revision: &'a Revision, of: &Service) -> (&'static str, &'a str) {
+    match &revision.status {
+        RevisionStatus::Untried if revision.number != of.revision => {
+            ("untried", "undone or replaced before it became stable")
+        }
         RevisionStatus::Untried => ("untried", ""),
         RevisionStatus::Stable => ("stable", ""),
         RevisionStatus::Failed { reason } => ("failed", reason),

@@ -142,6 +142,20 @@ fn manual_lists_all_fields_of_json() {
 }
 
 #[test]
+fn only_a_replaced_revision_has_a_reason_for_being_untried() {
+    let mut web = answer().services.remove(0);
+    web.revisions.iter_mut().for_each(|revision| revision.status = model::RevisionStatus::Untried);
+    for revision in &web.revisions {
+        let text = tables::revisions(&[(&web, revision)], &clock(), Width::Normal).to_string();
+        assert_eq!(
+            text.contains("before it became stable"),
+            revision.number != web.service.revision,
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn default_tables_fit_80_columns() {
     let answer = answer();
     let wrapped = Layout { width: Some(80), ..Layout::default() };

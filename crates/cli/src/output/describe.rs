@@ -261,7 +261,7 @@ fn container(page: &mut Page, container: &ContainerObserved, clock: &Clock) {
 }
 
 fn revision(page: &mut Page, revision: &Revision, of: &Service) {
-    let (fate, reason) = display::revision_status(&revision.status);
+    let (fate, reason) = display::revision_status(revision, of);
     let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
     let star = if revision.number == of.revision { "*" } else { " " };
     let image = &revision.template.main.image.reference;

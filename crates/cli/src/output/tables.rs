@@ -204,7 +204,7 @@ pub fn revisions(found: &[(&ServiceView, &Revision)], clock: &Clock, width: Widt
         headings.extend(["BY", "REPOSITORY", "COMMIT", "JOB"]);
     }
     let row = |(of, revision): &(&ServiceView, &Revision)| {
-        let (status, reason) = display::revision_status(&revision.status);
+        let (status, reason) = display::revision_status(revision, &of.service);
         let replicas = of.in_slots().iter().filter(|found| found.replica.revision == revision.number).count();
         let star = if revision.number == of.service.revision { " *" } else { "" };
         let image = &revision.template.main.image;

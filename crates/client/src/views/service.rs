@@ -221,7 +221,7 @@ fn deploy(deploy: &model::Deploy) -> Deploy {
 }
 
 pub fn revision(of: &ServiceView, revision: &model::Revision) -> Revision {
-    let (status, reason) = display::revision_status(&revision.status);
+    let (status, reason) = display::revision_status(revision, &of.service);
     let (key, image) = (&of.service.key, &revision.template.main.image);
     Revision {
         metadata: Metadata::new(format_args!("{}@{}", key.name, revision.number), &key.namespace),

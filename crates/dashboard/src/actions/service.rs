@@ -155,7 +155,7 @@ fn controls(verb: ServiceVerb, found: &ServiceView, input: &Input) -> Option<Mar
                     @for revision in found.revisions.iter().rev().filter(|one| is_undo_target(found, one.number)) {
                         option value=(revision.number) selected[undo_target(found, input) == Some(revision.number)] {
                             (revision.number) " · " (text(&revision.template.main.image.reference))
-                            " · " (display::revision_status(&revision.status).0)
+                            " · " (display::revision_status(revision, &found.service).0)
                         }
                     }
                 }

@@ -70,7 +70,7 @@ impl Workload {
         let (mut addresses, declared) = (Vec::new(), &found.service.spec.routes);
         if !declared.is_empty() {
             // Unlike a listing of routes, this call does not ask the nodes.
-            let ports = routes::settings(&visit.session.client).await?.0.listeners;
+            let ports = routes::setup(&visit.session.client).await?.settings.listeners;
             let served = found.service.spec.all_routes().filter(|route| route.redirect.is_none());
             let all =
                 served.map(|route| routes::url(&route, ports.http_port.into(), ports.https_port.into()));

@@ -83,7 +83,7 @@ pub(crate) fn difference(changes: &[Change]) -> Markup {
 
 fn row(visit: &Visit, found: &ServiceView, revision: &Revision, now: Timestamp) -> [Markup; 4] {
     let (service, number) = (&found.service, revision.number);
-    let (result, reason) = display::revision_status(&revision.status);
+    let (result, reason) = display::revision_status(revision, service);
     let changes = predecessor(found, number)
         .map(|from| urls::with_query(&visit.path, [("from", from), ("to", number)]));
     [
