@@ -10,7 +10,7 @@ use super::kinds::Lister;
 use crate::{
     args::{SelectedObjects, target::read_name},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint},
+    output::{clock::Clock, eprint, notices},
 };
 
 pub(super) async fn run(client: &mut Client, objects: SelectedObjects) -> Result<Code, Failure> {
@@ -26,10 +26,7 @@ pub(super) async fn run(client: &mut Client, objects: SelectedObjects) -> Result
         found.push(view);
         now = at;
     }
-    if !narrowed_to.is_empty() {
-        let names = narrowed_to.join(", ");
-        eprint(&format!("showing only the namespaces to which the access token is limited: {names}\n"));
-    }
+    eprint(&notices::narrowed(&narrowed_to));
     let has_labels = |found: &NamespaceView| match &found.declared {
         Some(declared) => selector.matches(&declared.labels),
         None => selector.labels.is_empty(),

@@ -12,7 +12,7 @@ use super::kinds::Lister;
 use crate::{
     args::{Global, ListOptions, SelectedObjects, Selector, target::ValueSetTarget},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint},
+    output::{clock::Clock, eprint, notices},
 };
 
 pub(super) async fn run(
@@ -47,10 +47,7 @@ pub async fn list(
     options: &ListOptions,
 ) -> Result<(), Failure> {
     let mut answer = value_sets::list(client, kind, namespace).await?;
-    if let [_, ..] = answer.narrowed_to.as_slice() {
-        let names = answer.narrowed_to.join(", ");
-        eprint(&format!("showing only the namespaces to which the access token is limited: {names}\n"));
-    }
+    eprint(&notices::narrowed(&answer.narrowed_to));
     let has_labels =
         |found: &v1::ValueSetStatus| value_sets::set(found).is_ok_and(|set| selector.matches(&set.labels));
     answer.sets.retain(has_labels);
