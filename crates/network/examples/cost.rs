@@ -45,7 +45,11 @@ fn sandboxes(config: &Config, label: &str) -> Result<(), Box<dyn Error>> {
     let mut create = Vec::new();
     for round in 0..ROUNDS {
         // Wait until the pool is full, so that only taking a sandbox from it is measured.
+        let waiting = Instant::now();
         while network.pooled() < config.pool_size {
+            if waiting.elapsed() > std::time::Duration::from_secs(30) {
+                return Err("the pool of sandboxes is not refilled".into());
+            }
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         let id = format!("s{round}");
