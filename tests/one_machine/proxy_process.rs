@@ -135,6 +135,60 @@ fn port_of_another_program_is_reported_and_taken_when_it_is_free() {
 }
 
 #[test]
+fn plain_route_works_while_the_port_that_others_need_is_taken() {
+    let cluster = Cluster::start();
+    let _other = TcpListener::bind("127.0.0.1:443").expect("the port");
+    let file = cluster.folder().join("shop.yaml");
+    let shop = hello(1, ONE, "", SECURE).replace("name: web", "name: shop").replace("18080", "18081");
+    fs::write(&file, shop).expect("a file");
+    let secure = cluster.wharf(&["apply", "--wait", "-f", file.to_str().expect("text")]);
+    assert!(
+        secure.code == 11 && (secure.stdout.clone() + &secure.stderr).contains("uses port 443"),
+        "{secure:#?}"
+    );
+    let warnings = deploy(&cluster, 1, PLAIN);
+    http::get(80, "/").expect("the route works when the command returns");
+    assert!(
+        !warnings.contains("the routes of service web") && warnings.contains("lacks a port"),
+        "{warnings}"
+    );
+    wait_for("the problem of only the other service", DEADLINE, || {
+        let status = cluster.wharf(&["status"]).stdout;
+        if status.contains("affects shop") && !status.contains("web") { Ok(()) } else { Err(status) }
+    });
+    cluster.end();
+}
+
+#[test]
+fn proxy_moves_to_a_used_port_only_with_force_while_routes_exist() {
+    let cluster = Cluster::start();
+    let other = TcpListener::bind("127.0.0.1:8000").expect("the port");
+    let conflict = format!("(process {}) uses port 8000", std::process::id());
+    let configure = |option| cluster.wharf(&["proxy", "configure", option, "8000"]);
+    deploy(&cluster, 1, PLAIN);
+    let unneeded = configure("--https-port");
+    assert!(unneeded.code == 0 && unneeded.stderr.contains(&conflict), "{unneeded:#?}");
+    cluster.ok(&["proxy", "configure", "--reset", "https-port"]);
+    let refused = configure("--http-port");
+    assert!(refused.code == 1 && refused.stderr.contains(&conflict), "{refused:#?}");
+
+    let agent = cluster.daemons("agent")[0];
+    signal(agent, Signal::STOP);
+    let unchecked = configure("--http-port");
+    signal(agent, Signal::CONT);
+    assert!(unchecked.code == 1 && unchecked.stderr.contains("not checked"), "{unchecked:#?}");
+    assert!(cluster.ok(&["get", "routes"]).contains("http://localhost "));
+
+    cluster.ok(&["proxy", "configure", "--http-port", "8000", "--force"]);
+    assert!(cluster.ok(&["audit"]).contains("forced"));
+    wait_until_closed(80);
+    cluster.ok(&["proxy", "configure", "--acme-email", "ops@example.com"]);
+    drop(other);
+    wait_for("the proxy to get the port", DEADLINE, || http::get(8000, "/"));
+    cluster.end();
+}
+
+#[test]
 fn proxy_outlives_its_agent_and_is_replaced_after_a_crash_or_a_hang() {
     let cluster = Cluster::start();
     deploy(&cluster, 1, PLAIN);
@@ -253,6 +307,17 @@ fn maintenance_mode_is_in_effect_when_the_command_returns() {
         cluster.ok(&["maintenance", "off", "web"]);
         http::get(80, "/").expect("the replica answers");
     }
+
+    let agent = cluster.daemons("agent")[0];
+    signal(agent, Signal::STOP);
+    let (changed, status) =
+        (cluster.wharf(&["maintenance", "on", "web"]), cluster.wharf(&["proxy", "status", "-o", "json"]));
+    let answer = http::get(80, "/");
+    signal(agent, Signal::CONT);
+    assert!(changed.stderr.contains("has not confirmed the change"), "{changed:#?}");
+    assert!(status.stdout.contains(r#""listening": null"#), "{status:#?}");
+    answer.expect("the proxy serves as before");
+    wait_for("the change to take effect", DEADLINE, || http::get(80, "/").err().ok_or("it answers"));
     cluster.end();
 }
 

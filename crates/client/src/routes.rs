@@ -1,8 +1,8 @@
 //! Routes with the state of their certificates, and the proxies that serve them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::Ipv4Addr};
 
-use model::{Name, ProxySettings, Route, ServiceKey, Timestamp, Tls};
+use model::{Listeners, Name, ProxySettings, Route, ServiceKey, Timestamp, Tls};
 use proto::v1;
 
 use crate::{
@@ -37,6 +37,18 @@ pub struct RouteView {
     pub pending_nodes: Vec<String>,
     /// The reason why the route does not work as declared, apart from its certificate.
     pub problem: Option<String>,
+    /// The ports of the proxy without which the route cannot work.
+    needed_ports: Vec<u16>,
+}
+
+/// What the cluster has stored about its proxies.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    pub settings: ProxySettings,
+    /// The certificate of the local CA in PEM, if a route has needed it.
+    pub local_authority: Option<String>,
+    /// The nodes that are to run a proxy. Empty while the cluster has no route.
+    pub addresses: Vec<Ipv4Addr>,
 }
 
 /// Lists the routes of these namespaces or, without any, all that the caller may read.
@@ -71,21 +83,26 @@ pub async fn add_to(client: &mut Client, services: &mut [ServiceView]) -> Result
     Ok(all)
 }
 
-/// Returns the settings of the proxies, and the certificate of the local CA in PEM if a route has needed it.
-pub async fn settings(client: &Client) -> Result<(ProxySettings, Option<String>), Error> {
-    let answer = client.cluster().get_proxy(v1::GetProxyRequest {}).await?.into_inner();
-    Ok((decoded(answer.settings.unwrap_or_default().try_into())?, answer.local_authority))
+/// Reads only stored state. Unlike [`list`], it does not wait for the nodes.
+pub async fn setup(client: &Client) -> Result<Setup, Error> {
+    let v1::GetProxyResponse { settings, local_authority, addresses_ipv4 } =
+        client.cluster().get_proxy(v1::GetProxyRequest {}).await?.into_inner();
+    let addresses = addresses_ipv4.into_iter().map(Ipv4Addr::from).collect();
+    Ok(Setup { settings: decoded(settings.unwrap_or_default().try_into())?, local_authority, addresses })
 }
 
 impl Routes {
     pub fn read(answer: v1::ListRoutesResponse) -> Result<Routes, Error> {
         let v1::ListRoutesResponse { routes, proxies, http_port, https_port, now_unix_ms, narrowed_to } =
             answer;
+        let listeners =
+            Listeners { http_port: http_port as u16, https_port: https_port as u16, ..Default::default() };
         let view = |status: v1::RouteStatus| {
             let route: Route = decoded(status.route.unwrap_or_default().try_into())?;
             Ok(RouteView {
                 service: decoded(status.service.unwrap_or_default().try_into())?,
                 url: url(&route, http_port, https_port),
+                needed_ports: route.needed_ports(&listeners),
                 route,
                 is_preview: status.is_preview,
                 certificate: status.certificate.unwrap_or_default(),
@@ -103,6 +120,12 @@ impl Routes {
 impl RouteView {
     pub fn expires_at(&self) -> Option<Timestamp> {
         self.certificate.not_after_unix_ms.map(Timestamp)
+    }
+
+    /// Whether a proxy has the ports of this route. It may lack one that only other routes need.
+    pub fn has_its_ports_at(&self, proxy: &v1::NodeProxy) -> bool {
+        proxy.is_listening
+            || self.needed_ports.iter().all(|port| proxy.open_ports.contains(&u32::from(*port)))
     }
 
     /// Whether the certificate comes from the cluster's own CA, which clients do not trust by default.

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    AddressRange, Bytes, HostName, Issuer, Millis, Name, Port, Protocol, ProxySettings, ReplicaTemplate,
-    ServiceSpec, Strategy, probe::ProbePort,
+    AddressRange, Bytes, HostName, Issuer, Listeners, Millis, Name, Port, Protocol, ProxySettings,
+    ReplicaTemplate, ServiceSpec, Strategy, probe::ProbePort,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +118,16 @@ impl Route {
             Tls::Auto if !self.host.is_private() => Some(Issuer::Acme(settings.acme_directory.clone())),
             Tls::Auto | Tls::Local => Some(Issuer::Local),
             Tls::Secret(_) | Tls::Off => None,
+        }
+    }
+
+    /// Returns the ports of the proxy without which the route cannot work. With a certificate that needs no ACME
+    /// challenge, the port for HTTP only redirects.
+    pub fn needed_ports(&self, listeners: &Listeners) -> Vec<u16> {
+        match self.tls {
+            Tls::Off => vec![listeners.http_port],
+            Tls::Auto if !self.host.is_private() => vec![listeners.http_port, listeners.https_port],
+            Tls::Auto | Tls::Local | Tls::Secret(_) => vec![listeners.https_port],
         }
     }
 

@@ -180,7 +180,9 @@ fn status_to_wire(status: Status) -> v1::ProxyStatus {
     let Status { is_listening, problem, routes, contents, challenges, traffic, connections } = status;
     let contents = contents.into_iter().map(|content| content.0).collect();
     let traffic = traffic.into_iter().map(traffic_to_wire).collect();
-    v1::ProxyStatus { is_listening, problem, routes, contents, challenges, traffic, connections }
+    // The agent binds the ports, and adds them.
+    let open_ports = Vec::new();
+    v1::ProxyStatus { is_listening, problem, routes, contents, challenges, traffic, connections, open_ports }
 }
 
 fn traffic_to_wire(traffic: RouteTraffic) -> v1::RouteTraffic {

@@ -109,10 +109,6 @@ impl Sockets {
         self.bound.keys().map(SocketAddr::port).filter(|port| !self.problems.contains_key(port)).collect()
     }
 
-    pub(super) fn missing_ports(&self) -> impl Iterator<Item = u16> {
-        self.problems.keys().copied()
-    }
-
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
         self.problems.values().map(|(problem, _)| problem.clone())
     }

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Responses, Route, Tls};
+use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Responses, Route};
 use prost::Message as _;
 use proto::v1;
 use tokio::{sync::mpsc, time::sleep_until};
@@ -190,7 +190,13 @@ impl Supervisor {
             self.processes.restore_access_log().await;
         }
         let mut problems: Vec<String> = self.sockets.problems().collect();
-        status.is_listening &= self.sockets.missing_ports().all(|port| !needs_port(&self.config, port));
+        if status.is_listening {
+            let open = self.sockets.ports();
+            let mut needed =
+                routes(&self.config).flat_map(|route| route.needed_ports(&self.config.listeners));
+            status.is_listening = needed.all(|port| open.contains(&port));
+            status.open_ports = open.into_iter().map(u32::from).collect();
+        }
         problems.extend(self.processes.problem().filter(|_| self.goal.serves));
         problems.extend(self.contents.problem().into_iter().chain(status.problem.take()));
         v1::ProxyStatus { problem: (!problems.is_empty()).then(|| problems.join("; ")), ..status }
@@ -216,15 +222,4 @@ impl Supervisor {
 
 fn routes(config: &ProxyConfig) -> impl Iterator<Item = &Route> {
     config.services.values().flat_map(|service| &service.listed.routes).map(|listed| &listed.route)
-}
-
-/// Whether a route cannot work without this port. With a certificate that needs no ACME challenge, the port for HTTP
-/// only redirects.
-fn needs_port(config: &ProxyConfig, port: u16) -> bool {
-    let is_http = port == config.listeners.http_port;
-    routes(config).any(|route| match route.tls {
-        Tls::Off => is_http,
-        Tls::Auto if !route.host.is_private() => true,
-        Tls::Auto | Tls::Local | Tls::Secret(_) => !is_http,
-    })
 }

@@ -57,6 +57,9 @@ pub struct ConfigureProxy {
     /// Restore the defaults of these settings, before the other options apply
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     pub reset: Vec<ProxySetting>,
+    /// Move the proxies of existing routes even to ports that other programs use, or that cannot be checked
+    #[arg(long)]
+    pub force: bool,
     #[command(flatten)]
     pub format: OutputFormat,
 }

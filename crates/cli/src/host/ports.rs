@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, fmt};
 
 use agent::listening::{self, Program};
 use client::{status::decoded, text::printable};
-use model::{Protocol, ServiceDeclaration, ServiceKey, ServiceSpec};
+use model::{Protocol, ServiceDeclaration, ServiceKey, ServiceSpec, listing::first_few};
 use proto::v1;
 
 use crate::exit::Failure;
@@ -39,8 +39,8 @@ impl fmt::Display for PortConflict {
         if self.is_for_proxy {
             return write!(
                 f,
-                "the routes of service {service} need port {port} for the proxy, but {by} on {place} listens on it, \
-                 so they do not work there; stop that program, or choose other ports or nodes with `wharf proxy configure`"
+                "the routes of service {service} use port {port} of the proxy, but {by} on {place} listens on it \
+                 and gets its connections; stop that program, or choose other ports or nodes with `wharf proxy configure`"
             );
         }
         write!(
@@ -92,8 +92,7 @@ pub fn unchecked_nodes(planned: &[v1::ApplyResult]) -> Option<String> {
     const SHOWN: usize = 5;
     let names: BTreeSet<String> =
         planned.iter().flat_map(|result| &result.unchecked_nodes).map(|name| printable(name)).collect();
-    let more = (names.len() > SHOWN).then(|| format!("and {} more", names.len() - SHOWN));
-    let names = Vec::from_iter(names.into_iter().take(SHOWN).chain(more)).join(", ");
+    let names = first_few(names, SHOWN);
     (!names.is_empty()).then(|| {
         format!(
             "ports were not checked for conflicts on {names}: the agent was slow or unreachable, or could not \

@@ -96,7 +96,9 @@ pub fn certificate_problem(found: &RouteView, clock: &Clock) -> Option<String> {
 
 fn proxy_problem(proxy: &v1::NodeProxy) -> Option<String> {
     match (&proxy.problem, proxy.is_listening) {
+        (Some(problem), _) if proxy.is_unknown => Some(format!("state unknown: {problem}")),
         (problem, true) => problem.clone(),
+        (Some(problem), false) if !proxy.open_ports.is_empty() => Some(format!("lacks a port: {problem}")),
         (Some(problem), false) => Some(format!("not listening: {problem}")),
         (None, false) => Some("not listening".to_owned()),
     }

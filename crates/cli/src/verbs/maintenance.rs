@@ -8,7 +8,10 @@ use crate::{
     args::{Global, Maintenance},
     exit::{Code, Failure},
     lookup,
-    output::{routes::proxy_problems, say},
+    output::{
+        routes::{NO_PROXIES, proxy_line},
+        say,
+    },
 };
 
 pub async fn run(client: &mut Client, global: &Global, verb: Maintenance) -> Result<Code, Failure> {
@@ -26,9 +29,21 @@ pub async fn run(client: &mut Client, global: &Global, verb: Maintenance) -> Res
     // The server passes this question to each proxy after the change, so those that answer have the change.
     match routes::of_services(client, &[key]).await {
         Ok(found) if found.routes.is_empty() => {}
-        Ok(found) => warn_of(&proxy_problems(&found)),
+        Ok(found) if found.proxies.is_empty() => warn_of(&[NO_PROXIES]),
+        Ok(found) => warn_of(&Vec::from_iter(found.proxies.iter().filter_map(warning))),
         Err(error) => warn_of(&[format!("the proxies have not confirmed the change: {error}")]),
     }
     say(done);
     Ok(Code::Done)
+}
+
+fn warning(proxy: &v1::NodeProxy) -> Option<String> {
+    match proxy.problem.as_ref().filter(|_| proxy.is_unknown) {
+        Some(reason) => Some(format!(
+            "the proxy on {} has not confirmed the change ({reason}); if it runs, it serves as before until its agent \
+             is back",
+            proxy.node_name
+        )),
+        None => proxy_line(proxy),
+    }
 }

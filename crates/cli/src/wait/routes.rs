@@ -148,8 +148,8 @@ pub fn evaluate(route: &RouteView, found: &Routes, nodes: &[NodeView]) -> RouteS
     }
     // A proxy that does not listen also prevents certificates, so it is the more useful reason. Nodes that are
     // unreachable get the routes when they return.
-    let has_listener = found.proxies.iter().any(|proxy| proxy.is_listening);
-    let mut silent = found.proxies.iter().filter(|proxy| !proxy.is_listening);
+    let has_listener = found.proxies.iter().any(|proxy| route.has_its_ports_at(proxy));
+    let mut silent = found.proxies.iter().filter(|proxy| !route.has_its_ports_at(proxy));
     if let Some(problem) =
         silent.find(|proxy| !has_listener || !is_unreachable(proxy, nodes)).and_then(proxy_line)
     {
@@ -190,7 +190,8 @@ fn print_notes(found: &Routes, nodes: &[NodeView], ended: &BTreeMap<String, Code
     let valid = || found.routes.iter().filter(|route| route.certificate.state() == State::Valid);
     let renewals =
         valid().filter_map(|route| Some(format!("{}: {}", route.url, certificate_problem(route, &clock)?)));
-    let proxies = found.proxies.iter().filter(|proxy| proxy.is_listening || is_unreachable(proxy, nodes));
+    let serves_all = |proxy| found.routes.iter().all(|route| route.has_its_ports_at(proxy));
+    let proxies = found.proxies.iter().filter(|proxy| serves_all(proxy) || is_unreachable(proxy, nodes));
     report(&lines(renewals.chain(proxies.filter_map(proxy_line)).map(|line| format!("warning: {line}"))));
     let mut working = valid().filter(|route| ended.get(&route.url) == Some(&Code::Done));
     if let Some(RouteView { url, .. }) = working.find(|route| route.has_local_certificate()) {

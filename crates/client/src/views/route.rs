@@ -112,7 +112,8 @@ pub struct ProxyStatus {
 pub struct Proxy {
     pub node: String,
     pub address: Ipv4Addr,
-    pub listening: bool,
+    /// `None` if the agent has not answered.
+    pub listening: Option<bool>,
     pub problem: Option<String>,
 }
 
@@ -120,7 +121,7 @@ pub fn proxy_status(settings: &model::ProxySettings, proxies: &[v1::NodeProxy]) 
     let proxy = |found: &v1::NodeProxy| Proxy {
         node: found.node_name.clone(),
         address: found.address_ipv4.into(),
-        listening: found.is_listening,
+        listening: (!found.is_unknown).then_some(found.is_listening),
         problem: found.problem.clone(),
     };
     ProxyStatus { settings: proxy_settings(settings), proxies: proxies.iter().map(proxy).collect() }

@@ -3579,10 +3579,17 @@ pub struct NodeProxy {
     /// Why it is not, or what else is wrong.
     #[prost(string, optional, tag = "4")]
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in `ProxyStatus`.
+    #[prost(uint32, repeated, tag = "5")]
+    pub open_ports: ::prost::alloc::vec::Vec<u32>,
+    /// The agent has not answered. `is_listening` is false then, although the proxy may still serve.
+    #[prost(bool, tag = "6")]
+    pub is_unknown: bool,
 }
 /// The state of one node's proxy.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProxyStatus {
+    /// The proxy has all ports that its routes need.
     #[prost(bool, tag = "1")]
     pub is_listening: bool,
     #[prost(string, optional, tag = "2")]
@@ -3601,6 +3608,9 @@ pub struct ProxyStatus {
     pub traffic: ::prost::alloc::vec::Vec<RouteTraffic>,
     #[prost(uint64, tag = "7")]
     pub connections: u64,
+    /// The ports at which the proxy gets connections. Routes that need no others work even without `is_listening`.
+    #[prost(uint32, repeated, tag = "8")]
+    pub open_ports: ::prost::alloc::vec::Vec<u32>,
 }
 /// The responses of one route and revision.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3690,15 +3700,25 @@ pub struct GetProxyResponse {
     /// The certificate of the local CA in PEM. Absent until a route has needed it.
     #[prost(string, optional, tag = "2")]
     pub local_authority: ::core::option::Option<::prost::alloc::string::String>,
+    /// The addresses of the nodes that are to run a proxy. Empty while the cluster has no route.
+    #[prost(fixed32, repeated, tag = "3")]
+    pub addresses_ipv4: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureProxyRequest {
     /// Replaces all settings.
     #[prost(message, optional, tag = "1")]
     pub settings: ::core::option::Option<ProxySettings>,
+    /// Moves the proxies of existing routes even to ports on which other programs listen.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ConfigureProxyResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureProxyResponse {
+    /// The programs that listen on the new ports of the proxies, and the nodes that could not be checked.
+    #[prost(string, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetHistoryRequest {
     /// How far to look back, from one minute to 24 hours.
@@ -6541,7 +6561,7 @@ pub struct ApplyResult {
     #[prost(message, repeated, tag = "25")]
     pub unfit: ::prost::alloc::vec::Vec<UnfitReplicas>,
     /// Only in the answer to a dry run: the names of the nodes that did not answer, so that `port_conflicts` and
-    /// `blocking_firewalls` lack their entries.
+    /// `blocking_firewalls` lack their entries. Nodes that are down are left out.
     #[prost(string, repeated, tag = "26")]
     pub unchecked_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -5,6 +5,7 @@
 //!
 //! Start reading at `AgentService::session`.
 
+pub(crate) mod listeners;
 mod outbound;
 pub mod relay;
 pub(crate) mod text_limits;

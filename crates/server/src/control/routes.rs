@@ -7,8 +7,7 @@ use std::{
 
 use manager::View;
 use model::{
-    ContentId, Issuer, Name, Node, RolloutPhase, Route, Service, Timestamp, Tls, ValueSetKey, ValueSetKind,
-    basic_auth,
+    ContentId, Name, Node, RolloutPhase, Route, Service, Timestamp, ValueSetKey, ValueSetKind, basic_auth,
 };
 use proto::v1;
 use store::State;
@@ -71,7 +70,7 @@ struct InEffect<'a> {
 
 fn in_effect((node, answer): &(Arc<Node>, Answer)) -> Option<InEffect<'_>> {
     let (routes, contents) = match answer {
-        Answer::Status(status) if status.is_listening => {
+        Answer::Status(status) if status.is_listening || !status.open_ports.is_empty() => {
             (status.routes.iter().map(String::as_str).collect(), status.contents.iter().copied().collect())
         }
         // The proxy is starting.
@@ -168,13 +167,13 @@ pub(crate) fn add_taken_ports(
         let problem = format!(
             "{who} still publishes port {port} and gets its connections instead of the proxy; {remedy}"
         );
-        let needs_port = |route: &Route| match port == settings.listeners.http_port {
-            true => route.tls == Tls::Off || route.issuer(settings).is_some_and(|it| it != Issuer::Local),
-            false => route.tls != Tls::Off,
-        };
-        let blocks = !is_passing && state.routes().any(|(_, route)| needs_port(&route));
+        let is_needed =
+            state.routes().any(|(_, route)| route.needed_ports(&settings.listeners).contains(&port));
         for proxy in proxies.iter_mut() {
-            proxy.is_listening &= !blocks;
+            if !is_passing {
+                proxy.is_listening &= !is_needed;
+                proxy.open_ports.retain(|open| *open != u32::from(port));
+            }
             proxy.problem =
                 Some(proxy.problem.take().map_or_else(|| problem.clone(), |own| format!("{own}; {problem}")));
         }
@@ -196,25 +195,25 @@ pub(crate) fn users(state: &State, namespace: &Name, route: &Route) -> Result<Op
 }
 
 fn proxy(node: &Node, answer: &Answer) -> v1::NodeProxy {
-    let (is_listening, problem) = match answer {
-        Answer::Status(status) => (status.is_listening, status.problem.as_deref()),
-        Answer::Silent => (false, Some("the agent did not answer in time")),
-        Answer::Disconnected => (false, Some("the agent is not connected; its proxy may still serve")),
-        Answer::Down => (false, Some("the node is down")),
-        Answer::TooOld => (false, Some("the agent is too old to run a proxy; upgrade it")),
+    let (node_name, address_ipv4) = (node.info.name.to_string(), node.info.address.to_bits());
+    let named = v1::NodeProxy { node_name, address_ipv4, ..Default::default() };
+    let (is_unknown, problem) = match answer {
+        Answer::Status(v1::ProxyStatus { is_listening, problem, open_ports, .. }) => {
+            let (problem, open_ports) = (problem.clone(), open_ports.clone());
+            return v1::NodeProxy { is_listening: *is_listening, problem, open_ports, ..named };
+        }
+        Answer::Silent => (true, "the agent did not answer in time"),
+        Answer::Disconnected => (true, "the agent is not connected"),
+        Answer::Down => (true, "the node is down"),
+        Answer::TooOld => (false, "the agent is too old to run a proxy; upgrade it"),
     };
-    v1::NodeProxy {
-        node_name: node.info.name.to_string(),
-        address_ipv4: node.info.address.to_bits(),
-        is_listening,
-        problem: problem.map(str::to_owned),
-    }
+    v1::NodeProxy { is_unknown, problem: Some(problem.to_owned()), ..named }
 }
 
 /// Removes the text of a proxy, which may name hosts and secrets of other namespaces.
 fn hide_details(proxy: &mut v1::NodeProxy, answer: &Answer) {
     if let Answer::Status(status) = answer {
-        let hint = "the proxy does not listen; `wharf proxy status` shows administrators why";
+        let hint = "`wharf proxy status` shows administrators why";
         proxy.problem = (status.problem.is_some() && !status.is_listening).then(|| hint.to_owned());
     }
 }

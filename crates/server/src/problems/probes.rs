@@ -91,15 +91,18 @@ async fn ask_all(view: View, relays: Relays, find_endpoint: Option<FindEndpoint>
 }
 
 fn proxy_problem(view: &View, node: &Node, answer: &Answer) -> Option<Problem> {
-    let (is_listening, reason) = match answer {
+    let (is_listening, open_ports, reason) = match answer {
         // Without a problem, a proxy that does not listen is starting.
-        Answer::Status(status) => (status.is_listening, status.problem.as_deref()?),
-        Answer::TooOld => (false, "the agent is too old to run a proxy; upgrade it"),
+        Answer::Status(status) => (status.is_listening, &status.open_ports[..], status.problem.as_deref()?),
+        Answer::TooOld => (false, &[][..], "the agent is too old to run a proxy; upgrade it"),
         Answer::Silent | Answer::Disconnected | Answer::Down => return None,
     };
     let subject = Subject::Proxy(Some(node.info.name.clone()));
     Some(match is_listening {
-        false => of_proxy(&view.state, subject, format!("not listening: {reason}")),
+        false => {
+            let state = if open_ports.is_empty() { "not listening" } else { "lacks a port" };
+            of_proxy(&view.state, subject, format!("{state}: {reason}"), open_ports)
+        }
         true => {
             let command = "wharf proxy status".to_owned();
             Problem::new(ProblemKind::ProxyFailed, Severity::Warning, subject, reason.to_owned(), command)

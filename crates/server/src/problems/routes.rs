@@ -42,31 +42,38 @@ pub(super) fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
             }
         }
     }
-    problems.extend(of_all_proxies(state).map(|reason| of_proxy(state, Subject::Proxy(None), reason)));
+    problems.extend(of_all_proxies(state));
     let bundle = state.trust().and_then(|trust| TrustBundle::from_pem(&trust.bundle).ok());
     problems.extend(bundle.and_then(|bundle| authority(bundle.signer().validity(), now)));
     problems
 }
 
-/// Returns the problem of proxies that serve no route.
-pub(super) fn of_proxy(state: &State, subject: Subject, reason: String) -> Problem {
+/// Returns the problem of proxies that have only these ports, so that routes fail.
+pub(super) fn of_proxy(state: &State, subject: Subject, reason: String, open_ports: &[u32]) -> Problem {
     let command = "wharf proxy status".to_owned();
-    let affected = state.routed_services().map(|service| service.key.clone()).collect();
+    let listeners = &state.routing().settings().listeners;
+    let fails = |route: Route| {
+        route.needed_ports(listeners).into_iter().any(|port| !open_ports.contains(&port.into()))
+    };
+    let affected = state.routed_services().filter(|service| service.spec.all_routes().any(fails));
     Problem {
-        affected,
+        affected: affected.map(|service| service.key.clone()).collect(),
         ..Problem::new(ProblemKind::ProxyFailed, Severity::Critical, subject, reason, command)
     }
 }
 
-fn of_all_proxies(state: &State) -> Option<String> {
+fn of_all_proxies(state: &State) -> Option<Problem> {
     state.routed_services().next()?;
-    if !state.nodes().any(|node| state.routing().settings().runs_on(node)) {
-        return Some(status::NO_PROXY.to_owned());
+    let settings = state.routing().settings();
+    if !state.nodes().any(|node| settings.runs_on(node)) {
+        return Some(of_proxy(state, Subject::Proxy(None), status::NO_PROXY.to_owned(), &[]));
     }
-    let mut proxies = [v1::NodeProxy { is_listening: true, ..Default::default() }];
+    let open_ports = vec![settings.listeners.http_port.into(), settings.listeners.https_port.into()];
+    let mut proxies = [v1::NodeProxy { is_listening: true, open_ports, ..Default::default() }];
     status::add_taken_ports(state, None, &mut proxies);
     let [proxy] = proxies;
-    proxy.problem.filter(|_| !proxy.is_listening)
+    let reason = proxy.problem.filter(|_| !proxy.is_listening)?;
+    Some(of_proxy(state, Subject::Proxy(None), reason, &proxy.open_ports))
 }
 
 fn certificate(state: &State, namespace: &Name, route: &Route, now: Timestamp) -> Option<(Severity, String)> {

@@ -48,7 +48,8 @@ impl User {
     async fn configure(&self, change: impl FnOnce(&mut ProxySettings)) -> Result<(), Status> {
         let mut settings = ProxySettings::default();
         change(&mut settings);
-        let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()) };
+        // The agents of these tests do not list their hosts' programs.
+        let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()), force: true };
         self.cluster().configure_proxy(self.sends(request)).await.map(drop)
     }
 }
@@ -155,10 +156,11 @@ async fn maintenance_needs_routes_and_a_short_text_and_is_audited() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_proxy_cannot_take_used_ports_and_every_token_reads_its_settings() {
-    let (founded, _agent, admin) = cluster().await;
+    let (founded, agent, admin) = cluster().await;
     let published =
         object("Service", "name: db", "{image: hello, ports: [{name: a, port: 1, publish: 8080}]}");
     admin.apply(&published).await.unwrap();
+    drop(agent);
     for (port, told) in [(8_080, "service db"), (founded.address.port(), "wharf itself")] {
         let refused = admin.configure(|it| it.listeners.http_port = port).await.unwrap_err();
         assert!(refused.message().contains(told), "{refused}");

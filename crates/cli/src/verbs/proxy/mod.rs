@@ -23,14 +23,15 @@ use crate::{
 };
 
 pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {
-    let (settings, authority) = routes::settings(client).await?;
+    let routes::Setup { settings, local_authority, .. } = routes::setup(client).await?;
     match verb {
         Proxy::Status(format) => status(client, &settings, &format.output).await?,
         Proxy::Configure(wanted) => configure(client, settings, *wanted).await?,
         Proxy::Ca => {
             let help =
                 "it is created for the first route that has `tls: local` or a name such as shop.localhost";
-            let pem = authority.ok_or_else(|| Failure::new("the cluster has no local CA yet").help(help))?;
+            let pem =
+                local_authority.ok_or_else(|| Failure::new("the cluster has no local CA yet").help(help))?;
             print(&pem)?;
             // Any deployer can add a domain, and a host such as `app` is also a top-level domain.
             let domains = trust::routes::public_domains(&pem).unwrap_or_default().join(", ");
@@ -49,7 +50,8 @@ async fn status(client: &mut Client, settings: &ProxySettings, output: &Output) 
     let found = routes::list(client, []).await?;
     let view = views::proxy_status(settings, &found.proxies);
     let row = |proxy: &views::Proxy| {
-        let listening = if proxy.listening { "yes" } else { "no" }.to_owned();
+        let listening =
+            proxy.listening.map_or("unknown", |listens| if listens { "yes" } else { "no" }).to_owned();
         vec![proxy.node.clone(), proxy.address.to_string(), listening, or_dash(proxy.problem.as_ref())]
     };
     let proxies = match (view.proxies.is_empty(), found.routes.is_empty()) {
@@ -64,12 +66,13 @@ async fn status(client: &mut Client, settings: &ProxySettings, output: &Output) 
 }
 
 async fn configure(client: &mut Client, known: ProxySettings, wanted: ConfigureProxy) -> Result<(), Failure> {
-    let output = wanted.format.output.clone();
+    let (output, force) = (wanted.format.output.clone(), wanted.force);
     let settings = changed(known.clone(), wanted)?;
-    let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()) };
-    client.cluster().configure_proxy(request).await?;
+    let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()), force };
+    let answer = client.cluster().configure_proxy(request).await?.into_inner();
     let view = views::proxy_settings(&settings);
     print(&output.render(&view, || text(&view))?)?;
+    warn_of(&answer.warnings);
     if settings == known {
         eprint("the settings are unchanged; certificates that have failed are tried again\n");
     }

@@ -67,8 +67,9 @@ impl AuditResult for v1::ConfigureProxyResponse {}
 
 /// Describes the new settings of the proxies for the audit log.
 pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
+    let v1::ConfigureProxyRequest { settings, force } = asked;
     let v1::ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots } =
-        asked.settings.clone().unwrap_or_default();
+        settings.clone().unwrap_or_default();
     let v1::ProxyListeners { http_port, https_port, trusted_proxies, proxy_protocol_from } =
         listeners.unwrap_or_default();
     let nodes: Vec<String> = nodes.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -84,5 +85,6 @@ pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
         ("ACME CA", acme_roots.map(|pem| format!("of {} bytes", pem.len())).unwrap_or_default()),
     ];
     let set = settings.iter().filter(|(_, value)| !value.is_empty());
-    set.flat_map(|(name, value)| user_text(&format!("{name} {value}"))).collect()
+    let set = set.flat_map(|(name, value)| user_text(&format!("{name} {value}")));
+    force.then(|| "forced".to_owned()).into_iter().chain(set).collect()
 }

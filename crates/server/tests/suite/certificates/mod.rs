@@ -68,7 +68,7 @@ impl Site {
             acme_roots: Some(ca.root.clone()),
             ..Default::default()
         };
-        let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()) };
+        let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()), force: false };
         eventually("the cluster supports routes", || async {
             members_of(&self.server).await.configure_proxy(request.clone()).await
         })

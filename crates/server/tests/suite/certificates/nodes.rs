@@ -44,7 +44,7 @@ async fn only_nodes_with_a_proxy_read_the_contents_of_present_routes() {
     site.apply(routes).await;
     let nodes = [("edge".to_owned(), "yes".to_owned())].into();
     let settings = ProxySettings { nodes, ..ProxySettings::clone(state.routing().settings()) };
-    let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()) };
+    let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()), force: false };
     members_of(&site.server).await.configure_proxy(request).await.unwrap();
     assert_eq!(readable(1).await, [false; 3], "the node runs no proxy");
 }

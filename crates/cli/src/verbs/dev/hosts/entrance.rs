@@ -11,7 +11,12 @@ use std::{
     time::Duration,
 };
 
-use client::{Client, routes};
+use client::{
+    Client,
+    query::StatusQuery,
+    routes::{self, Setup},
+    watch::StatusWatch,
+};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -22,9 +27,8 @@ use tokio::{
 
 use crate::{connect::at_socket, output::eprint};
 
-/// The pauses between requests for the routes. While there are some, the server asks all nodes for each request.
-const PAUSE_WITHOUT_ROUTES: Duration = Duration::from_millis(500);
-const PAUSE_WITH_ROUTES: Duration = Duration::from_secs(2);
+/// The pause between requests for the settings, whose changes are no events, and between attempts to get a port.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which the next host is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted, usually for lack of file descriptors.
@@ -32,18 +36,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Follows the routes of the cluster at this socket. Never ends. Without a server, the ports stay as they are.
 pub async fn keep_open(socket: &Path) {
-    let (mut entrance, mut client) = (Entrance::default(), None);
+    let mut entrance = Entrance::default();
     loop {
-        if client.is_none() {
-            client = at_socket(socket).await.ok();
+        if let Ok(client) = at_socket(socket).await {
+            let _without_server = entrance.follow(&client).await;
         }
-        if let Some(connected) = &mut client
-            && entrance.update(connected).await.is_none()
-        {
-            client = None;
-        }
-        sleep(if entrance.hosts.borrow().is_empty() { PAUSE_WITHOUT_ROUTES } else { PAUSE_WITH_ROUTES })
-            .await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -58,16 +56,29 @@ struct Entrance {
 }
 
 impl Entrance {
-    /// Returns `None` if the server does not answer.
-    async fn update(&mut self, client: &mut Client) -> Option<()> {
-        let found = routes::list(client, []).await.ok()?;
-        let hosts: Vec<Ipv4Addr> = found.proxies.iter().map(|proxy| proxy.address_ipv4.into()).collect();
-        let mut ports = Vec::new();
-        if !hosts.is_empty() {
-            let listeners = routes::settings(client).await.ok()?.0.listeners;
-            ports.extend([listeners.http_port, listeners.https_port]);
+    /// Returns when the server does not answer.
+    async fn follow(&mut self, client: &Client) -> Result<(), client::Error> {
+        let mut events = None;
+        loop {
+            self.update(routes::setup(client).await?).await;
+            if self.hosts.borrow().is_empty() {
+                // An apply is an event. So the ports of a first route open while its proxies start, which
+                // is usually before `apply --wait` prints its URL.
+                let watch = || StatusWatch::new(client, &StatusQuery::all().only_events(1));
+                timeout(POLL_INTERVAL, events.get_or_insert_with(watch).next()).await.ok().transpose()?;
+            } else {
+                events = None;
+                sleep(POLL_INTERVAL).await;
+            }
         }
-        self.hosts.send_replace(hosts);
+    }
+
+    async fn update(&mut self, Setup { settings, addresses, .. }: Setup) {
+        let mut ports = Vec::new();
+        if !addresses.is_empty() {
+            ports.extend([settings.listeners.http_port, settings.listeners.https_port]);
+        }
+        self.hosts.send_replace(addresses);
         self.open.retain(|address, _| ports.contains(&address.port()));
         self.taken.retain(|port| ports.contains(port));
         for port in ports {
@@ -82,7 +93,6 @@ impl Entrance {
                 ));
             }
         }
-        Some(())
     }
 
     async fn listen(&mut self, ip: IpAddr, port: u16) -> io::Result<()> {
