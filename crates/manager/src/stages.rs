@@ -24,8 +24,8 @@ pub enum StageError {
     )]
     Paused { service: ServiceKey, reason: String },
     #[error(
-        "the rollout of service {0} has ended, so there is nothing to abort; `wharf rollout undo {0}` returns to an \
-         earlier revision"
+        "the rollout of service {0} has ended, so there is nothing to abort; `wharf rollout history {0}` shows the \
+         current revision, and those to which an undo can return"
     )]
     Ended(ServiceKey),
     #[error(

@@ -53,7 +53,9 @@ pub enum RequestError {
     Stage(#[from] StageError),
     #[error("there is nothing to pause: the last rollout of service {service} is {phase}")]
     NothingToPause { service: ServiceKey, phase: &'static str },
-    #[error("service {service} has no stable revision to go back to")]
+    #[error(
+        "service {service} has no stable revision to go back to; `wharf rollout history {service}` shows its revisions"
+    )]
     NothingToUndo { service: ServiceKey },
     #[error(
         "service {service} cannot publish port {port}: wharf itself uses it on the hosts of this cluster; publish \
