@@ -14,6 +14,7 @@ use rustix::{
 };
 use tests::{
     Cluster, Hosts,
+    cli::Cli,
     cluster::{kill_9, signal},
     curl::Curl,
     http, leftovers,
@@ -146,6 +147,15 @@ fn plain_route_works_while_the_port_that_others_need_is_taken() {
         secure.code == 11 && (secure.stdout.clone() + &secure.stderr).contains("uses port 443"),
         "{secure:#?}"
     );
+    let ci = Cli::with_token(cluster.ok(&["token", "create", "ci", "--role", "ci", "-n", "default"]).trim());
+    wait_for("a warning without the name of the program", DEADLINE, || {
+        let applied = ci.run(&["apply", "--dry-run", "-f", file.to_str().expect("text")]);
+        if (applied.stdout.clone() + &applied.stderr).contains("but another process on") {
+            Ok(())
+        } else {
+            Err(applied)
+        }
+    });
     let warnings = deploy(&cluster, 1, PLAIN);
     http::get(80, "/").expect("the route works when the command returns");
     assert!(
@@ -168,6 +178,8 @@ fn proxy_moves_to_a_used_port_only_with_force_while_routes_exist() {
     deploy(&cluster, 1, PLAIN);
     let unneeded = configure("--https-port");
     assert!(unneeded.code == 0 && unneeded.stderr.contains(&conflict), "{unneeded:#?}");
+    let swapped = cluster.wharf(&["proxy", "configure", "--http-port", "8000", "--https-port", "80"]);
+    assert!(swapped.code == 1 && swapped.stderr.contains(&conflict), "{swapped:#?}");
     cluster.ok(&["proxy", "configure", "--reset", "https-port"]);
     let refused = configure("--http-port");
     assert!(refused.code == 1 && refused.stderr.contains(&conflict), "{refused:#?}");
@@ -379,7 +391,11 @@ fn proxy_ends_when_its_node_is_not_chosen_or_is_removed() {
     };
     wait_for_proxies([true, true]);
     cluster.ok(&["node", "label", "host-2", "role=edge"]);
-    cluster.ok(&["proxy", "configure", "--nodes", "role=edge"]);
+    let agent = hosts.agent(1);
+    signal(agent, Signal::STOP);
+    let moved = cluster.wharf(&["proxy", "configure", "--nodes", "role=edge"]);
+    signal(agent, Signal::CONT);
+    assert!(moved.code == 0 && moved.stderr.contains("host-1 did not answer"), "{moved:#?}");
     wait_for_proxies([false, true]);
     cluster.ok(&["node", "label", "host-1", "role=edge"]);
     wait_for_proxies([true, true]);

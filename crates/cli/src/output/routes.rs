@@ -10,7 +10,7 @@ use proto::v1::{self, certificate_status::State};
 use super::{clock::Clock, table::Table, tables::Width};
 
 pub const NO_PROXIES: &str =
-    "no node runs a proxy; compare `wharf proxy status` with the labels of the nodes";
+    "no node runs a proxy; none has the labels that `wharf proxy configure --nodes` has chosen";
 
 /// A certificate that is not renewed needs attention from this time before its end.
 const EXPIRY_NOTICE: Millis = Millis::from_secs(14 * 86_400);

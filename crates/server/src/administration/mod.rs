@@ -14,6 +14,7 @@ mod authority;
 mod backup;
 pub(crate) mod members;
 mod proxy;
+mod proxy_ports;
 mod registry_logins;
 mod settings;
 pub(crate) mod tokens;

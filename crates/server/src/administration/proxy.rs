@@ -1,29 +1,26 @@
 //! The settings of the proxies, and the certificate of the local CA.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
-
 use manager::Request;
 use model::{
-    HostName, Issuer, Listeners, MemberPart, Name, Node, Protocol, ProxySettings,
+    HostName, Issuer, Listeners, MemberPart, Protocol, ProxySettings,
     listing::first_few,
     node::{check_label_value, is_label_name},
     reserved_ports,
 };
-use proto::v1::{self, apply_result::PortConflict};
+use proto::v1;
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
-use store::{RoutingChange, State};
+use store::RoutingChange;
 use tonic::{Status, codegen::http::Uri};
 
-use super::ClusterService;
+use super::{
+    ClusterService,
+    proxy_ports::{Obstacles, obstacles},
+};
 use crate::{
     access::Authorized,
-    agents::listeners::{self, Ports},
     grpc_errors::{invalid, request_error, stopped},
 };
 
@@ -31,8 +28,6 @@ use crate::{
 const MAX_ENTRIES: usize = 256;
 /// The most programs or nodes that a message names.
 const MAX_LISTED: usize = 5;
-/// How long the nodes may take to list the programs on the new ports.
-const PATIENCE: Duration = Duration::from_secs(5);
 const MAX_URL_BYTES: usize = 2_048;
 /// See RFC 5321, section 4.5.3.1.3.
 const MAX_EMAIL_BYTES: usize = 254;
@@ -65,61 +60,19 @@ impl ClusterService {
         let server_ports: Vec<u16> =
             members.filter_map(|member| reserved_ports::of_address(&member.address)).collect();
         check(&settings, &server_ports).map_err(invalid)?;
-        let (dangers, warnings) = self.check_new_ports(&state, &settings).await;
-        if !dangers.is_empty() && !force {
+        let Obstacles { for_routes, others } = obstacles(&self.relays, &state, &settings).await;
+        if !for_routes.is_empty() && !force {
             return Err(Status::failed_precondition(format!(
-                "the settings are unchanged, because routes could fail: {}; solve that, or choose other ports or \
-                 nodes. With --force, the settings change at once, and the proxy gets each port when it is free",
-                first_few(&dangers, MAX_LISTED)
+                "the settings are unchanged, because routes could fail: {}; solve that and try again, or choose other \
+                 settings. With --force, they change at once, and the proxy gets each port when it is free",
+                first_few(&for_routes, MAX_LISTED)
             )));
         }
         // Unchanged settings are stored too, because that makes the leader retry failed certificates.
         let request = Request::Routing(RoutingChange::Configure(settings));
         self.event_loop.request(request).await.map_err(stopped)?.map_err(request_error)?;
-        let all = first_few(dangers.iter().chain(&warnings), MAX_LISTED);
-        let warning = (!all.is_empty()).then(|| format!("{all}; the proxy gets a port only when it is free"));
-        Ok(v1::ConfigureProxyResponse { warnings: warning.into_iter().collect() })
-    }
-
-    /// Describes what may keep proxies from the ports that they take only with the new settings: first for the ports
-    /// that a present route needs, then for the others.
-    async fn check_new_ports(&self, state: &State, new: &ProxySettings) -> (Vec<String>, Vec<String>) {
-        let old = state.routing().settings();
-        let added = state.nodes().map(|node| (&node.info.name, &ports_on(node, new) - &ports_on(node, old)));
-        let added: BTreeMap<&Name, Ports> = added.filter(|(_, ports)| !ports.is_empty()).collect();
-        if added.is_empty() {
-            return Default::default();
-        }
-        let all = added.values().flatten().copied().collect();
-        let answers = listeners::ask_all(&self.relays, state, &all, PATIENCE).await;
-        let needed = state.routes().flat_map(|(_, route)| route.needed_ports(&new.listeners));
-        let needed: BTreeSet<u32> = needed.map(u32::from).collect();
-        let (mut dangers, mut warnings) = (Vec::new(), Vec::new());
-        let mut add = |is_needed, text| if is_needed { dangers.push(text) } else { warnings.push(text) };
-        for (node, ports) in added {
-            if answers.silent.contains(node) {
-                let is_needed = ports.iter().any(|(port, _)| needed.contains(&u32::from(*port)));
-                add(is_needed, format!("the agent of {node} did not answer, so its ports were not checked"));
-            }
-            let lists = answers.lists.iter().filter(|(name, _)| name == node);
-            for conflict in lists.flat_map(|(_, list)| listeners::conflicts(node, list, &ports)) {
-                add(needed.contains(&conflict.port), described(conflict));
-            }
-        }
-        (dangers, warnings)
-    }
-}
-
-/// Returns the ports that the proxy takes on a node while routes exist.
-fn ports_on(node: &Node, settings: &ProxySettings) -> Ports {
-    let ports = [settings.listeners.http_port, settings.listeners.https_port];
-    ports.into_iter().filter(|_| settings.runs_on(node)).map(|port| (port, Protocol::Tcp)).collect()
-}
-
-fn described(PortConflict { node_name, port, program, pid, .. }: PortConflict) -> String {
-    match program.zip(pid) {
-        Some((program, pid)) => format!("{program} (process {pid}) uses port {port} on {node_name}"),
-        None => format!("another program uses port {port} on {node_name}"),
+        let all = first_few(for_routes.iter().chain(&others), MAX_LISTED);
+        Ok(v1::ConfigureProxyResponse { warnings: Vec::from_iter((!all.is_empty()).then_some(all)) })
     }
 }
 

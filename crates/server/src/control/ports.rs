@@ -56,8 +56,14 @@ pub(super) fn published(declarations: &[Declaration]) -> Published {
 }
 
 impl Control {
-    /// Adds the obstacles for the service's ports to each result.
-    pub(super) async fn add_port_obstacles(&self, published: &Published, results: &mut [v1::ApplyResult]) {
+    /// Adds the obstacles for the service's ports to each result. As in the state of the proxies, a caller that is
+    /// limited to namespaces does not learn which programs have their ports.
+    pub(super) async fn add_port_obstacles(
+        &self,
+        published: &Published,
+        is_limited: bool,
+        results: &mut [v1::ApplyResult],
+    ) {
         let view = self.event_loop.local_view();
         let settings = view.state.routing().settings();
         let all = |needs: &Needs| &needs.ports | &needs.of_proxy(&settings.listeners);
@@ -80,7 +86,10 @@ impl Control {
                 result.port_conflicts.extend(conflicts(node, list, &needs.ports));
                 if needs_proxy(node) {
                     let taken = conflicts(node, list, &needs.of_proxy(&settings.listeners)).into_iter();
-                    result.port_conflicts.extend(taken.map(|it| PortConflict { is_for_proxy: true, ..it }));
+                    result.port_conflicts.extend(taken.map(|it| {
+                        let (program, pid) = if is_limited { (None, None) } else { (it.program, it.pid) };
+                        PortConflict { is_for_proxy: true, program, pid, ..it }
+                    }));
                 }
                 if !needs.ports.is_empty() {
                     result.blocking_firewalls.extend(firewalls(node, list));

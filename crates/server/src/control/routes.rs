@@ -213,7 +213,7 @@ fn proxy(node: &Node, answer: &Answer) -> v1::NodeProxy {
 /// Removes the text of a proxy, which may name hosts and secrets of other namespaces.
 fn hide_details(proxy: &mut v1::NodeProxy, answer: &Answer) {
     if let Answer::Status(status) = answer {
-        let hint = "`wharf proxy status` shows administrators why";
+        let hint = "ask an administrator, who can see the reason";
         proxy.problem = (status.problem.is_some() && !status.is_listening).then(|| hint.to_owned());
     }
 }

@@ -61,7 +61,7 @@ impl Control {
         };
         let mut response: v1::ApplyResponse = reply.applied.iter().map(result).collect();
         if dry_run {
-            self.add_port_obstacles(&published, &mut response.results).await;
+            self.add_port_obstacles(&published, may_read.is_some(), &mut response.results).await;
         }
         Ok(response)
     }
