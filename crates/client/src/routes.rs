@@ -41,7 +41,7 @@ pub struct RouteView {
     needed_ports: Vec<u16>,
 }
 
-/// What the cluster has stored about its proxies.
+/// The stored configuration of the proxies: settings, local CA and node addresses.
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub settings: ProxySettings,

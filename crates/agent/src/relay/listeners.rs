@@ -1,6 +1,7 @@
 //! Relay stream that lists obstacles for published ports: programs that listen on them, and other firewalls.
 //!
-//! Servers request the list in a dry run, and before the proxy moves. Reports in advance would be outdated when they are needed.
+//! Servers request the list in a dry run, and before the proxy moves. Reports in advance would be outdated when they
+//! are needed.
 
 use error_chain::chain;
 use network::Protocol;

@@ -1,4 +1,4 @@
-//! Finds out what would keep the proxies from their ports after a change of the settings.
+//! Checks new proxy settings for port conflicts on the nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,10 +17,10 @@ use crate::agents::{
 /// How long the nodes may take to list the programs on the new ports.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Each obstacle is a part of a message.
+/// Port conflicts and silent agents, as texts for an error or a warning.
 #[derive(Default)]
 pub(super) struct Obstacles {
-    /// Those at ports that a present route needs.
+    /// The obstacles at ports that a present route needs.
     pub(super) for_routes: Vec<String>,
     pub(super) others: Vec<String>,
 }
