@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, thread, time::Duration};
 
 use tests::{Cluster, cluster::CommandOutput, curl::Curl, http, in_network_of, wait_for};
 
-use crate::{ONE, TWO};
+use crate::one_machine::{ONE, TWO};
 
 const ROLLED_BACK: i32 = 3;
 const AWAITS_PROMOTION: i32 = 10;

@@ -9,7 +9,7 @@ use std::{
 
 use tests::{Cluster, cluster::signal, http};
 
-use crate::{ONE, TWO, hello, images::start_with_busybox};
+use crate::one_machine::{ONE, TWO, hello, images::start_with_busybox};
 
 #[test]
 fn a_service_is_changed_without_its_manifest() {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::images::start_with_busybox;
+use crate::one_machine::images::start_with_busybox;
 
 const COMPOSE: &str = r#"
 name: shop

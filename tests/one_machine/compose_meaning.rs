@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _};
 
 use tests::curl::Curl;
 
-use crate::images::{run, start_with_busybox};
+use crate::one_machine::images::{run, start_with_busybox};
 
 const COMPOSE: &str = r#"
 name: shop

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use tests::{http, wait_for};
 
-use crate::images::start_with_busybox;
+use crate::one_machine::images::start_with_busybox;
 
 /// Each member is healthy only if it reaches the other one.
 const COMPOSE: &str = r#"

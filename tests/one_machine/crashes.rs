@@ -7,7 +7,7 @@ use std::{
 
 use tests::{Cluster, leftovers, wait_for};
 
-use crate::{ONE, hello};
+use crate::one_machine::{ONE, hello};
 
 #[test]
 fn restarted_agent_adopts_all_containers() {
@@ -27,7 +27,7 @@ fn restarted_agent_adopts_all_containers() {
 #[test]
 fn restarted_agent_keeps_its_address_on_a_host_without_a_network() {
     // The link of `tests/private-host`.
-    crate::images::run("ip", &["link", "delete", "test0"]);
+    crate::one_machine::images::run("ip", &["link", "delete", "test0"]);
     let cluster = Cluster::start();
     assert_eq!(cluster.apply("web", &hello(1, ONE, "", "")).code, 0);
     cluster.kill("agent");

@@ -8,7 +8,7 @@ use std::{process::Command, thread, time::Duration};
 use serde_json::{Value, json};
 use tests::{Cluster, cluster::output_of, curl::Response, dashboard::Dashboard, program, wait_for};
 
-use crate::{ONE, TWO};
+use crate::one_machine::{ONE, TWO};
 
 const SOON: Duration = Duration::from_secs(60);
 const NAMESPACES: [&str; 2] = ["page", "shell"];

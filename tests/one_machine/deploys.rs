@@ -7,7 +7,7 @@ use std::{
 
 use tests::{Cluster, cluster::CommandOutput, wait_for};
 
-use crate::images::{configured, start_with_busybox};
+use crate::one_machine::images::{configured, start_with_busybox};
 
 fn service(name: &str, image: &str, script: &str, changes: &str) -> String {
     format!(

@@ -2,7 +2,7 @@
 
 use tests::Cluster;
 
-use crate::{ONE, hello};
+use crate::one_machine::{ONE, hello};
 
 #[test]
 fn errors_name_the_object_the_reason_and_the_next_step() {

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tests::{Cluster, cluster::kill_9, http, leftovers, wait_for};
 
-use crate::{ONE, PORT, hello};
+use crate::one_machine::{ONE, PORT, hello};
 
 const SOON: Duration = Duration::from_secs(20);
 

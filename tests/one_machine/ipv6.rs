@@ -4,7 +4,7 @@ use std::{fs, net::Ipv6Addr, time::Duration};
 
 use tests::{Cluster, http, wait_for};
 
-use crate::{ONE, PORT, hello};
+use crate::one_machine::{ONE, PORT, hello};
 
 const SOON: Duration = Duration::from_secs(20);
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use tests::{Cluster, http, wait_for};
 
-use crate::{ONE, PORT, hello};
+use crate::one_machine::{ONE, PORT, hello};
 
 #[test]
 fn replicas_are_load_balanced_isolated_and_limited() {

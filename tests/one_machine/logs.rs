@@ -8,7 +8,7 @@ use std::{
 
 use tests::{Cluster, cluster::signal, wait_for};
 
-use crate::images::start_with_busybox;
+use crate::one_machine::images::start_with_busybox;
 
 fn manifest(script: &str, changes: &str) -> String {
     format!(

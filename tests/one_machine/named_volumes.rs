@@ -5,7 +5,7 @@ use std::{fs, path::Path, time::Duration};
 use serde_json::Value;
 use tests::{Cluster, wait_for};
 
-use crate::images::start_with_busybox;
+use crate::one_machine::images::start_with_busybox;
 
 const MANIFEST: &str = "\
 apiVersion: wharf/v1

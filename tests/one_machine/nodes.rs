@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tests::{Cluster, wait_for};
 
-use crate::{ONE, hello};
+use crate::one_machine::{ONE, hello};
 
 fn nodes(cluster: &Cluster) -> Vec<Value> {
     serde_json::from_str(&cluster.ok(&["get", "nodes", "-o", "json"])).expect("JSON of nodes")

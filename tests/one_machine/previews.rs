@@ -9,7 +9,7 @@ use tests::{
     wait_for,
 };
 
-use crate::images::busybox_layout;
+use crate::one_machine::images::busybox_layout;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 

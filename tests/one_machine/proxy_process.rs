@@ -24,7 +24,7 @@ use tests::{
     wait_for,
 };
 
-use crate::{ONE, hello};
+use crate::one_machine::{ONE, hello};
 
 const DEADLINE: Duration = Duration::from_secs(40);
 /// The host that [`http::get`] requests.

@@ -10,7 +10,7 @@ use tests::{
     wait_for,
 };
 
-use crate::images::{busybox_layout, run};
+use crate::one_machine::images::{busybox_layout, run};
 
 fn apply(cluster: &Cluster, image: &str, changes: &str) -> CommandOutput {
     let manifest = format!(

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tests::{Cluster, cluster::kill_9, http, wait_for};
 
-use crate::{ONE, PORT, hello};
+use crate::one_machine::{ONE, PORT, hello};
 
 #[test]
 fn killed_container_is_restarted_immediately_and_reported() {

@@ -21,7 +21,7 @@ use tests::{
     http, name_server, wait_for,
 };
 
-use crate::images::run;
+use crate::one_machine::images::run;
 
 /// An arbitrary link-local address, on a link of the private host that leads nowhere.
 const MOCK: &str = "169.254.77.77";

@@ -14,7 +14,7 @@ use std::{
 use tempfile::TempDir;
 use tests::{ProcessCluster, busybox::busybox_archive, cli::Cli, cluster::CommandOutput, wait_for};
 
-use crate::images::run;
+use crate::one_machine::images::run;
 
 const MANUAL: &str = include_str!("../../deploy/security.md");
 /// An arbitrary link-local address, on a link of the private host that leads nowhere.

@@ -7,7 +7,7 @@ use std::{
 
 use tests::{Cluster, load::Load, wait_for};
 
-use crate::{ONE, PORT, TWO, hello};
+use crate::one_machine::{ONE, PORT, TWO, hello};
 
 const PER_SECOND: u32 = 300;
 

@@ -5,7 +5,7 @@ use std::{fs, process::Command, thread, time::Duration};
 use serde_json::Value;
 use tests::{Cluster, cluster::output_of, curl::Curl, wait_for};
 
-use crate::{ONE, hello};
+use crate::one_machine::{ONE, hello};
 
 const SOON: Duration = Duration::from_secs(30);
 

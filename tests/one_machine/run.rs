@@ -20,7 +20,7 @@ use tests::{
     leftovers, wait_for,
 };
 
-use crate::ONE;
+use crate::one_machine::ONE;
 
 const SOON: Duration = Duration::from_secs(60);
 const NOT_RUN: i32 = 125;

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use tests::{Cluster, leftovers, wait_for};
 
-use crate::images::{load_busybox, run};
+use crate::one_machine::images::{load_busybox, run};
 
 fn sh(cluster: &Cluster, script: &str) -> String {
     cluster.ok(&["exec", "box", "--", "/bin/sh", "-c", script]).trim().to_owned()

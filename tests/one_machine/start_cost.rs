@@ -14,7 +14,7 @@ use std::{
 use rustix::process::Signal;
 use tests::{Cluster, cluster::signal, leftovers::processes, wait_for};
 
-use crate::ONE;
+use crate::one_machine::ONE;
 
 /// Calls whose number depends on the timing of threads.
 const UNSTEADY: &str = "!futex,epoll_wait,epoll_pwait,madvise,sched_yield,clock_nanosleep";

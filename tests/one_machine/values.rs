@@ -12,7 +12,7 @@ use tests::{
     leftovers,
 };
 
-use crate::images::load_busybox;
+use crate::one_machine::images::load_busybox;
 
 const PASSWORD: &str = "correct-horse-battery-staple";
 

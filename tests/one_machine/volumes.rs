@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tests::{cluster::kill_9, wait_for};
 
-use crate::images::{configured, start_with_busybox};
+use crate::one_machine::images::{configured, start_with_busybox};
 
 const SERVICE: &str = "\
 apiVersion: wharf/v1

@@ -4,7 +4,7 @@ use std::{net::Ipv4Addr, thread, time::Duration};
 
 use tests::{Cluster, http, in_network_of};
 
-use crate::{ONE, PORT, TWO, hello};
+use crate::one_machine::{ONE, PORT, TWO, hello};
 
 const CALLER: &str = "apiVersion: wharf/v1\nkind: Service\nmetadata: {name: caller}\n\
                       spec: {image: 'wharf.local/hello:1', update: {minReady: 0s}}\n";

@@ -13,7 +13,7 @@ use tests::{
     wait_for,
 };
 
-use crate::{hello, pids};
+use crate::several_hosts::{hello, pids};
 
 const MAX_TIME_WITHOUT_WRITES: Duration = Duration::from_secs(5);
 

@@ -16,7 +16,7 @@ use tests::{
     wait_for,
 };
 
-use crate::{hello, pids};
+use crate::several_hosts::{hello, pids};
 
 /// The maximum time without writes that users are promised.
 const MAX_TIME_WITHOUT_WRITES: Duration = Duration::from_secs(2);

@@ -8,7 +8,7 @@ use std::{
 
 use tests::{Hosts, hosts::Cut, wait_for};
 
-use crate::hello;
+use crate::several_hosts::hello;
 
 const PORT: u16 = 8080;
 /// Longer than any response takes, but shorter than a client's second connection attempt.

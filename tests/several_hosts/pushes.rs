@@ -12,7 +12,7 @@ use std::{
 use serde_json::Value;
 use tests::{Hosts, busybox::busybox_archive, cluster::output_of, hosts::Cut, program, wait_for};
 
-use crate::images::state;
+use crate::several_hosts::images::state;
 
 /// A CI job with an image, the CA's certificate, and a token for one namespace.
 struct Job<'a> {

@@ -10,7 +10,7 @@ use tests::{
     wait_for,
 };
 
-use crate::{hello, pids};
+use crate::several_hosts::{hello, pids};
 
 /// The maximum time that a client may wait for a request, including retries.
 const MAX_REQUEST_DURATION: Duration = Duration::from_secs(5);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path, time::Duration};
 
 use tests::{Hosts, cluster::kill_9, http, wait_for};
 
-use crate::{hello, pids};
+use crate::several_hosts::{hello, pids};
 
 const SOON: Duration = Duration::from_secs(30);
 

@@ -13,7 +13,7 @@ use tests::{
     wait_for,
 };
 
-use crate::manifest;
+use crate::several_servers::manifest;
 
 const SERVERS: [&str; 3] = ["server1", "server2", "server3"];
 

@@ -4,7 +4,7 @@ use std::{process::Command, time::Duration};
 
 use tests::{ProcessCluster, cluster::output_of, wait_for};
 
-use crate::manifest;
+use crate::several_servers::manifest;
 
 fn wait_for_event(cluster: &ProcessCluster, text: &str) {
     wait_for(text, Duration::from_secs(60), || {

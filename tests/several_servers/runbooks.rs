@@ -7,7 +7,7 @@ use tests::{
     runbook::{self, commands},
 };
 
-use crate::manifest;
+use crate::several_servers::manifest;
 
 /// Runs the commands on the host of this server, which is then the only voter.
 fn follow(cluster: &mut ProcessCluster, server: &str, commands: &[String]) -> String {

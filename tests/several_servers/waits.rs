@@ -9,7 +9,7 @@ use std::{
 
 use tests::{ProcessCluster, wait_for};
 
-use crate::manifest;
+use crate::several_servers::manifest;
 
 const SERVERS: [&str; 3] = ["server1", "server2", "server3"];
 

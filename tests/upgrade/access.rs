@@ -2,7 +2,7 @@
 
 use tests::{ProcessCluster, cli::Cli, cluster::output_of, jobs::expect, program};
 
-use crate::{Service, ok, previous};
+use crate::upgrade::{Service, ok, previous};
 
 const CREATE_CI: [&str; 7] = ["token", "create", "job", "--role", "ci", "--namespace", "default"];
 

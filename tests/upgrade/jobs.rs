@@ -8,7 +8,7 @@ use tests::{
     program,
 };
 
-use crate::{ok, previous};
+use crate::upgrade::{ok, previous};
 
 const JOB: &str = "\
 apiVersion: wharf/v1

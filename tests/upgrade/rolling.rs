@@ -10,7 +10,9 @@ use tests::{
     registers::{Pace, Registers, Servers},
 };
 
-use crate::{Service, access, jobs, level, load_image, newest, ok, pids, previous, routes, wait_for_level};
+use crate::upgrade::{
+    Service, access, jobs, level, load_image, newest, ok, pids, previous, routes, wait_for_level,
+};
 
 const SERVERS: [&str; 3] = ["server1", "server2", "server3"];
 const PORT: u16 = 18_080;

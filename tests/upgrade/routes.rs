@@ -2,7 +2,7 @@
 
 use tests::{ProcessCluster, curl::Curl, jobs::expect, program};
 
-use crate::{Service, ok, previous};
+use crate::upgrade::{Service, ok, previous};
 
 /// Writes the manifest of a running service with a route, and returns its path.
 fn write_with_route(cluster: &ProcessCluster, service: &Service) -> String {

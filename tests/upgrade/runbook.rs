@@ -2,7 +2,7 @@
 
 use tests::{ProcessCluster, program, runbook};
 
-use crate::{Service, load_image, pids, previous};
+use crate::upgrade::{Service, load_image, pids, previous};
 
 #[test]
 fn upgrade_runbook_works() {
@@ -19,10 +19,10 @@ fn upgrade_runbook_works() {
     for server in servers {
         runbook::follow(&mut cluster, server, &commands("A server"), &[], &servers);
     }
-    tests::wait_for("the level in use to rise", crate::SOON, || {
+    tests::wait_for("the level in use to rise", crate::upgrade::SOON, || {
         let said =
             runbook::follow(&mut cluster, "server1", &commands("After the last server"), &[], &servers);
-        if said.contains(&format!("level    {}\n", crate::newest())) { Ok(()) } else { Err(said) }
+        if said.contains(&format!("level    {}\n", crate::upgrade::newest())) { Ok(()) } else { Err(said) }
     });
     runbook::follow(&mut cluster, "agent1", &commands("An agent"), &[], &servers);
     cluster.wait_for_nodes(1);

@@ -2,7 +2,7 @@
 
 use tests::{ProcessCluster, program};
 
-use crate::{Service, load_image, pids, previous, wait_for_level};
+use crate::upgrade::{Service, load_image, pids, previous, wait_for_level};
 
 #[test]
 fn backup_and_agent_of_the_previous_version_are_taken_over() {

@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 
 use tests::{Cluster, ProcessCluster, cluster::output_of, wait_for};
 
-use crate::{SOON, wait_for_level};
+use crate::upgrade::{SOON, wait_for_level};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade/40a9523");
 

@@ -8,7 +8,7 @@ use tests::{
     wait_for,
 };
 
-use crate::host::Host;
+use crate::virtual_machine::host::Host;
 
 const SOON: Duration = Duration::from_secs(180);
 /// Set by `tests/run` to the packet tests of `crates/network`.

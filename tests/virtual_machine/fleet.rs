@@ -12,7 +12,7 @@ use tests::{
     wait_for,
 };
 
-use crate::faults;
+use crate::virtual_machine::faults;
 
 /// The time limit for replacing replicas. A node counts as lost after 15 seconds; the rest is for the slow emulation.
 const REPLACED: Duration = Duration::from_secs(120);

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde_json::Value;
 use tests::{vm::Debian, wait_for};
 
-use crate::host::Host;
+use crate::virtual_machine::host::Host;
 
 const SOON: Duration = Duration::from_secs(180);
 

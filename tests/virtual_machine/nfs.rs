@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tests::{busybox::busybox_service, wait_for};
 
-use crate::host::Host;
+use crate::virtual_machine::host::Host;
 
 const SOON: Duration = Duration::from_secs(60);
 

@@ -5,7 +5,7 @@ use tests::{
     vm::{Machine, find_program},
 };
 
-use crate::host::Host;
+use crate::virtual_machine::host::Host;
 
 const VOLUMES: &str = "/var/lib/wharf/agent/volumes";
 

@@ -5,7 +5,7 @@
 
 #![allow(clippy::expect_used)]
 
-#[path = "../tests/many/mod.rs"]
+#[path = "../tests/suite/many.rs"]
 mod many;
 
 use std::time::{Duration, Instant};

@@ -6,6 +6,7 @@
 
 #![allow(clippy::unwrap_used, reason = "all of this is tests, also what they share")]
 
+mod addresses;
 mod test_host;
 
 mod affinity;

@@ -5,6 +5,7 @@
 mod archive;
 mod changes;
 mod copying;
+mod mapped;
 mod snapshot;
 mod sources;
 mod space;

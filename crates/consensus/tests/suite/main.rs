@@ -1,0 +1,5 @@
+//! Tests of members, of simulated clusters, and of the formats on disk.
+
+mod format;
+mod member;
+mod simulation;

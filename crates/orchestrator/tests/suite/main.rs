@@ -1,0 +1,9 @@
+//! Tests of the plans for services and jobs.
+
+#![expect(clippy::unwrap_used, reason = "a test fails where it goes wrong")]
+
+mod error_rates;
+mod runs;
+mod scripts;
+mod support;
+mod world;

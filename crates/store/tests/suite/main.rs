@@ -1,0 +1,13 @@
+//! Tests of the commands that change the state.
+
+#![expect(clippy::unwrap_used, reason = "a test fails where it goes wrong")]
+
+mod commands;
+mod images;
+mod oidc;
+mod previews;
+mod replication;
+mod restrictions;
+mod support;
+mod tokens;
+mod virtual_addresses;
