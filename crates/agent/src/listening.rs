@@ -22,13 +22,21 @@ pub struct Program {
 }
 
 impl Program {
-    pub(crate) fn is_this_process(&self) -> bool {
+    fn is_this_process(&self) -> bool {
         self.pid == std::process::id()
     }
 
     /// Whether it is this process or a proxy. Both hold the sockets of the proxy.
     pub(crate) fn is_of_this_agent(&self) -> bool {
         self.is_this_process() || (self.uid == USER_ID && self.name.as_bytes() == PROCESS_NAME.to_bytes())
+    }
+
+    /// Whether it is `wharf server`, run by root. Agents and commands such as `port-forward` have the same name.
+    pub(crate) fn is_server(&self) -> bool {
+        let own_name = fs::read_to_string("/proc/self/comm").unwrap_or_default();
+        let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
+        let verb = arguments.split(|byte| *byte == 0).nth(1);
+        self.uid == 0 && self.name == own_name.trim() && verb == Some(b"server")
     }
 
     /// Whether this process has started it, as `wharf dev` does with an agent.

@@ -9,19 +9,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use error_chain::chain;
+use model::reserved_ports;
 use network::{Listener, Protocol};
 
 use super::{Host, networking::protocol};
-use crate::{core::Published, listening};
+use crate::{config::Config, core::Published, listening};
 
 #[derive(Debug, Default)]
 pub(super) struct ServerPorts {
-    /// Ports of servers. They remain excluded until the agent ends, so that a restarted server can use them.
+    /// The TCP ports of servers. That of a stopped server remains while the cluster lists a server with this port, so
+    /// that the server can start again.
     ports: BTreeSet<u16>,
-    /// Sockets whose owners are known. Each lookup reads the files of all processes.
-    known_sockets: BTreeSet<u32>,
-    /// The sockets on ports that yield, and whether each belongs to another program than this agent and its proxy.
-    rivals: BTreeMap<u32, bool>,
+    /// The owners of the sockets on published ports, by inode. Each lookup reads the files of all processes.
+    owners: BTreeMap<u32, Owner>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Owner {
+    ThisAgent,
+    Server,
+    OtherProgram,
 }
 
 impl Host {
@@ -29,76 +36,91 @@ impl Host {
     pub(super) fn without_server_ports(&self, ports: &[Published]) -> Vec<Published> {
         let found = if ports.is_empty() { Ok(Vec::new()) } else { network::listeners() };
         // Some kernels cannot list sockets. Ports must be published nevertheless.
-        let listeners: Vec<Listener> = found.unwrap_or_else(|error| {
+        let mut listeners: Vec<Listener> = found.unwrap_or_else(|error| {
             tracing::debug!(error = chain(&error), "cannot list listening sockets");
             Vec::new()
         });
-        let mut state = self.state();
-        state.server_ports.update(ports, &listeners);
-        state.server_ports.update_rivals(ports, &listeners);
-        ports.iter().flat_map(|port| port.without(&state.server_ports.excluded(port, &listeners))).collect()
+        listeners.retain(|listener| ports.iter().any(|port| would_capture(port, listener)));
+        let known = &mut self.state().server_ports;
+        known.update_owners(ports, &listeners);
+        known.update_ports(&listeners, |port| self.lists_server_with(port));
+        ports.iter().flat_map(|port| port.without(&known.excluded(port, &listeners))).collect()
+    }
+
+    fn lists_server_with(&self, port: u16) -> bool {
+        // An agent that uses the socket of its server has no such file.
+        let servers =
+            std::fs::read_to_string(Config::servers_path(&self.config.data_dir)).unwrap_or_default();
+        servers.lines().any(|address| reserved_ports::of_address(address.trim()) == Some(port))
     }
 }
 
-/// Whether the port yields, and would take connections from the listener.
+/// Whether the port would take connections from the listener.
 fn would_capture(port: &Published, listener: &Listener) -> bool {
     let bound = listener.address.to_canonical();
-    port.yields
-        && protocol(port.protocol) == listener.protocol
+    protocol(port.protocol) == listener.protocol
         && port.numbers().contains(&listener.port)
         && port.address.is_none_or(|address| bound.is_unspecified() || address == bound)
 }
 
 impl ServerPorts {
     fn excluded(&self, port: &Published, listeners: &[Listener]) -> BTreeSet<u16> {
-        let is_rival =
-            |one: &&Listener| would_capture(port, one) && self.rivals.get(&one.inode) == Some(&true);
-        listeners.iter().filter(is_rival).map(|one| one.port).chain(self.ports.iter().copied()).collect()
+        let rivals = self.owned_by(Owner::OtherProgram, listeners);
+        let rivals = rivals.filter(|rival| port.yields && would_capture(port, rival));
+        let of_servers = self.ports.iter().filter(|_| protocol(port.protocol) == Protocol::Tcp);
+        rivals.map(|rival| rival.port).chain(of_servers.copied()).collect()
     }
 
-    fn update_rivals(&mut self, ports: &[Published], listeners: &[Listener]) {
-        let present = || listeners.iter().filter(|one| ports.iter().any(|port| would_capture(port, one)));
-        let known = std::mem::take(&mut self.rivals);
-        let new = present().map(|one| one.inode).filter(|inode| !known.contains_key(inode));
-        let owners = listening::owners(new.collect());
-        for Listener { inode, port, .. } in present() {
-            let is_rival = known.get(inode).copied().unwrap_or_else(|| {
-                let is_rival = !owners.get(inode).is_some_and(listening::Program::is_of_this_agent);
-                if is_rival {
-                    tracing::warn!(
-                        port,
-                        "a program of this host listens on a port of a service of the role ci; it is not published here"
-                    );
-                }
-                is_rival
-            });
-            self.rivals.insert(*inode, is_rival);
-        }
+    fn owned_by<'a>(&self, owner: Owner, listeners: &'a [Listener]) -> impl Iterator<Item = &'a Listener> {
+        listeners.iter().filter(move |listener| self.owners.get(&listener.inode) == Some(&owner))
     }
 
-    fn update(&mut self, ports: &[Published], listeners: &[Listener]) {
-        let is_published = |listener: &&Listener| {
-            listener.protocol == Protocol::Tcp
-                && ports.iter().any(|port| port.numbers().contains(&listener.port))
-        };
-        let present: BTreeSet<u32> = listeners.iter().filter(is_published).map(|one| one.inode).collect();
-        let owners = listening::owners(present.difference(&self.known_sockets).copied().collect());
-        self.known_sockets = present;
-        for (inode, program) in owners {
-            let is_server = program.uid == 0 && program.name == own_name() && !program.is_this_process();
-            let port =
-                listeners.iter().find(|listener| listener.inode == inode).map(|listener| listener.port);
-            if let Some(port) = port.filter(|port| is_server && self.ports.insert(*port)) {
-                tracing::error!(
-                    port,
-                    "a service publishes the port of the server on this host; the port is not published here"
+    fn update_owners(&mut self, ports: &[Published], listeners: &[Listener]) {
+        let present: BTreeSet<u32> = listeners.iter().map(|listener| listener.inode).collect();
+        self.owners.retain(|inode, _| present.contains(inode));
+        let new: Vec<_> = listeners.iter().filter(|one| !self.owners.contains_key(&one.inode)).collect();
+        let programs = listening::owners(new.iter().map(|listener| listener.inode).collect());
+        for listener in new {
+            let owner = match programs.get(&listener.inode) {
+                Some(program) if program.is_of_this_agent() => Owner::ThisAgent,
+                Some(program) if listener.protocol == Protocol::Tcp && program.is_server() => Owner::Server,
+                Some(_) | None => Owner::OtherProgram,
+            };
+            if owner == Owner::OtherProgram
+                && ports.iter().any(|port| port.yields && would_capture(port, listener))
+            {
+                tracing::warn!(
+                    port = listener.port,
+                    "a program of this host listens on a port of a service of the role ci; it is not published here"
                 );
             }
+            self.owners.insert(listener.inode, owner);
         }
+    }
+
+    fn update_ports(&mut self, listeners: &[Listener], is_listed: impl Fn(u16) -> bool) {
+        let used: BTreeSet<u16> = self.owned_by(Owner::Server, listeners).map(|one| one.port).collect();
+        for port in used.difference(&self.ports) {
+            tracing::error!(
+                port,
+                "a service publishes the port of the server on this host; the port is not published here"
+            );
+        }
+        self.ports.retain(|port| used.contains(port) || is_listed(*port));
+        self.ports.extend(used);
     }
 }
 
-/// Returns the name of this program. Servers and agents run the same one.
-fn own_name() -> String {
-    std::fs::read_to_string("/proc/self/comm").unwrap_or_default().trim().to_owned()
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_of_a_stopped_server_is_excluded_until_the_cluster_no_longer_lists_it() {
+        let mut known = ServerPorts { ports: [9000].into(), owners: BTreeMap::new() };
+        known.update_ports(&[], |port| port == 9000);
+        assert_eq!(known.ports, [9000].into());
+        known.update_ports(&[], |port| port == 7400);
+        assert_eq!(known.ports, [].into());
+    }
 }
