@@ -1,6 +1,9 @@
 //! `wharf port-forward`: forwards connections from local ports to a replica, through the server and the agent.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
 
 use client::{
     Client,
@@ -11,16 +14,20 @@ use model::{Protocol, Service};
 use proto::v1::{self, Reason, exec_input::Input, exec_output::Output};
 use tokio::{
     io::AsyncWriteExt as _,
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     task::JoinSet,
 };
 
+use super::apply::warn_of;
 use crate::{
     args::{ForwardedPort, Global, PortForward},
     exit::{Code, Failure, OrFail as _},
     lookup,
     output::{report, say},
 };
+
+/// How long a replica behind a published port may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards until Ctrl-C. Failures of single connections are reported, and do not end the command.
 pub async fn run(client: &mut Client, global: &Global, args: PortForward) -> Result<Code, Failure> {
@@ -64,11 +71,26 @@ fn ports(service: &Service, wanted: &[ForwardedPort]) -> Result<Vec<(u16, u16)>,
 }
 
 async fn listen(address: IpAddr, local: u16, port: u16) -> Result<TcpListener, Failure> {
-    let address = SocketAddr::from((address, local));
+    let mut address = SocketAddr::from((address, local));
+    if local != 0 && is_published(address).await {
+        warn_of(&[format!(
+            "port {local} of this host is published and keeps its connections; using a free port"
+        )]);
+        address.set_port(0);
+    }
     TcpListener::bind(address).await.map_err(|error| {
         let failure = Failure::new(format!("cannot listen on {address}")).caused_by(error);
         failure.help(format!("choose another local port, such as 8080:{port}, or any free one with :{port}"))
     })
+}
+
+/// Returns whether a free address accepts connections. The kernel redirects those of a published port before they reach
+/// a listener. And if the role `ci` has deployed the service, a listener would close the port for all its clients.
+async fn is_published(address: SocketAddr) -> bool {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    let is_free =
+        socket.as_ref().is_ok_and(|socket| socket.set_reuseaddr(true).and(socket.bind(address)).is_ok());
+    is_free && matches!(tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 /// Returns only if no more connections can be accepted.
