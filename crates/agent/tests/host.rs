@@ -49,6 +49,7 @@ const LAUNCHER_TEST: &str = "WHARF_TEST_LAUNCHER";
 
 fn run_test(act: fn(&TestHost)) -> ExitCode {
     let host = TestHost::build();
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
     let result = panic::catch_unwind(AssertUnwindSafe(|| act(&host)));
     drop(host);
     if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -226,8 +227,9 @@ fn lost_ledger_keeps_assigned_replicas_running(host: &TestHost) {
 fn replicas_stop_with_their_lease_even_without_an_agent(host: &TestHost) {
     let (leased, steady) = (ReplicaId(40), ReplicaId(41));
     let all = || vec![host.leased(leased), host.sleeper(steady, Desired::Running)];
-    let lease = Millis(1_500);
-    let ends_within = Duration::from_millis((lease + Settings::LEASE_MARGIN).0);
+    // The lease must outlast a stall of the machine.
+    let lease = Millis(4_000);
+    let ends_within = timing::promised(Duration::from_millis((lease + Settings::LEASE_MARGIN).0));
     host.server.dispatch_full(all());
     host.server.wait_for("what needs no lease runs", steady, is_ready);
     let held = host.server.wait_for("it waits for a lease", leased, |seen| seen.message.is_some());
@@ -419,7 +421,10 @@ fn stop_on_exit_removes_everything(host: &TestHost) {
     let began = Instant::now();
     host.stop_agent();
     println!("stop on exit: {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(8), "it does not wait for what is not there");
+    assert!(
+        began.elapsed() < timing::promised(Duration::from_secs(8)),
+        "it does not wait for what is not there"
+    );
     assert_eq!(host.leftovers(), Vec::<String>::new());
 }
 

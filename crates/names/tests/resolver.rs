@@ -9,7 +9,7 @@ mod upstream;
 use std::{
     net::{Ipv4Addr, SocketAddrV4},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use client::{Client, DEADLINE, Resolver, ask_over_tcp, bind, framed_query, zone};
@@ -18,7 +18,7 @@ use simple_dns::RCODE;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    time::timeout,
+    time::{Instant, timeout},
 };
 use upstream::{Behavior, Upstream};
 
@@ -76,8 +76,9 @@ async fn cached_answers_grow_old() {
     assert_eq!(upstream.queries().len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn truncated_upstream_answers_are_fetched_over_tcp() {
+    timing::step_clock();
     let upstream = Upstream::start(Behavior::Truncate).await;
     let resolver = Resolver::start(&[&upstream]);
     let short = resolver.udp("example.com").await;
@@ -107,8 +108,9 @@ async fn clients_get_an_error_without_reachable_upstreams() {
     assert_eq!(resolver.udp("web").await.code, RCODE::NoError);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_resolver_does_not_forward_to_itself() {
+    timing::step_clock();
     let resolver = Resolver::start(&[]);
     let started = Instant::now();
     assert_eq!(resolver.udp("example.com").await.code, RCODE::ServerFailure);
@@ -149,8 +151,9 @@ async fn the_address_is_free_after_a_stop() {
     assert_eq!(resolver.udp("web").await.code, RCODE::NoError);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_client_has_a_limited_number_of_connections() {
+    timing::step_clock();
     let resolver = Resolver::start(&[]);
     let mut streams = Vec::new();
     for id in 0..128 {

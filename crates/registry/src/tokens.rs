@@ -201,12 +201,13 @@ mod tests {
             ("[]", None, 0),
             ("", None, 0),
         ] {
+            let before = Instant::now();
             let token = parse_token(body.as_bytes());
             let seen = token.as_ref().map(|token| token.authorization.to_str().unwrap());
             assert_eq!(seen, expected, "{body}");
             if let Some(token) = token {
-                let left = token.expires.saturating_duration_since(Instant::now()).as_secs_f64().ceil();
-                assert_eq!(left as u64, seconds, "{body}");
+                let issued = token.expires - Duration::from_secs(seconds);
+                assert!((before..=Instant::now()).contains(&issued), "{body}");
             }
         }
     }

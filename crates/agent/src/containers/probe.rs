@@ -136,6 +136,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         assert!(connect(&[address]).await.is_ok());
+        // An open connection keeps the port from other tests.
+        let _open = listener.accept().await.unwrap();
         drop(listener);
         let refused = connect(&[address]).await.unwrap_err();
         assert!(refused.reason.contains("Connection refused"), "{refused}");

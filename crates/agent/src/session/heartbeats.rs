@@ -58,7 +58,7 @@ mod tests {
     use super::*;
     use model::Millis;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_lease_starts_when_its_heartbeat_was_sent() {
         let mut heartbeats = Heartbeats::new();
         let (lease, next, scatter) = (Millis(15_000), Millis(4_000), Millis(50));

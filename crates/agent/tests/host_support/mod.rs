@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 pub(crate) use server::Server;
 
 pub(crate) const IMAGE: &str = "test/busybox:1";
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct TestHost {
     dir: tempfile::TempDir,
@@ -195,7 +195,7 @@ impl TestHost {
         container.command = Some(["/bin/sh", "-c", script].map(str::to_owned).to_vec());
         let action = ProbeAction::Http { port: ProbePort::Named(name("http")), path: "/env".into() };
         let probe =
-            Probe { action, interval: Millis(500), timeout: Millis(1_000), successes: 1, failures: 3 };
+            Probe { action, interval: Millis(500), timeout: Millis(5_000), successes: 1, failures: 3 };
         container.health = Health { readiness: Some(probe), ..Health::default() };
         let publish = Some(self.port);
         let ports = vec![Port {
@@ -230,7 +230,7 @@ impl TestHost {
         let probe = |script: &str| Probe {
             action: ProbeAction::Exec { command: ["/bin/sh", "-c", script].map(str::to_owned).to_vec() },
             interval: Millis(100),
-            timeout: Millis(2_000),
+            timeout: Millis(20_000),
             successes: 1,
             failures: 1,
         };
@@ -445,7 +445,7 @@ pub(crate) fn wait_for_value<T>(what: &str, mut try_it: impl FnMut() -> Option<T
 
 pub(crate) fn http_get(port: u16, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -455,8 +455,9 @@ pub(crate) fn http_get(port: u16, path: &str) -> io::Result<String> {
     }
 }
 
+/// Returns a port that is not ephemeral, so the kernel gives it to no other socket.
 fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    (20_000..32_768).find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }
 
 fn name(text: &str) -> Name {

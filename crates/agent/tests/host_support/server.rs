@@ -24,7 +24,7 @@ use tokio::{net::UnixListener, sync::mpsc};
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{Response, Status, Streaming};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) struct Server {
     tokio: tokio::runtime::Runtime,

@@ -144,8 +144,10 @@ mod tests {
     fn finds_listeners_on_published_ports_of_this_machine() {
         let tcp = TcpListener::bind("127.0.0.1:0").expect("a port");
         let udp = UdpSocket::bind("127.0.0.1:0").expect("a port");
-        let free =
-            TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+        // Nothing listens on the port of a client, and no other test can take it.
+        let client =
+            std::net::TcpStream::connect(tcp.local_addr().expect("an address")).expect("a connection");
+        let free = client.local_addr().expect("an address").port();
         let (tcp_port, udp_port) =
             (tcp.local_addr().expect("an address").port(), udp.local_addr().expect("an address").port());
         let text = format!(

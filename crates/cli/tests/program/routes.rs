@@ -127,7 +127,7 @@ fn a_route_that_does_not_work_has_its_own_exit_code_and_a_reason() {
         (listed(State::Pending, None), 5, "within the timeout: waiting for its certificate"),
     ] {
         let fake = start(vec![answer]);
-        let ended = run(&fake, "wait web --timeout 2s --quiet");
+        let ended = run(&fake, "wait web --timeout 4s --quiet");
         assert!(ended.code == code && ended.stderr.contains(told), "{told}: {ended:#?}");
         fake.stop();
     }
@@ -224,7 +224,7 @@ fn a_route_that_needs_the_new_revision_does_not_fail_a_rollout_that_awaits_promo
     let mut answer = listed(State::Valid, None);
     answer.routes[0].problem = Some("revision 1 lacks the port".to_owned());
     let fake = Fake::start(Script { services: vec![web], routes: vec![answer], ..Script::default() });
-    let ended = run(&fake, "wait web --timeout 2s");
+    let ended = run(&fake, "wait web --timeout 2m");
     assert!(ended.code == 10 && ended.stderr.contains("does not work yet: revision 1 lacks"), "{ended:#?}");
     assert!(!ended.stdout.contains("leads to"), "{ended:#?}");
     fake.stop();

@@ -17,7 +17,7 @@ use crate::{
     server::{Fake, Script, service},
 };
 
-const SOON: Duration = Duration::from_secs(30);
+const SOON: Duration = Duration::from_secs(120);
 const TOKEN: &str = "wharf_access_0000000000001_0000000000003_\
     abababababababababababababababababababababababababababababababab_\
     efefefefefefefefefefefefefefefefefefefefefefefefefefefefefefefef_4df22401";

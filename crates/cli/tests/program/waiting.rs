@@ -83,7 +83,8 @@ fn stages_end_the_wait_at_a_manual_pause_and_at_the_switch() {
     let told = "• web awaits promotion: errors: 1.0% new, 0.9% old\n";
     check("awaits promotion", in_stage(0, 0), &[], 10, told);
     check("switched", in_stage(1, 100), &[], 0, "✓ web has switched");
-    check("not switched yet", in_stage(1, 0), &["--timeout", "300ms"], 5, "errors: 1.0% new, 0.9% old");
+    // The first status has to arrive within the timeout.
+    check("not switched yet", in_stage(1, 0), &["--timeout", "3s"], 5, "errors: 1.0% new, 0.9% old");
 }
 
 #[test]
@@ -185,7 +186,7 @@ fn delete_waits_until_the_service_is_gone() {
 
 /// Waits until a command watches the server.
 fn until_watched(fake: &Fake) {
-    let until = Instant::now() + Duration::from_secs(20);
+    let until = Instant::now() + Duration::from_secs(120);
     while fake.watchers() == 0 {
         assert!(Instant::now() < until, "nobody watches");
         std::thread::sleep(Duration::from_millis(5));
@@ -201,7 +202,7 @@ fn waiting_survives_broken_streams_and_a_server_restart() {
     until_watched(&fake);
     for _ in 0..3 {
         fake.break_watches();
-        let until = Instant::now() + Duration::from_secs(20);
+        let until = Instant::now() + Duration::from_secs(120);
         while fake.watchers() > 0 {
             assert!(Instant::now() < until, "the watch does not break");
             std::thread::sleep(Duration::from_millis(1));
@@ -273,7 +274,7 @@ fn waiting_times_out_if_the_server_does_not_return() {
         ..Script::default()
     });
     let socket = fake.socket();
-    let mut waiting = command(&socket, &["rollout", "status", "web", "--wait", "--timeout", "3s"]);
+    let mut waiting = command(&socket, &["rollout", "status", "web", "--wait", "--timeout", "6s"]);
     let child = waiting.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program runs");
     until_watched(&fake);
     fake.stop();

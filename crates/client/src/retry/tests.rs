@@ -19,7 +19,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use super::*;
 use crate::methods::Idempotency::NotIdempotent;
 
-/// Generous, because the machine may be loaded. Shorter than [`RETRY_TIMEOUT`].
+/// A time on the paused clock. Shorter than [`RETRY_TIMEOUT`].
 const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reaction of a server to every request.
@@ -64,6 +64,7 @@ struct Fixture {
 impl Fixture {
     /// Starts a first server with this behavior, and a second one that answers.
     fn start(first: Behavior) -> Fixture {
+        timing::step_clock();
         let folder = tempfile::tempdir().unwrap();
         let requests: [Arc<AtomicUsize>; 2] = Default::default();
         let mut endpoints = Vec::new();
@@ -86,7 +87,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hedges_to_a_second_server_if_the_first_is_silent_and_switches_to_it() {
     for first in [Behavior::Silent, Behavior::SilentAfterHeaders] {
         let mut fixture = Fixture::start(first);
@@ -97,14 +98,14 @@ async fn hedges_to_a_second_server_if_the_first_is_silent_and_switches_to_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn does_not_hedge_requests_that_are_not_idempotent() {
     let mut fixture = Fixture::start(Behavior::Silent);
     assert!(timeout(2 * HEDGE_DELAY, fixture.client.delete(v1::DeleteRequest::default())).await.is_err());
     assert_eq!(fixture.requests(), [1, 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn leaves_a_server_that_has_no_leader() {
     for first in [Behavior::Refuses(Reason::NoLeader), Behavior::FailsAfterHeaders(Reason::NoLeader)] {
         let mut fixture = Fixture::start(first);
@@ -113,7 +114,7 @@ async fn leaves_a_server_that_has_no_leader() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reports_an_unknown_outcome_at_the_end_of_a_response() {
     let mut fixture = Fixture::start(Behavior::FailsAfterHeaders(Reason::OutcomeUnknown));
     let status = fixture.client.delete(v1::DeleteRequest::default()).await.unwrap_err();

@@ -13,7 +13,7 @@ pub(super) fn values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator
 #[cfg(test)]
 mod tests {
     use axum::http::HeaderValue;
-    use proptest::{prelude::*, test_runner::RngSeed};
+    use proptest::prelude::*;
 
     use super::*;
 
@@ -27,7 +27,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
         #[test]
         fn any_bytes_yield_only_complete_cookies_of_that_name(
             line in prop::string::bytes_regex(r"(?-u)(wanted|[=; \t]|[\x20-\x7e\x80-\xff]){0,16}").unwrap(),

@@ -106,7 +106,7 @@ fn after_a_kill_the_store_opens_and_uses_no_incomplete_layer() {
 }
 
 fn wait_until_empty(dir: &Path) {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         let left: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         if left.is_empty() {

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use proptest::prelude::*;
-use proptest::test_runner::{RngSeed, TestRunner};
+use proptest::test_runner::TestRunner;
 
 use crate::support::{Home, Layout, Tar, architecture, entry, gzip, home, listing, load};
 use error_chain::chain;
@@ -466,12 +466,7 @@ fn loads_only_images_from_any_index() {
         proptest::option::of("(app|db|1\\.36)(:1)?"),
         proptest::option::weighted(0.3, (any::<proptest::sample::Index>(), any::<u8>())),
     );
-    let config = ProptestConfig {
-        cases: 300,
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(7),
-        ..ProptestConfig::default()
-    };
+    let config = ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() };
     let loaded = std::cell::Cell::new(0);
     let outcome = TestRunner::new(config).run(&case, |(chosen, name, damage)| {
         layout.index(

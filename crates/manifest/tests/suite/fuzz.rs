@@ -1,6 +1,6 @@
 //! A short fuzz run over damaged files, with a fixed seed: no input causes a panic, and each error names a line or the file.
 
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 
 use crate::golden;
 
@@ -65,12 +65,7 @@ fn apply(mut bytes: Vec<u8>, damage: &Damage, files: &[Vec<u8>]) -> Vec<u8> {
 #[test]
 fn damaged_files_are_read_or_refused_with_a_position() {
     let files = files();
-    let config = ProptestConfig {
-        cases: 4_000,
-        rng_seed: RngSeed::Fixed(2),
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    };
+    let config = ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() };
     let input = (any::<usize>(), proptest::collection::vec(damage(), 1..4));
     let outcome = proptest::test_runner::TestRunner::new(config).run(&input, |(which, changes)| {
         let file = files[which % files.len()].clone();

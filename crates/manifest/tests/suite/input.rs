@@ -130,7 +130,11 @@ fn refuses_aliases_that_multiply_a_long_text() {
     let documents = (0..1_000).map(|index| HEAD.replace("web}", &format!("web-{index}}}")) + &status);
     let errors = manifest::parse("web.yaml", &documents.collect::<String>()).unwrap_err().to_string();
     assert!(errors.contains("100000 values"), "{errors}");
-    assert!(started.elapsed().as_secs() < 10, "{:?}", started.elapsed());
+    assert!(
+        started.elapsed() < timing::promised(std::time::Duration::from_secs(10)),
+        "{:?}",
+        started.elapsed()
+    );
     let name = "n".repeat(500_000);
     let fields: String = (0..9_000).map(|index| format!("      x{index}: 1\n")).collect();
     let errors = manifest::parse("web.yaml", &format!("{HEAD}  env:\n    {name}:\n{fields}")).unwrap_err();

@@ -143,7 +143,7 @@ proptest! {
         let started = Instant::now();
         let parsed = manifest::parse("a.yaml", &text("Job", &format!("schedule: \"{quoted}\"")));
         // The slowest texts match no date, and take a fraction of a second in unoptimized builds.
-        prop_assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
+        prop_assert!(started.elapsed() < timing::promised(Duration::from_secs(10)), "{:?}", started.elapsed());
         match parsed {
             Ok(manifests) => {
                 let job = manifests.into_services().remove(0);

@@ -283,5 +283,5 @@ fn parses_large_malicious_texts_quickly() {
     }
     check_any_text(&"x".repeat(manifest::MAX_FILE_BYTES + 1));
     let took = started.elapsed();
-    assert!(took.as_secs() < 60, "it took {took:?}");
+    assert!(took < timing::promised(std::time::Duration::from_secs(60)), "it took {took:?}");
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use manifest::{Manifests, Source};
 use model::{ServiceKey, ServiceSpec};
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 use regex::Regex;
 
 use crate::golden;
@@ -50,7 +50,7 @@ const ENCODINGS: [(&str, Encode); 5] = [
 ];
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 250, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 250, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn saved_variants_of_the_examples_mean_the_same(

@@ -1,11 +1,9 @@
 //! Bursts of queries, slow upstreams, and the options of `resolv.conf`.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use simple_dns::RCODE;
+use tokio::time::Instant;
 
 use crate::{
     client::{Client, Resolver, receive_over_tcp, send_over_tcp},
@@ -31,8 +29,9 @@ async fn assert_all_resolved(client: &Client, count: u16) {
     assert_eq!(ids, (0..count).collect());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn equal_queries_share_one_request() {
+    timing::step_clock();
     let upstream = Upstream::start(Behavior::Hold).await;
     let resolver = Resolver::with_options(&[&upstream], "timeout:30");
     let client = Client::new(&resolver).await;
@@ -43,8 +42,9 @@ async fn equal_queries_share_one_request() {
     assert_eq!(upstream.queries(), ["udp held.example.com", "udp example.org"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_burst_waits_in_a_queue_that_delays_no_other_client() {
+    timing::step_clock();
     let upstream = Upstream::start(Behavior::Hold).await;
     let resolver = Resolver::with_options(&[&upstream], "timeout:30");
     let busy = Client::at(resolver.server.address(), [127, 0, 0, 2]).await;
@@ -60,16 +60,18 @@ async fn a_burst_waits_in_a_queue_that_delays_no_other_client() {
     assert_eq!(upstream.queries().len(), 300);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_answer_of_the_first_upstream_is_awaited() {
+    timing::step_clock();
     let (first, second) = (Upstream::start(Behavior::Answer).await, Upstream::start(Behavior::Answer).await);
     let resolver = Resolver::start(&[&first, &second]);
     assert_eq!(resolver.udp("slow1500.example.com").await.last_bytes(), [1]);
     assert_eq!((first.queries().len(), second.queries().len()), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lost_queries_are_repeated_and_late_answers_count() {
+    timing::step_clock();
     let losing = Upstream::start(Behavior::LoseFirst).await;
     assert_eq!(Resolver::with_options(&[&losing], "timeout:1").udp("example.com").await.last_bytes(), [1]);
     let slow = Upstream::start(Behavior::Answer).await;
@@ -77,8 +79,9 @@ async fn lost_queries_are_repeated_and_late_answers_count() {
     assert_eq!(resolver.udp("slow1200.example.com").await.last_bytes(), [1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn silent_upstreams_are_asked_as_often_and_as_long_as_the_options_say() {
+    timing::step_clock();
     let silent = Upstream::start(Behavior::Silent).await;
     let resolver = Resolver::with_options(&[&silent], "timeout:1 attempts:3");
     let started = Instant::now();
@@ -87,8 +90,9 @@ async fn silent_upstreams_are_asked_as_often_and_as_long_as_the_options_say() {
     assert_eq!(silent.queries().len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_next_upstream_replaces_a_faulty_one_which_keeps_its_position() {
+    timing::step_clock();
     for fault in
         [Behavior::Silent, Behavior::Fail, Behavior::WrongId, Behavior::WrongQuestion, Behavior::OtherPort]
     {
@@ -102,8 +106,9 @@ async fn the_next_upstream_replaces_a_faulty_one_which_keeps_its_position() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_upstream_that_timed_out_has_only_a_head_start_until_it_answers() {
+    timing::step_clock();
     let (first, second) = (Upstream::start(Behavior::Hold).await, Upstream::start(Behavior::Answer).await);
     let resolver = Resolver::with_options(&[&first, &second], "timeout:3");
     resolver.udp("held1.example.com").await;
@@ -116,8 +121,9 @@ async fn an_upstream_that_timed_out_has_only_a_head_start_until_it_answers() {
     assert_eq!(second.queries(), ["udp held1.example.com", "udp held2.example.com"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn options_rotate_the_upstreams_and_select_tcp() {
+    timing::step_clock();
     let (first, second) = (Upstream::start(Behavior::Answer).await, Upstream::start(Behavior::Answer).await);
     let resolver = Resolver::with_options(&[&first, &second], "rotate use-vc");
     for name in ["a.example", "b.example", "c.example"] {
@@ -127,8 +133,9 @@ async fn options_rotate_the_upstreams_and_select_tcp() {
     assert_eq!(second.queries(), ["tcp b.example"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_answer_does_not_delay_later_ones_on_its_connection() {
+    timing::step_clock();
     let upstream = Upstream::start(Behavior::Answer).await;
     let resolver = Resolver::start(&[&upstream]);
     let mut stream = resolver.tcp().await;

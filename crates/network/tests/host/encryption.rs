@@ -16,7 +16,7 @@ use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socke
 use x25519_dalek::StaticSecret;
 
 use crate::test_host::{
-    INNER, TIMEOUT, TestHost, UdpClient, ask, connect, enter, ip, read_line, serve, until, with_test_host,
+    INNER, TestHost, UdpClient, ask, connect, enter, ip, read_line, serve, until, with_test_host,
 };
 
 /// The text that must not be readable between hosts.
@@ -240,7 +240,8 @@ fn a_lost_host_does_not_delay_the_others() {
             host.connect(Some(1), &[lost, other.peer(Some(1))]);
         }
         until("a way", || hosts[0].reaches(&hosts[1]), |reaches| *reaches);
-        assert!(asked.elapsed() < TIMEOUT);
-        assert!(enter(&hosts[0].replica.netns, || ask((lost.subnet.gateway(), INNER))).is_err());
+        assert!(asked.elapsed() < timing::promised(Duration::from_secs(5)));
+        let to = (lost.subnet.gateway(), INNER).into();
+        assert!(enter(&hosts[0].replica.netns, || TcpStream::connect_timeout(&to, 10 * SHORT)).is_err());
     });
 }

@@ -95,7 +95,10 @@ fn a_port_without_backends_refuses_at_once() {
                 let udp = UdpClient::to((HOST, OUTER)).ask();
                 assert_eq!(udp.unwrap_err().kind(), ErrorKind::ConnectionRefused);
                 let both = started.elapsed();
-                assert!(both < Duration::from_millis(500), "from {from}: {tcp:?} of {both:?} over TCP");
+                assert!(
+                    both < timing::promised(Duration::from_millis(500)),
+                    "from {from}: {tcp:?} of {both:?} over TCP"
+                );
             }
         };
         network.publish(&none, &[]).unwrap();

@@ -37,7 +37,7 @@ pub(crate) const INNER: u16 = 8080;
 /// The published port.
 pub(crate) const OUTER: u16 = 80;
 /// The longest wait in a test; only a failure takes this long.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The wait for an answer that must not come. It is long for a virtual link, and short for a test.
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
 

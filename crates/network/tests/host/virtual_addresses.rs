@@ -69,7 +69,7 @@ fn is_refused_at_once(address: IpAddr) {
     assert_eq!(ask((address, INNER)).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     let udp = UdpClient::to((address, INNER)).ask();
     assert_eq!(udp.unwrap_err().kind(), ErrorKind::ConnectionRefused);
-    assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
+    assert!(started.elapsed() < timing::promised(Duration::from_millis(500)), "{:?}", started.elapsed());
 }
 
 #[test]

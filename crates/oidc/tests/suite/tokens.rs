@@ -2,7 +2,7 @@
 
 use model::Millis;
 use oidc::{Claims, KeySet, TokenError, Unverified};
-use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
+use proptest::{prelude::*, sample::Index};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -103,8 +103,6 @@ fn tokens_describe_the_same_job_unless_a_lasting_claim_differs() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(32), ..ProptestConfig::default() })]
-
     #[test]
     fn damaged_tokens_are_refused(at: Index, length in 0..9_usize, inserted in "[a-zA-Z0-9.=é_-]{0,4}") {
         let (token, key) = rs256();

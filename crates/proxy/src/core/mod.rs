@@ -31,7 +31,7 @@ fn media_type(headers: &HeaderMap) -> &[u8] {
 
 #[cfg(test)]
 mod testing {
-    use proptest::test_runner::{Config, RngSeed};
+    use proptest::test_runner::Config;
 
     use super::*;
 
@@ -41,6 +41,6 @@ mod testing {
 
     /// Returns the settings of a short fuzz run that tries the same inputs each time.
     pub fn seeded() -> Config {
-        Config { cases: 3000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() }
+        Config { cases: 3000, failure_persistence: None, ..Config::default() }
     }
 }

@@ -1,6 +1,6 @@
 //! HTTP/2 clients, and gRPC.
 
-use std::{convert::Infallible, time::Duration};
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -17,7 +17,7 @@ use tokio::{net::TcpStream, runtime::Runtime};
 
 use crate::{
     setup::Setup,
-    wire::{PATIENCE, eventually},
+    wire::{BEATABLE, PATIENCE, eventually},
 };
 
 fn connect<B>(runtime: &Runtime, setup: &Setup) -> SendRequest<B>
@@ -105,7 +105,7 @@ fn a_retiring_proxy_sends_goaway_and_finishes_running_streams() {
 
 #[test]
 fn idle_connections_are_closed_and_running_requests_are_not() {
-    let limits = Limits { keep_alive: Duration::from_millis(500), ..Limits::default() };
+    let limits = Limits { keep_alive: BEATABLE, ..Limits::default() };
     let (setup, runtime) = (Setup::with(1, limits), Runtime::new().unwrap());
     let mut busy = connect(&runtime, &setup);
     let response = busy.send_request(Request::get("http://shop.test/").body(Full::default()).unwrap());

@@ -7,7 +7,7 @@ use proxy::Limits;
 
 use crate::{
     setup::Setup,
-    wire::{Wire, eventually},
+    wire::{BEATABLE, Wire, eventually},
 };
 
 const SHORT: Duration = Duration::from_millis(300);
@@ -15,8 +15,10 @@ const UNKNOWN_HOST: &str = "GET / HTTP/1.1\nHost: no.test\n\n";
 
 #[test]
 fn silent_and_idle_connections_are_closed() {
-    let setup =
-        Setup::with(1, Limits { handshake: SHORT, head: SHORT * 3, keep_alive: SHORT, ..Limits::default() });
+    let setup = Setup::with(
+        1,
+        Limits { handshake: BEATABLE, head: BEATABLE + SHORT * 2, keep_alive: BEATABLE, ..Limits::default() },
+    );
     let (mut silent, mut handshake, mut idle) = (setup.client(), Wire::to(setup.https), setup.client());
     assert_eq!(idle.send(UNKNOWN_HOST).status(), 404);
     assert_eq!([silent.rest(), handshake.rest(), idle.rest()], ["", "", ""]);
@@ -24,7 +26,7 @@ fn silent_and_idle_connections_are_closed() {
 
 #[test]
 fn a_head_has_one_deadline_however_steadily_it_arrives() {
-    let setup = Setup::with(1, Limits { head: SHORT, ..Limits::default() });
+    let setup = Setup::with(1, Limits { head: BEATABLE, ..Limits::default() });
     let mut client = setup.client();
     assert_eq!(client.send(UNKNOWN_HOST).status(), 404);
     client.send("GET / HTTP/1.1\nX-Slow: ");
@@ -51,7 +53,8 @@ fn oversized_heads_and_bodies_are_refused_and_do_not_count_against_the_revision(
 #[test]
 fn timeouts_count_against_the_revision_only_if_the_replica_is_the_slow_side() {
     let mut setup = Setup::new();
-    setup.change(|route| (route.timeouts.response, route.timeouts.idle) = (Millis(300), Millis(300)));
+    let limit = Millis::from_secs(BEATABLE.as_secs());
+    setup.change(|route| (route.timeouts.response, route.timeouts.idle) = (limit, limit));
     let mut client = setup.client();
     client.ask("POST /", "Content-Length: 5\n").send("or");
     let _waiting = setup.accept(1);
@@ -82,7 +85,7 @@ fn timeouts_count_against_the_revision_only_if_the_replica_is_the_slow_side() {
 #[test]
 fn a_client_that_does_not_read_slows_the_replica_and_is_then_closed() {
     let mut setup = Setup::new();
-    setup.change(|route| route.timeouts.idle = Millis(500));
+    setup.change(|route| route.timeouts.idle = Millis::from_secs(BEATABLE.as_secs()));
     let mut client = setup.client();
     client.ask("GET /", "");
     let mut replica = setup.accept(1);

@@ -45,7 +45,8 @@ fn a_host_that_drops_packets_delays_a_post_briefly_and_does_not_count_against_th
     client.post();
     setup.accept(1).serve();
     assert_eq!(client.status(), 200);
-    assert!((Duration::from_millis(500)..Duration::from_secs(7)).contains(&started.elapsed()));
+    let limit = timing::promised(Duration::from_secs(7));
+    assert!((Duration::from_millis(500)..limit).contains(&started.elapsed()));
     setup.expect_responses(&[(1, 1, 0)]);
 }
 

@@ -7,6 +7,8 @@ use std::{
 };
 
 pub const PATIENCE: Duration = Duration::from_secs(20);
+/// A timeout of the proxy that a test first has to beat and then waits for. It outlasts a stall of the machine.
+pub const BEATABLE: Duration = Duration::from_secs(3);
 
 pub struct Wire<S = TcpStream>(pub BufReader<S>);
 

@@ -44,8 +44,9 @@ async fn downloads_blobs_of_any_size() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resumes_where_the_connection_broke_or_stalled() {
+    timing::step_clock();
     let content = content(1000);
     for end in [End::Break, End::Stall] {
         let served = content.clone();

@@ -61,7 +61,7 @@ fn start_registry(folder: &Path, authority: &Authority) -> (Process, String) {
         command.spawn().unwrap_or_else(|error| panic!("docker-registry is needed by this test: {error}"));
     let process = Process(child);
 
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         let log = fs::read_to_string(&log).unwrap();
         if let Some((address, _)) = log.split_once("listening on ").and_then(|(_, rest)| rest.split_once(','))

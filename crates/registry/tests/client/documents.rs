@@ -127,8 +127,9 @@ async fn temporary_failures_are_retried() {
     assert!(start.elapsed().as_secs_f64() >= 1.0, "Retry-After was ignored");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn gives_up_on_servers_that_are_unreachable_or_do_not_respond() {
+    timing::step_clock();
     let server = Server::start(|_| Reply::no_response()).await;
     let image = server.image("app");
     let error = resolve(&client_with_short_timeouts(), &image).await.unwrap_err();

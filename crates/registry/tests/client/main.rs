@@ -22,9 +22,9 @@ use registry::{Client, Config, Credentials, Timeouts};
 /// Short pauses between attempts, and long time limits, so that tests do not fail on a busy host.
 fn timeouts() -> Timeouts {
     Timeouts {
-        connect: Duration::from_secs(10),
-        response: Duration::from_secs(10),
-        stall: Duration::from_secs(10),
+        connect: Duration::from_secs(60),
+        response: Duration::from_secs(60),
+        stall: Duration::from_secs(60),
         first_pause: Duration::from_millis(2),
         max_pause: Duration::from_millis(10),
         attempts: 4,
@@ -41,7 +41,7 @@ fn client() -> Client {
     Client::new(config()).unwrap()
 }
 
-/// A client with short time limits for servers that do not respond.
+/// A client with short time limits for servers that do not respond. Its tests need [`timing::step_clock`].
 fn client_with_short_timeouts() -> Client {
     let no_response = Duration::from_millis(300);
     let timeouts = Timeouts {

@@ -53,8 +53,9 @@ async fn errors_contain_the_failures_of_all_mirrors() {
     assert!(text.ends_with(expected), "{text}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn mirrors_that_time_out_are_skipped_for_a_while() {
+    timing::step_clock();
     let mirror = Server::start(|_| Reply::no_response()).await;
     let registry = Server::start(|_| manifest()).await;
     let no_response = Duration::from_millis(500);

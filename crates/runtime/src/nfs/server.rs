@@ -120,7 +120,11 @@ mod tests {
 
     #[test]
     fn a_free_port_has_no_server() {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        // An open connection keeps the port from other tests.
+        let _open = (TcpStream::connect(address).unwrap(), listener.accept().unwrap());
+        drop(listener);
         assert_eq!(explain(&ask(address).unwrap_err()), "has no NFS server on port 2049");
     }
 }

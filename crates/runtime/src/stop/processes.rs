@@ -152,7 +152,7 @@ mod tests {
     /// Returns the children of a process, once one of them executes `sleep`.
     fn children(of: i32) -> Vec<i32> {
         let path = format!("/proc/{of}/task/{of}/children");
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
         loop {
             let text = fs::read_to_string(&path).unwrap();
             let pids: Vec<i32> = text.split_whitespace().map(|pid| pid.parse().unwrap()).collect();

@@ -135,7 +135,7 @@ fn containers_without_a_keeper_end_as_unknown(host: &Host) {
     let started = host.start(&request);
     let watch = host.runtime.watch(&request.id).unwrap();
     Command::new("kill").args(["-KILL", &started.keeper_pid.to_string()]).status().unwrap();
-    assert!(watch.wait(10_000).unwrap());
+    assert!(watch.wait(120_000).unwrap());
     await_some("the container to follow its keeper", || {
         host.runtime.processes(&request.id).unwrap().is_empty().then_some(())
     });

@@ -206,7 +206,7 @@ fn is_refused_before_the_application_runs(host: &Host) {
         await_some("the first process", || host.runtime.pid(&container.id).ok().flatten());
         let (told, outcome) = std::sync::mpsc::channel();
         scope.spawn(move || told.send(attempt(host, &container.id, process("true"))));
-        let outcome = outcome.recv_timeout(Duration::from_secs(5));
+        let outcome = outcome.recv_timeout(timing::patience(Duration::from_secs(5)));
         freeze("0");
         starting.join().unwrap();
         assert!(matches!(outcome, Ok(Err(StartError::NotRunning(_)))), "{outcome:?}");

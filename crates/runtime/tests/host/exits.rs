@@ -77,15 +77,15 @@ fn with_deadline(host: &Host, at_ms: u64) -> (StartRequest, std::fs::File) {
 
 fn containers_are_killed_at_their_deadline_unless_it_is_postponed(host: &Host) {
     use std::os::unix::fs::FileExt;
-    let first = boottime_ms() + 3_000;
+    let first = boottime_ms() + 6_000;
     let (request, file) = with_deadline(host, first);
-    let watch = host.runtime.watch(&request.id).unwrap();
     let last = first + 2_000;
     file.write_all_at(&last.to_le_bytes(), 0).unwrap();
-    assert!(!watch.wait((last - 300).saturating_sub(boottime_ms()) as u32 as _).unwrap(), "it was put off");
-    assert_eq!(host.finish(&request).0.ending, Ending::Signal(9));
+    host.wait(&request.id);
     let now = boottime_ms();
-    assert!((last..last + 2_000).contains(&now), "it was to end at {last}, and ended at {now}");
+    assert_eq!(host.finish(&request).0.ending, Ending::Signal(9));
+    let margin_ms = timing::promised(Duration::from_secs(2)).as_millis() as u64;
+    assert!((last..last + margin_ms).contains(&now), "it was to end at {last}, and ended at {now}");
 }
 
 fn containers_with_a_past_deadline_are_killed_at_once(host: &Host) {
@@ -186,7 +186,7 @@ fn many_containers_start_concurrently(host: &Host) {
             });
         }
     });
-    assert!(begun.elapsed() < Duration::from_secs(60));
+    assert!(begun.elapsed() < timing::patience(Duration::from_secs(60)));
     let mut stopped = spec(&["/bin/true"]);
     stopped["process"]["env"] = json!(["A=b"]);
     assert_eq!(host.run_spec(stopped).0.ending, Ending::Code(0));

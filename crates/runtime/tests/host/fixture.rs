@@ -94,7 +94,7 @@ impl Host {
 
     pub(crate) fn wait(&self, id: &ContainerId) -> ExitRecord {
         let watch = self.runtime.watch(id).unwrap();
-        let deadline = Instant::now() + DEADLINE;
+        let deadline = Instant::now() + timing::patience(DEADLINE);
         while !watch.wait(1000).unwrap() {
             assert!(Instant::now() < deadline, "{id} has not ended");
         }
@@ -136,7 +136,7 @@ impl Drop for Host {
 
 /// Waits until `seen` returns a value.
 pub(crate) fn await_some<T>(what: &str, mut seen: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + DEADLINE;
+    let deadline = Instant::now() + timing::patience(DEADLINE);
     loop {
         if let Some(value) = seen() {
             return value;

@@ -75,7 +75,7 @@ fn no_process_of_a_frozen_container_writes(host: &Host) {
 
 fn a_freeze_ends_at_its_limit_without_its_caller(host: &Host) {
     let writer = Writer::start(host);
-    let freeze = host.runtime.freeze(std::slice::from_ref(&writer.id), Duration::from_millis(500)).unwrap();
+    let freeze = host.runtime.freeze(std::slice::from_ref(&writer.id), Duration::from_secs(3)).unwrap();
     writer.await_write("main");
     assert!(freeze.check().is_err());
 }

@@ -55,7 +55,7 @@ fn all_processes_end_without_a_pid_namespace(host: &Host) {
             "init" => kill_process(Pid::from_raw(init).unwrap(), Signal::KILL).unwrap(),
             _ => kill_process(Pid::from_raw(keeper).unwrap(), Signal::KILL).unwrap(),
         }
-        assert!(host.runtime.watch(&request.id).unwrap().wait(20_000).unwrap());
+        assert!(host.runtime.watch(&request.id).unwrap().wait(120_000).unwrap());
         if victim == "keeper" {
             host.wait(&request.id);
         }
@@ -88,10 +88,11 @@ fn groups_that_a_container_created_are_removed(host: &Host) {
 }
 
 fn hooks_change_the_root_and_can_fail_the_start(host: &Host) {
-    let with_hook = |script: &str| -> Value {
+    let with_hook = |script: &str, timeout_s: u32| -> Value {
         let mut spec = spec(&["/bin/sh", "-c", "cat /dev/shm/hook; stat -c %a /dev/shm/hook"]);
         let env = ["PATH=/usr/bin:/bin", "WORD=linked"];
-        let hook = json!({ "path": "/bin/sh", "args": ["sh", "-c", script], "env": env, "timeout": 2 });
+        let hook =
+            json!({ "path": "/bin/sh", "args": ["sh", "-c", script], "env": env, "timeout": timeout_s });
         spec["hooks"] = json!({ "createContainer": [hook] });
         spec
     };
@@ -99,12 +100,16 @@ fn hooks_change_the_root_and_can_fail_the_start(host: &Host) {
     let script = r#"[ "$PWD" = / ] && cd "$(sed 's/.*"bundle":"\([^"]*\)".*/\1/')" || exit 1
                     [ $(stat -c %a config.json) = 600 ] && ! grep -q 'cat /dev/shm/hoo[k]' config.json || exit 2
                     cd "$(sed 's/.*"root":{"path":"\([^"]*\)".*/\1/' config.json)" && echo $WORD >dev/shm/hook"#;
-    assert_eq!(host.run_spec(with_hook(script)).1, ["linked", "644"]);
-    for (script, expected) in [
-        ("echo no driver; exit 3", "hook /bin/sh: failed with exit status: 3; its output: \"no driver\""),
-        ("sleep 1000", "hook /bin/sh: did not end within 2s"),
+    assert_eq!(host.run_spec(with_hook(script, 120)).1, ["linked", "644"]);
+    for (script, timeout_s, expected) in [
+        (
+            "echo no driver; exit 3",
+            120,
+            "hook /bin/sh: failed with exit status: 3; its output: \"no driver\"",
+        ),
+        ("sleep 1000", 2, "hook /bin/sh: did not end within 2s"),
     ] {
-        let error = host.runtime.start(&host.request_for(with_hook(script))).unwrap_err();
+        let error = host.runtime.start(&host.request_for(with_hook(script, timeout_s))).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
         assert_eq!(host.runtime.list().unwrap(), []);
     }

@@ -59,7 +59,11 @@ fn the_pids_limit_contains_a_fork_bomb(host: &Host) {
     let begun = Instant::now();
     host.runtime.kill(&request.id).unwrap();
     host.wait(&request.id);
-    assert!(begun.elapsed().as_secs() < 5, "killing took {:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() < timing::promised(std::time::Duration::from_secs(5)),
+        "killing took {:?}",
+        begun.elapsed()
+    );
     host.runtime.delete(&request.id).unwrap();
 }
 
@@ -69,7 +73,7 @@ fn the_cpu_quota_slows_the_container_down(host: &Host) {
     let request = host.request_for(spec);
     host.start(&request);
     let used = |_| host.runtime.usage(&request.id).unwrap().cpu_ns.unwrap();
-    let (before, begun) = (used(()), Instant::now());
+    let (begun, before) = (Instant::now(), used(()));
     await_some("200 ms of processor time", || (used(()) > before + 200_000_000).then_some(()));
     // With a tenth of a processor, this takes two seconds.
     assert!(begun.elapsed().as_millis() > 1000, "200 ms of processor time after {:?}", begun.elapsed());

@@ -115,7 +115,7 @@ fn followers_read_across_rotations(host: &Host) {
     let mut next = 100;
     let begun = Instant::now();
     while next < 20_100 {
-        assert!(begun.elapsed() < DEADLINE, "only up to {next}");
+        assert!(begun.elapsed() < timing::patience(DEADLINE), "only up to {next}");
         use rustix::event::{PollFd, PollFlags, Timespec};
         let timeout = Timespec { tv_sec: 5, tv_nsec: 0 };
         let woken =

@@ -47,7 +47,7 @@ fn await_line(request: &StartRequest, line: &str) {
 fn follow(host: &Host, request: &StartRequest, mut stop: Stop) -> bool {
     let begun = Instant::now();
     loop {
-        assert!(begun.elapsed() < DEADLINE, "{} does not end", request.id);
+        assert!(begun.elapsed() < timing::patience(DEADLINE), "{} does not end", request.id);
         let at_most = match stop.look().unwrap() {
             StopLook::Ended => return false,
             StopLook::Stuck => {

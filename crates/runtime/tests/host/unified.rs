@@ -49,7 +49,7 @@ pub(crate) fn run(order: &str) -> ExitCode {
         init: true,
     };
     runtime.start(&request).unwrap();
-    assert!(runtime.watch(&request.id).unwrap().wait(10_000).unwrap());
+    assert!(runtime.watch(&request.id).unwrap().wait(120_000).unwrap());
     assert!(runtime.usage(&request.id).unwrap().cpu_ns.is_some_and(|used| used > 0));
     let record: ExitRecord = runtime.exit_record(&request.id).unwrap().unwrap();
     assert_eq!(record.memory_limit_bytes, None);

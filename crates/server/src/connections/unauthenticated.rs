@@ -231,7 +231,7 @@ mod tests {
         [10, 0, 0, number as u8].into()
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn unauthenticated_connections_end_after_a_timeout() {
         let connections = UnauthenticatedConnections {
             timeout: Duration::from_millis(20),
@@ -244,7 +244,7 @@ mod tests {
         assert!(goes_on(&mut known).await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn address_over_its_limit_loses_only_its_own_connections() {
         let connections = UnauthenticatedConnections::new();
         let (_, mut other) = connections.admit(address(0));
@@ -259,7 +259,7 @@ mod tests {
         assert!(!goes_on(&mut all[0].1).await);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn new_connection_replaces_one_of_the_fullest_address() {
         let connections = UnauthenticatedConnections::new();
         let (_, mut first) = connections.admit(address(0));
@@ -276,7 +276,7 @@ mod tests {
         assert_eq!(connections.places().unauthenticated.len(), 2, "closed connections free their places");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn authenticated_users_have_a_limit_of_their_own() {
         let connections = UnauthenticatedConnections { users: 1, ..UnauthenticatedConnections::new() };
         let (one, mut first) = connections.admit(address(1));

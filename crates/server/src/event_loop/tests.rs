@@ -17,7 +17,7 @@ use tokio::{runtime, time::timeout};
 
 use super::*;
 
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(120);
 
 #[test]
 fn permit_is_free_only_after_request_and_caller_dropped_it() {

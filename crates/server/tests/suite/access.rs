@@ -207,7 +207,7 @@ async fn a_token_is_valid_until_it_expires_or_is_revoked_and_only_in_its_cluster
 async fn streams_end_when_their_token_expires_or_is_revoked() {
     let founded = Founded::start().await;
     let token = founded.token("ci", AccessRole::Viewer, &[], None).await;
-    let brief = founded.token("brief", AccessRole::Viewer, &[], Some(4_000)).await;
+    let brief = founded.token("brief", AccessRole::Viewer, &[], Some(10_000)).await;
     let watch = async |token: &AccessTokenText| {
         let mut users = ControlClient::new(founded.over_tls(token).await);
         let request = with(everything(), &[("authorization", &bearer(token))]);

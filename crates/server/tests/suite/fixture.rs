@@ -23,7 +23,7 @@ use tokio::{
 };
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// The time limit of every wait. It is long, because the test machine may be busy.
+/// The time limit of every wait on an ordinary machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) type Control = ControlClient<Channel>;
@@ -95,6 +95,8 @@ impl Server {
     }
 
     pub(crate) async fn start_in(home: Home) -> Server {
+        // A failed test prints the log of its servers. Only the first call in a process has an effect.
+        drop(tracing_subscriber::fmt().with_ansi(false).with_test_writer().try_init());
         let (stop, stopped) = oneshot::channel();
         let shutdown = async { drop(stopped.await) };
         let running = tokio::spawn(server::run(home.config(), shutdown));
@@ -104,7 +106,7 @@ impl Server {
     }
 
     async fn wait_until_up(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + timing::patience(PATIENCE);
         while channel(&self.home.socket).await.is_err() {
             if self.running.is_finished() {
                 panic!("the server ended: {:?}", (&mut self.running).await);
@@ -185,7 +187,9 @@ pub(crate) async fn channel(socket: &Path) -> Result<Channel, tonic::transport::
 
 /// Waits for a future, and panics if it takes too long.
 pub(crate) async fn in_time<T>(what: &str, waits: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, waits).await.unwrap_or_else(|_| panic!("timed out: {what}"))
+    tokio::time::timeout(timing::patience(PATIENCE), waits)
+        .await
+        .unwrap_or_else(|_| panic!("timed out: {what}"))
 }
 
 /// Repeats a request until it succeeds. Panics with the last error if that takes too long.
@@ -202,7 +206,7 @@ pub(crate) async fn within<T, E: std::fmt::Debug, F: Future<Output = Result<T, E
     what: &str,
     mut ask: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timing::patience(patience);
     loop {
         match ask().await {
             Ok(answer) => return answer,

@@ -124,7 +124,10 @@ fn snapshot(length: usize) -> PeerMessage {
 }
 
 async fn next(events: &mut Events) -> PeerEvent {
-    timeout(SOON, events.recv()).await.expect("something happens").expect("the other end lives")
+    timeout(timing::patience(SOON), events.recv())
+        .await
+        .expect("something happens")
+        .expect("the other end lives")
 }
 
 /// The next event that is not `Unreachable`.
@@ -154,7 +157,7 @@ async fn until_received(peers: &Peers, sent: PeerMessage, received: &mut Events)
             }
         }
     };
-    assert_eq!(timeout(SOON, arrived).await.expect("it arrives"), received_of(sent));
+    assert_eq!(timeout(timing::patience(SOON), arrived).await.expect("it arrives"), received_of(sent));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -115,7 +115,11 @@ async fn an_agent_that_hangs_loses_its_session_and_its_streams() {
     let _relay = agent.relay().await;
     let began = Instant::now();
     agent.hang();
-    let status = tokio::time::timeout(Duration::from_secs(30), list).await.unwrap().unwrap().unwrap_err();
+    let status = tokio::time::timeout(timing::patience(Duration::from_secs(30)), list)
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap_err();
     assert_eq!(proto::reason::reason(&status), Some(v1::Reason::NodeSilent), "{status:?}");
     assert!(began.elapsed() > Duration::from_secs(5), "a short pause does not end the session");
     eventually("the node is silent", || async {
@@ -136,7 +140,7 @@ async fn a_request_to_an_agent_that_opens_no_stream_times_out() {
     let status = list.await.unwrap().unwrap_err();
     assert!(status.message().contains("the agent of node n1 did not answer in time"), "{status:?}");
     // Ten seconds, and a margin for a busy machine.
-    assert!(began.elapsed() < Duration::from_secs(10) + PATIENCE, "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(10) + timing::patience(PATIENCE), "{:?}", began.elapsed());
 
     // If the agent disconnects instead, the request fails at once, with another message.
     let list = tokio::spawn(async move { again.list_images(v1::ListImagesRequest::default()).await });
@@ -221,6 +225,6 @@ async fn an_agent_that_opens_many_sessions_does_not_keep_out_others() {
     let mut relay = hostile.clone();
     let refused = in_time("an answer", relay.relay(tokio_stream::empty())).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument);
-    timeout(SOON, Agent::start(&founded.server, 1)).await.expect("another node's session");
+    timeout(timing::patience(SOON), Agent::start(&founded.server, 1)).await.expect("another node's session");
     assert!(opened.try_join_next().is_none(), "they still wait");
 }

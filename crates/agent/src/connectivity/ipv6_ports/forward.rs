@@ -155,9 +155,13 @@ mod tests {
 
     use super::*;
 
-    /// Returns a port that is free for IPv4 and IPv6.
-    fn free_port() -> u16 {
-        net::TcpListener::bind("[::]:0").and_then(|free| free.local_addr()).unwrap().port()
+    /// Returns a port that is free for IPv4 and IPv6. It is not ephemeral, so the kernel gives it to no other test.
+    fn free_port(protocol: Protocol) -> u16 {
+        let is_free = |port: &u16| match protocol {
+            Protocol::Tcp => net::TcpListener::bind(("::", *port)).is_ok(),
+            Protocol::Udp => net::UdpSocket::bind(("::", *port)).is_ok(),
+        };
+        (20_000 + (std::process::id() % 10_000) as u16..32_768).find(is_free).unwrap()
     }
 
     fn forward(protocol: Protocol, port: u16, to: u16) -> io::Result<JoinHandle<()>> {
@@ -168,7 +172,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn tcp_connections_pass_in_both_directions_until_both_sides_have_ended() {
         let server = net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (port, to) = (free_port(), server.local_addr().unwrap().port());
+        let (port, to) = (free_port(Protocol::Tcp), server.local_addr().unwrap().port());
         let task = forward(Protocol::Tcp, port, to).unwrap();
         thread::spawn(move || {
             let (mut client, _) = server.accept().unwrap();
@@ -190,7 +194,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn udp_clients_get_their_own_answers() {
         let server = net::UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (port, to) = (free_port(), server.local_addr().unwrap().port());
+        let (port, to) = (free_port(Protocol::Udp), server.local_addr().unwrap().port());
         let task = forward(Protocol::Udp, port, to).unwrap();
         thread::spawn(move || {
             let mut packet = [0; 100];
@@ -200,7 +204,7 @@ mod tests {
         });
         let clients = [0, 1, 2].map(|_| net::UdpSocket::bind("[::1]:0").unwrap());
         for (client, text) in clients.iter().zip(["a", "b", "c"]) {
-            client.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+            client.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
             client.connect(("::1", port)).unwrap();
             client.send(text.as_bytes()).unwrap();
         }

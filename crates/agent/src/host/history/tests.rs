@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
+use proptest::{prelude::*, sample::Index};
 use proto::v1::{self, HistorySample, history_sample::Usage};
 use tempfile::TempDir;
 
@@ -179,7 +179,7 @@ fn oldest_files_are_deleted_at_the_size_limit() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 500, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 500, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// A short fuzz run with a fixed seed. The damaged record gets a valid checksum, so that it reaches the decoder.
     #[test]

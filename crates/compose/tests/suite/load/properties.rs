@@ -1,6 +1,6 @@
 //! Properties of all inputs, and a short fuzz run. The seeds are fixed, so that every run tests the same inputs.
 
-use proptest::{prelude::*, sample::select, test_runner::RngSeed};
+use proptest::{prelude::*, sample::select};
 use serde_json::json;
 
 use super::{check, loaded, web};
@@ -26,12 +26,7 @@ const FILES: [(&str, &str); 5] = [
 const FORMS: &str = include_str!("../../../../../tests/compose/projects/forms/compose.yaml");
 
 fn config(cases: u32) -> ProptestConfig {
-    ProptestConfig {
-        cases,
-        rng_seed: RngSeed::Fixed(1),
-        failure_persistence: None,
-        ..ProptestConfig::default()
-    }
+    ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 
 /// A text with variables, and its result if `SET` is `value`, `EMPTY` is empty, and `UNSET` is not set.

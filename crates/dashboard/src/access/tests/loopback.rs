@@ -142,12 +142,13 @@ async fn limits_the_size_of_requests() {
     assert_eq!(finish(begin(port, &endless).await).await.status, 431);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_requests_lose_their_connection_to_one_that_waits() {
+    timing::step_clock();
     let limit = Duration::from_secs(1);
     let Browser { port, host, cookie, _folder, .. } =
         open(Limits { connections: 2, head: limit, body: limit }).await;
-    let began = std::time::Instant::now();
+    let began = tokio::time::Instant::now();
     let slow_head = begin(port, "GET / HTTP/1.1\r\n").await;
     let slow_body = begin(port, &format!("GET / HTTP/1.1\r\n{host}\r\ncontent-length: 2\r\n\r\nx")).await;
     assert_eq!(send(port, "GET /", &[&host, &cookie], "").await.status, 200);

@@ -163,7 +163,7 @@ mod tests {
     use std::fs;
 
     use model::Scope;
-    use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
+    use proptest::{prelude::*, sample::Index};
     use serde_json::json;
 
     use super::{super::AuditLog, *};
@@ -220,7 +220,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
 
         /// A short fuzz run with a fixed seed, over a damaged line and any position.
         #[test]

@@ -8,7 +8,7 @@ use consensus::{Config, Consensus, Recovered, Snapshot};
 use super::{encryption, start_writer};
 use crate::log::{HostDisk, Log, LogEvent, LogWriter, SegmentSizes};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 const SIZES: SegmentSizes = SegmentSizes { smallest_bytes: 8 << 10, largest_bytes: 64 << 10 };
 const COMMAND_BYTES: usize = 300;
 const STATE_BYTES: usize = 20 << 10;

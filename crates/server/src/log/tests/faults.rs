@@ -11,7 +11,7 @@ use super::{
 };
 use crate::log::{LogError, LogEvent, OpenError, Opened};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 fn reopen(disk: &ModelDisk) -> Opened<ModelDisk> {
     open(disk).expect("the log opens")

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use super::{entry, persist, snapshot};
 use crate::log::{Log, LogError, LogEvent, LogWriter, OpenError};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 fn directory() -> TempDir {
     tempfile::tempdir().expect("a temporary directory")

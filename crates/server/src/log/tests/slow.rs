@@ -16,7 +16,7 @@ use consensus::Recovered;
 use super::{entry, persist, snapshot, start_writer};
 use crate::log::{Disk, DiskFile, HostDisk, Log, LogEvent, LogWriter, SegmentSizes, writer::SLOW_WRITE};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Counts the syncs that have begun, and the syncs that are allowed to end.
 #[derive(Clone, Debug, Default)]

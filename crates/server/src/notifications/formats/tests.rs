@@ -1,7 +1,7 @@
 //! The requests, checked against the documented rules of each service.
 
 use model::{Author, JobIdentity, Millis};
-use proptest::{prelude::*, test_runner::RngSeed};
+use proptest::prelude::*;
 
 use super::*;
 use crate::notifications::examples::{problem, receiver};
@@ -121,7 +121,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn a_request_goes_to_the_server_that_was_checked_and_has_no_login_in_its_address(
         address in r"https?://([a-z%:@.]{0,6}@)?(a\.test|10\.0\.0\.1|\[::1\])(:[0-9]{1,5})?[/?#]?[!-~]{0,12}",
