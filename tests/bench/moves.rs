@@ -27,7 +27,7 @@ pub(crate) fn run(rounds: Option<usize>) -> Result<(), String> {
     if rounds.is_some() {
         return Err("`moves` has no --rounds, because each move leaves a copy of 10 GB".to_owned());
     }
-    let hosts = Hosts::start(2);
+    let hosts = Hosts::of_dev(2);
     let application = Application::deploy(Cli::at_socket(&hosts.cluster.socket()), Edition::Small);
     let address = SocketAddr::new(hosts.address(1), application::PORT);
     wait_for("the application", SOON, || http::get_within(SOON, address, "/"));

@@ -48,7 +48,7 @@ struct Client {
 }
 
 pub(crate) fn run(rounds: usize) -> Result<(), String> {
-    let hosts = Hosts::start(2);
+    let hosts = Hosts::of_dev(2);
     let archive = hosts.cluster.folder().join("box.tar");
     std::fs::write(&archive, busybox_archive()).map_err(|error| error.to_string())?;
     hosts.cluster.ok(&["image", "push", &archive.to_string_lossy()]);

@@ -2,14 +2,12 @@
 
 use std::{
     fs,
-    io::{BufRead as _, BufReader},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
-    process::Stdio,
 };
 
 use tests::{Cluster, cluster::signal, http};
 
-use crate::one_machine::{ONE, TWO, hello, images::start_with_busybox};
+use crate::one_machine::{ONE, TWO, hello, images::start_with_busybox, own_ports::forward};
 
 #[test]
 fn a_service_is_changed_without_its_manifest() {
@@ -110,12 +108,7 @@ fn ports_are_forwarded_and_a_selector_deletes_only_its_services() {
     let cluster = Cluster::start();
     let manifest = hello(1, ONE, "", "").replace(", publish: 18080", "");
     assert_eq!(cluster.apply("web", &manifest).code, 0);
-    let mut command = cluster.command(&["port-forward", "service/web", ":http"]);
-    let mut forwarding = command.stdout(Stdio::piped()).spawn().expect("the program runs");
-    let mut line = String::new();
-    BufReader::new(forwarding.stdout.take().expect("a pipe")).read_line(&mut line).expect("a line");
-    let port = line.split(' ').nth(1).and_then(|address| address.rsplit(':').next()?.parse().ok());
-    let port = port.unwrap_or_else(|| panic!("no port in {line:?}"));
+    let (mut forwarding, port) = forward(&cluster, ":http");
     for _ in 0..3 {
         assert!(http::get(port, "/").is_ok_and(|body| body.contains("hello")), "{:?}", http::get(port, "/"));
     }

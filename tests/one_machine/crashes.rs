@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use tests::{Cluster, leftovers, wait_for};
@@ -67,7 +67,10 @@ impl Random {
 #[test]
 fn acknowledged_applies_survive_kills_at_random_times() {
     let cluster = Cluster::start();
-    let seed = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_nanos() as u64;
+    let seed = std::env::var("PROPTEST_RNG_SEED")
+        .ok()
+        .and_then(|seed| seed.parse().ok())
+        .expect("a seed from cargo");
     println!("seed {seed}");
     let mut dice = Random(seed);
     let path = cluster.folder().join("web.yaml");
@@ -95,6 +98,10 @@ fn acknowledged_applies_survive_kills_at_random_times() {
             .spawn()
             .expect("the CLI");
         std::thread::sleep(Duration::from_millis(dice.roll(moments)));
+        if round == 10 {
+            // At least one kill follows an answer, however slow the machine has become.
+            apply.wait().expect("the CLI ends");
+        }
         match dice.roll(3) {
             0 => cluster.kill("server"),
             1 => cluster.kill("agent"),

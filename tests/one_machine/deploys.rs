@@ -70,7 +70,7 @@ fn first_deploy_waits_for_dependencies_and_reports_typos_immediately() {
     let began = Instant::now();
     let applied = apply(&cluster, &both);
     assert_eq!(applied.code, 0, "{applied:#?}");
-    assert!(began.elapsed() < Duration::from_secs(25), "it took {:?}", began.elapsed());
+    assert!(began.elapsed() < timing::promised(Duration::from_secs(25)), "it took {:?}", began.elapsed());
 
     // With `dependsOn`, a service is not started before its dependency is ready.
     let after = service("after", "box:1", "exec sleep 1000", "  dependsOn: [late]\n");
@@ -85,7 +85,7 @@ fn first_deploy_waits_for_dependencies_and_reports_typos_immediately() {
     let began = Instant::now();
     let failed = apply(&cluster, &typo);
     assert_eq!(failed.code, 4, "{failed:#?}");
-    assert!(began.elapsed() < Duration::from_secs(10), "it took {:?}", began.elapsed());
+    assert!(began.elapsed() < timing::promised(Duration::from_secs(10)), "it took {:?}", began.elapsed());
     assert!(failed.stdout.contains("slep: not found"), "{failed:#?}");
     cluster.end();
 }

@@ -105,7 +105,7 @@ impl Following {
             if seen.lines().last().is_some_and(|line| line.contains(text)) {
                 return;
             }
-            assert!(began.elapsed() < Duration::from_secs(30), "no {text:?} in {seen}");
+            assert!(began.elapsed() < timing::patience(Duration::from_secs(30)), "no {text:?} in {seen}");
         }
         let mut errors = String::new();
         let _ = self.child.stderr.take().map(|mut stderr| stderr.read_to_string(&mut errors));

@@ -24,6 +24,7 @@ mod logs;
 mod named_volumes;
 mod names;
 mod nodes;
+mod own_ports;
 mod previews;
 mod proxy_process;
 mod prune;

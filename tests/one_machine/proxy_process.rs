@@ -295,7 +295,7 @@ fn certificate_that_cannot_be_stored_survives_restarts_without_a_server() {
 
 #[test]
 fn routes_of_simulated_hosts_work_at_localhost() {
-    let hosts = Hosts::start(3);
+    let hosts = Hosts::of_dev(3);
     let other = TcpListener::bind("127.0.0.1:80").expect("the port is free without routes");
     deploy(&hosts.cluster, 1, SECURE);
     let authority = authority(&hosts.cluster);
@@ -385,7 +385,9 @@ fn proxy_ends_when_its_node_is_not_chosen_or_is_removed() {
     let wait_for_proxies = |expected: [bool; 2]| {
         wait_for(&format!("proxies on the hosts {expected:?}"), DEADLINE, || {
             let serves = addresses.map(|address| http::get_at(address, 80, "/").is_ok());
-            let seen = (serves, proxies(cluster).len());
+            let running =
+                leftovers::processes().into_iter().filter(|one| one.command.starts_with("wharf proxy serve"));
+            let seen = (serves, running.count());
             if seen == (expected, expected.iter().filter(|runs| **runs).count()) { Ok(()) } else { Err(seen) }
         });
     };

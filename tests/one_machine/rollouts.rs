@@ -16,12 +16,12 @@ fn rolling_update_under_load_loses_no_request() {
     let cluster = Cluster::start();
     assert_eq!(cluster.apply("web", &hello(3, ONE, "", "")).code, 0);
     let load = Load::start(PORT, PER_SECOND);
-    std::thread::sleep(Duration::from_millis(500));
+    load.wait_for_requests(150);
     for image in [TWO, ONE, TWO] {
         let applied = cluster.apply("web", &hello(3, image, "", ""));
         assert_eq!(applied.code, 0, "{applied:#?}");
     }
-    std::thread::sleep(Duration::from_millis(500));
+    load.wait_for_requests(150);
     let tally = load.stop();
     println!("{} answered in {:?}, by version {:?}", tally.answered, tally.lasted, tally.versions);
     assert_eq!(tally.failed, Vec::<String>::new(), "{tally:#?}\n{}", cluster.ok(&["describe", "web"]));

@@ -104,7 +104,7 @@ spec:
   command: [/bin/sh, -c, 'trap \"echo caught > /out/caught; exit 7\" USR1; echo ready; while :; do sleep 0.1; done']
   mounts: [{{target: /out, hostPath: {{path: {out}, readOnly: false}}}}]
   stopSignal: SIGUSR1
-  stopGrace: 30s
+  stopGrace: 4m
 ",
         out = out.display()
     );
@@ -115,7 +115,10 @@ spec:
     });
     let started = std::time::Instant::now();
     assert_eq!(cluster.wharf(&["delete", "box"]).code, 0);
-    assert!(started.elapsed() < Duration::from_secs(20), "it was killed after its grace period instead");
+    assert!(
+        started.elapsed() < timing::patience(Duration::from_secs(20)),
+        "it was killed after its grace period instead"
+    );
     assert_eq!(fs::read_to_string(out.join("caught")).expect("what the trap wrote"), "caught\n");
     cluster.end();
 }

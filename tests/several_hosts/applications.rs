@@ -117,7 +117,7 @@ fn check_dumps(hosts: &Hosts, application: &Application) {
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn no_acknowledged_payment_is_lost() {
-    let (mut hosts, application, registry) = start();
+    let (hosts, application, registry) = start();
     let payments = Payments::start(SocketAddr::new(hosts.address(1), application::PORT), Pace::FAST);
     let ok = |args: &[&str]| hosts.cluster.ok(args);
     let nothing_failed = |failed: Vec<Failure>| assert!(failed.is_empty(), "{failed:#?}");
@@ -181,8 +181,9 @@ fn no_acknowledged_payment_is_lost() {
     nothing_failed(failed);
 
     let acknowledged = payments.end();
-    hosts.cluster.stop();
-    hosts.resume();
+    hosts.all().for_each(|host| hosts.host(host).shut_down());
+    hosts.all().for_each(|host| hosts.host(host).boot());
+    hosts.wait_until_up();
     let written = wait_for("the application after a restart of all hosts", SOON, || {
         get_at(hosts.address(1), application::PORT, "/paid")
     });

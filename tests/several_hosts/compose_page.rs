@@ -99,14 +99,18 @@ impl Team {
 
     fn adapted(&self, line: &str) -> String {
         let root = self.hosts.cluster.folder().display();
+        let first = self.hosts.address(1).to_string();
         match line {
             "wharf cluster init" | "docker compose down" => "true".to_owned(),
             _ if line.starts_with("wharf join ") => "wharf node uncordon host-2 host-3".to_owned(),
             _ => line
                 .replace("/var/lib/docker/volumes", &format!("{root}/docker"))
                 .replace("/root/", &format!("{root}/"))
-                .replace("10.0.0.1", &self.hosts.address(1).to_string())
-                .replace("curl -fsS https", "curl -fsS --cacert <(wharf proxy ca) https"),
+                .replace("10.0.0.1", &first)
+                .replace(
+                    "curl -fsS https",
+                    &format!("curl -fsS --cacert <(wharf proxy ca) --connect-to ::{first}: https"),
+                ),
         }
     }
 

@@ -2,13 +2,7 @@
 
 use std::time::Duration;
 
-use rustix::process::Signal;
-use tests::{
-    Hosts,
-    busybox::busybox_archive,
-    cluster::{kill_9, program, signal},
-    wait_for,
-};
+use tests::{Hosts, busybox::busybox_archive, hosts::FIRST_SERVER, wait_for};
 
 const SOON: Duration = Duration::from_secs(60);
 
@@ -51,9 +45,9 @@ fn wait_for_advice(hosts: &Hosts, service: &str) {
 
 #[test]
 fn services_wait_for_their_newest_data_after_the_restore_of_a_cluster_backup() {
-    let mut hosts = start();
+    let hosts = start();
     let path = |name: &str| hosts.cluster.folder().join(name).display().to_string();
-    let (backup, key, lost, late) = (path("backup"), path("key"), path("lost"), path("late.yaml"));
+    let (backup, key, late) = (path("backup"), path("key"), path("late.yaml"));
     append(&hosts, "db", "before");
     hosts.cluster.ok(&["cluster", "backup", &backup, "--backup-key", &key]);
     hosts.cluster.ok(&["volume", "move", "db", "host-2", "--wait"]);
@@ -61,12 +55,17 @@ fn services_wait_for_their_newest_data_after_the_restore_of_a_cluster_backup() {
     assert_eq!(hosts.cluster.apply("late", &manifest("late")).code, 0);
     append(&hosts, "late", "only");
 
-    let (data, address) = (hosts.folder(1).join("server"), format!("{}:7400", hosts.address(1)));
-    hosts.cluster.stop();
-    std::fs::rename(&data, lost).expect("the folder of the server");
-    let place = ["--data", data.to_str().expect("UTF-8"), "--name", "host-1", "--advertise", &address];
-    hosts.cluster.ok(&[&["cluster", "restore", &backup, "--backup-key", &key], &place[..]].concat());
-    hosts.resume();
+    for host in hosts.all() {
+        hosts.host(host).stop("agent");
+        hosts.host(host).ok(&["agent", "--stop-on-exit", "--stop-now"]);
+    }
+    let first = hosts.host(1);
+    first.stop("server");
+    first.sh("rm -r /var/lib/wharf/server");
+    first.ok(&["cluster", "restore", &backup, "--backup-key", &key, "--advertise", FIRST_SERVER]);
+    first.start("server");
+    hosts.all().for_each(|host| hosts.host(host).start("agent"));
+    hosts.wait_until_up();
 
     wait_for_advice(&hosts, "db");
     let refused = hosts.cluster.wharf(&["volume", "backup", "db", &format!("{backup}.tar.zst")]);
@@ -98,20 +97,10 @@ fn a_node_that_was_removed_by_force_joins_again_with_its_data() {
     append(&hosts, "db", "before");
     let created = hosts.cluster.ok(&["cluster", "token", "create", "--role", "agent"]);
     let token = created.split_whitespace().find(|word| word.starts_with("wharf_join_")).expect("a token");
-    let (data, server) = (hosts.folder(2).join("agent"), format!("{}:7400", hosts.address(1)));
     hosts.cluster.ok(&["node", "rm", "--force", "host-2"]);
-
-    // `wharf dev` would start the agent again at once.
-    let agent = hosts.agent(2);
-    signal(hosts.cluster.dev(), Signal::STOP);
-    kill_9(agent);
-    wait_for("the agent to end", SOON, || match std::fs::read_link(format!("/proc/{agent}/exe")) {
-        Ok(program) => Err(program),
-        Err(_) => Ok(()),
-    });
-    let join = ["join", "--again", "--data", data.to_str().expect("UTF-8"), "--token", token, &server];
-    hosts.run(2, program().to_str().expect("UTF-8"), &join);
-    signal(hosts.cluster.dev(), Signal::CONT);
+    hosts.host(2).stop("agent");
+    hosts.host(2).ok(&["join", "--again", "--token", token, FIRST_SERVER]);
+    hosts.host(2).start("agent");
 
     wait_for_advice(&hosts, "db");
     hosts.cluster.ok(&["volume", "adopt", "db"]);

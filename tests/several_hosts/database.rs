@@ -226,9 +226,8 @@ impl Run {
     }
 
     fn end(self) {
-        let Run { disks, hosts, .. } = self;
+        let Run { hosts, .. } = self;
         hosts.cluster.ok(&["delete", "db", "--wait"]);
-        drop(disks);
         hosts.end();
     }
 }

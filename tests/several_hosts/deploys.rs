@@ -84,7 +84,7 @@ fn twenty_rollouts_lose_no_requests_except_on_a_lost_host() {
     for failure in &tally.failed {
         let was_there = match &failure.replica {
             Some(replica) => lost.contains(replica),
-            None => failure.at < cut_at + MAX_FAILOVER_DURATION,
+            None => failure.at < cut_at + timing::promised(MAX_FAILOVER_DURATION),
         };
         let since_cut = failure.at.saturating_duration_since(cut_at);
         assert!(

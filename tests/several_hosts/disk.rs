@@ -47,12 +47,14 @@ fn fill_log_segment(hosts: &Hosts, round: u32) {
 #[test]
 fn leader_with_a_full_disk_hands_over_without_losing_writes() {
     const FULL: &str = "the disk is full: writes are rejected";
-    let hosts = Hosts::start_with_small_disk(3, 3, 24);
+    let hosts = Hosts::unjoined(3);
+    hosts.host(3).sh("mount --mkdir -t tmpfs -o size=24m,mode=700 wharf-test /var/lib/wharf/server");
+    let (disk, hosts) = (hosts.folder(3).join("server"), hosts.join());
     let before = hello(&hosts);
     let registers = Registers::start(Servers::at_sockets(hosts.sockets()), Pace::FAST, "host-1");
     hosts.cluster.ok(&["cluster", "transfer-leader", "host-3"]);
     assert_eq!(hosts.leader(), 3);
-    fill(hosts.small_disk());
+    fill(&disk);
     let mut round = 0;
     wait_for("the server to notice", Duration::from_secs(60), || {
         round += 1;
@@ -63,9 +65,9 @@ fn leader_with_a_full_disk_hands_over_without_losing_writes() {
     let noticed = Instant::now();
     let silence = registers.time_until_write(noticed);
     println!("full after {round} large writes; a write is acknowledged again after {silence:?}");
-    assert!(silence < MAX_TIME_WITHOUT_WRITES, "{silence:?}");
+    assert!(silence < timing::promised(MAX_TIME_WITHOUT_WRITES), "{silence:?}");
     assert_ne!(hosts.leader(), 3);
-    std::fs::remove_file(hosts.small_disk().join("ballast")).expect("the ballast");
+    std::fs::remove_file(disk.join("ballast")).expect("the ballast");
     wait_for("the server to go on", Duration::from_secs(60), || {
         let log = hosts.log(3, "server");
         if log.contains("the disk has free space again") { Ok(()) } else { Err(log) }

@@ -66,7 +66,7 @@ impl Fault {
 
     fn end(self, hosts: &Hosts, host: u8, server: i32) {
         match self {
-            // `wharf dev` has restarted the server.
+            // The host has restarted the server.
             Fault::Kill => {}
             Fault::Stop => signal(server, Signal::CONT),
             Fault::Cut(_) => hosts.reconnect(host),
@@ -88,7 +88,7 @@ fn one_server_at_a_time_may_be_killed_suspended_or_disconnected() {
         let (began, server) = fault.begin(&hosts, host);
         let silence = registers.time_until_write(began);
         println!("{whose:?} on host {host}: {fault:?}: a write is acknowledged again after {silence:?}");
-        assert!(silence < MAX_TIME_WITHOUT_WRITES, "{whose:?} {fault:?}: {silence:?}");
+        assert!(silence < timing::promised(MAX_TIME_WITHOUT_WRITES), "{whose:?} {fault:?}: {silence:?}");
         // The fault lasts for a while, so that any inconsistency can become visible.
         wait_for("the fault to have lasted", FAULT_DURATION * 2, || {
             if began.elapsed() < FAULT_DURATION { Err(()) } else { Ok(()) }
@@ -108,7 +108,8 @@ fn one_server_at_a_time_may_be_killed_suspended_or_disconnected() {
 
 #[test]
 fn watches_leave_a_leader_whose_link_is_down_and_its_host_returns_with_the_link() {
-    let hosts = Hosts::start(3);
+    // `wharf dev` has to restore the routes of the host.
+    let hosts = Hosts::of_dev(3);
     hello(&hosts);
     let leader = hosts.leader();
     let follower = leader % 3 + 1;
@@ -133,7 +134,7 @@ fn watches_leave_a_leader_whose_link_is_down_and_its_host_returns_with_the_link(
 
     hosts.run(leader, "ip", &["link", "set", "eth0", "down"]);
     assert_eq!(hosts.ask(follower, &["scale", "hello", "2"]).code, 0);
-    wait_until_printed("scaled", MAX_WATCH_DELAY);
+    wait_until_printed("scaled", timing::promised(MAX_WATCH_DELAY));
     for mut watch in watches {
         watch.kill().and_then(|()| watch.wait()).expect("the watch ends");
     }

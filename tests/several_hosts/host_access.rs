@@ -10,7 +10,6 @@ use tests::{
 };
 
 const SOON: Duration = Duration::from_secs(60);
-const CDI_SPEC: &str = "/var/run/cdi/wharf-test.yaml";
 
 /// Serves the host name at port 9100, and leaves a daemon behind.
 const SERVER: &str = "busybox --install -s /bin; (setsid sleep 86401 &); exec httpd -f -p 9100 -h /etc";
@@ -27,7 +26,7 @@ fn replicas_use_the_network_processes_and_devices_of_their_hosts() {
     fs::write(&archive, busybox_archive()).expect("an archive");
     hosts.cluster.ok(&["image", "load", archive.to_str().expect("UTF-8"), "--name", "box:1"]);
     exporter_runs_on_each_host(&hosts);
-    devices_are_usable_as_declared(&hosts.cluster);
+    devices_are_usable_as_declared(&hosts);
     volume_keeps_its_owners_with_and_without_privileges(&hosts.cluster);
     hosts.end();
 }
@@ -80,7 +79,7 @@ fn exporter_runs_on_each_host(hosts: &Hosts) {
         assert_eq!(http::get_at(hosts.address(host), 9100, "/hostname"), Ok(format!("{node}\n")));
         await_output(cluster, &name, "timeout 2 wget -qO- web:9100/hostname", "web-1");
         await_output(cluster, "web", &format!("timeout 2 wget -qO- exporter-{slot}:9100/hostname"), node);
-        let (agent, folder) = (hosts.agent(host), hosts.folder(host).display().to_string());
+        let (agent, folder) = (hosts.agent(host), "/var/lib/wharf");
         let script = format!(
             "grep -c agent /proc/{agent}/cmdline; find /host{folder}/agent /host{folder}/server -mindepth 1 2>&-; \
              ls -d /host{folder}"
@@ -110,7 +109,8 @@ fn exporter_runs_on_each_host(hosts: &Hosts) {
     });
 }
 
-fn devices_are_usable_as_declared(cluster: &Cluster) {
+fn devices_are_usable_as_declared(hosts: &Hosts) {
+    let cluster = &hosts.cluster;
     let folder = cluster.folder().join("devices");
     fs::create_dir_all(folder.join("inner")).expect("a folder");
     let mut mknod = std::process::Command::new("mknod");
@@ -128,7 +128,9 @@ devices:
           path: /bin/sh
           args: [sh, -c, 'ln -s libgpu.so.1 $(sed ''s/.*\"bundle\":\"//; s/\".*//'')/rootfs/usr/lib/libgpu.so']
 ";
-    fs::create_dir_all("/var/run/cdi").and_then(|()| fs::write(CDI_SPEC, spec)).expect("a CDI spec");
+    for folder in hosts.all().map(|host| hosts.host(host).path("/run/cdi")) {
+        fs::create_dir(&folder).and_then(|()| fs::write(folder.join("gpu.yaml"), spec)).expect("a CDI spec");
+    }
     let devices = format!(
         "  devices:
     - {{path: /dev/fuse, readOnly: true}}
@@ -143,7 +145,6 @@ devices:
                   cmp /usr/lib/libgpu.so /bin/busybox; true </dev/fuse; true </opt/full; true >/dev/fuse";
     let expected = "7:0 7:0 7:44 0 44 1 sh: can't create /dev/fuse: Operation not permitted";
     assert_eq!(run(cluster, "gpu", script), expected);
-    fs::remove_file(CDI_SPEC).expect("the spec");
 
     let refused =
         cluster.apply("absent", &busybox_service("absent", SERVER, "  devices: [{path: /dev/absent}]\n"));

@@ -63,7 +63,7 @@ fn new_connections_avoid_a_host_soon_after_its_loss() {
     wait_for("connections to avoid the host", Duration::from_secs(30), all_answer);
     let took = began.elapsed();
     println!("connections avoid the lost host after {took:?}");
-    assert!(took < MAX_FAILOVER_DURATION, "{took:?}");
+    assert!(took < timing::promised(MAX_FAILOVER_DURATION), "{took:?}");
     wait_for("the end of connections that only wait", Duration::from_secs(30), || {
         waiting.retain(|stream| !has_ended(stream));
         if waiting.len() == CONSECUTIVE_REQUESTS * 2 / 3 { Ok(()) } else { Err(waiting.len()) }

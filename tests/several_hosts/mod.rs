@@ -1,4 +1,4 @@
-//! End-to-end tests with several hosts, created by `wharf dev --nodes`, under faults and load.
+//! End-to-end tests with several hosts under faults and load.
 
 mod affinity;
 mod applications;
@@ -25,6 +25,7 @@ mod placement;
 mod policies;
 mod port_options;
 mod ports;
+mod power;
 mod pushes;
 mod readme;
 mod rolling;

@@ -77,8 +77,7 @@ fn a_new_host_gets_global_and_rebalanced_replicas(hosts: &mut Hosts) {
     let applied = apply(hosts, &(global("HELLO_VERSION: one") + &replicated), 0).stdout;
     assert!(applied.contains("on each eligible node") && !applied.contains("0 replicas"), "{applied}");
     assert_eq!(hosts_of(hosts, "proxy"), [1, 2]);
-    hosts.cluster.stop();
-    hosts.resume_with(3);
+    hosts.add();
     wait_until_on(hosts, "proxy", &EACH);
 
     let before = hosts_of(hosts, "manual");

@@ -38,7 +38,7 @@ fn rolling_restart_of_all_servers_fails_no_request() {
     }
     let summary = registers.stop();
     println!("{summary:?}");
-    assert!(summary.longest < MAX_REQUEST_DURATION, "{summary:?}");
+    assert!(summary.longest < timing::promised(MAX_REQUEST_DURATION), "{summary:?}");
     assert_eq!(pids(&hosts), before);
     hosts.end();
 }

@@ -26,7 +26,7 @@ fn voters(hosts: &Hosts) -> usize {
 
 #[test]
 fn three_hosts_survive_killed_daemons_and_restart() {
-    let mut hosts = Hosts::start(3);
+    let mut hosts = Hosts::of_dev(3);
     assert_eq!(voters(&hosts), 3);
     let before = hello(&hosts);
     let addresses = answers_at_each_address(&hosts);
@@ -52,7 +52,7 @@ fn three_hosts_survive_killed_daemons_and_restart() {
     let cluster = |hosts: &Hosts| hosts.cluster.ok(&["cluster", "status"]).lines().next().map(str::to_owned);
     let id = cluster(&hosts);
     hosts.cluster.stop();
-    hosts.resume();
+    hosts.resume_dev(3);
     assert_eq!(cluster(&hosts), id);
     assert_eq!(voters(&hosts), 3);
     assert_eq!(answers_at_each_address(&hosts), addresses);
@@ -61,11 +61,11 @@ fn three_hosts_survive_killed_daemons_and_restart() {
 
 #[test]
 fn next_start_takes_over_or_removes_the_remains_of_a_kill() {
-    let mut hosts = Hosts::start(3);
+    let mut hosts = Hosts::of_dev(3);
     let before = hello(&hosts);
     // Without agents, containers and hosts continue to run.
     hosts.cluster.kill_dev_with(&hosts.all().map(|host| hosts.agent(host)).collect::<Vec<_>>());
-    hosts.resume();
+    hosts.resume_dev(3);
     assert_eq!(pids(&hosts), before);
     answers_at_each_address(&hosts);
 
@@ -84,10 +84,10 @@ fn next_start_takes_over_or_removes_the_remains_of_a_kill() {
 
 #[test]
 fn two_hosts_have_one_server_and_a_third_adds_two() {
-    let mut hosts = Hosts::start(2);
+    let mut hosts = Hosts::of_dev(2);
     assert_eq!(voters(&hosts), 1);
     hosts.cluster.stop();
-    hosts.resume_with(3);
+    hosts.resume_dev(3);
     assert_eq!(voters(&hosts), 3);
     hosts.end();
 }

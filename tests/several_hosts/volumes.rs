@@ -21,7 +21,7 @@ spec:
       row=$(tail -n 1 /data/rows 2>/dev/null | cut -d ' ' -f 1)
       while true; do
         row=$((row + 1))
-        echo \"$row $(cut -d ' ' -f 1 /proc/uptime)\" >>/data/rows && sync && echo \"written $row\"
+        echo \"$row $EPOCHREALTIME\" >>/data/rows && sync -f /data && echo \"written $row\"
         usleep 10000
       done
   stopGrace: 1s
@@ -85,7 +85,7 @@ fn a_volume_moves_while_its_service_writes() {
     let written = rows(&hosts).len();
     let gap = longest_gap(&wait_for_rows(&hosts, written));
     println!("moved within {took:?}; nothing was written for {gap:.2} s");
-    assert!(gap < 10.0, "{gap}");
+    assert!(gap < timing::promised(Duration::from_secs(10)).as_secs_f64(), "{gap}");
     hosts.end();
 }
 

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{leftovers, name_server, wait_for};
+use crate::{leftovers, logs, name_server, wait_for};
 
 /// Held by the running cluster, because a host has only one bridge, one firewall table and one set of ports. Only
 /// `cargo test` waits for it: under `tests/run`, each test is a process on a private host.
@@ -108,8 +108,7 @@ impl Cluster {
         command.arg("dev").arg("--data").arg(self.data()).arg("--socket").arg(self.socket());
         let child = command
             .args(&self.arguments)
-            .env("WHARF_REGISTRIES", &self.registries)
-            .envs(self.registry_helpers.iter().map(|helpers| ("WHARF_REGISTRY_HELPERS", helpers)))
+            .envs(self.variables())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))
             .stderr(log)
@@ -120,6 +119,12 @@ impl Cluster {
             true => Ok(()),
             false => Err(self.log("dev.log")),
         });
+    }
+
+    /// The environment variables of the daemons.
+    pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
+        let helpers = self.registry_helpers.clone().map(|helpers| ("WHARF_REGISTRY_HELPERS", helpers));
+        helpers.into_iter().chain([("WHARF_REGISTRIES", self.registries.clone())]).collect()
     }
 
     /// Allows nodes to pull only from this registry, beginning with the next start.
@@ -278,16 +283,14 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Cleans up the host after a failed test.
+    /// Prints the logs and cleans up the host after a failed test.
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            let hosts = std::fs::read_dir(self.data().join("hosts")).into_iter().flatten().flatten();
+            let folders = hosts.map(|host| host.path()).chain([self.folder().to_owned(), self.data()]);
+            folders.for_each(|folder| logs::print_all_in(&folder));
+        }
         if let Some(dev) = &mut self.dev {
-            if std::thread::panicking() {
-                eprintln!(
-                    "agent.log:\n{}\nserver.log:\n{}",
-                    tail(&self.folder, "agent"),
-                    tail(&self.folder, "server")
-                );
-            }
             signal(dev.id() as i32, Signal::INT);
             let until = std::time::Instant::now() + Duration::from_secs(30);
             while std::time::Instant::now() < until && matches!(dev.try_wait(), Ok(None)) {
@@ -298,13 +301,6 @@ impl Drop for Cluster {
             let _ = dev.wait();
         }
     }
-}
-
-fn tail(folder: &TempDir, daemon: &str) -> String {
-    let text =
-        std::fs::read_to_string(folder.path().join("data").join(format!("{daemon}.log"))).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(60)..].join("\n")
 }
 
 /// Returns a command of the CLI that uses the server at this socket.

@@ -1,36 +1,32 @@
-//! The hosts of `wharf dev --nodes`, and faults that affect them.
+//! A cluster of several hosts, and faults that affect them.
 //!
-//! Each host has its own address and an agent; the first three also have a server. Hosts are identified by their
-//! numbers, starting at 1.
+//! Each [`Host`] has its own network and disk, and an agent. The first one also has a server, and so have the next two
+//! if there are three or more. Hosts are identified by their numbers, starting at 1. [`Hosts::of_dev`] uses the hosts of
+//! `wharf dev --nodes` instead, which share the files of this machine.
 
-use std::{
-    ffi::CString,
-    net::IpAddr,
-    ops::RangeInclusive,
-    path::{Path, PathBuf},
-    process::Command,
-    time::Duration,
-};
-
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use std::{net::IpAddr, ops::RangeInclusive, path::PathBuf, process::Command, thread, time::Duration};
 
 use serde_json::Value;
 
 use crate::{
     cluster::{Cluster, CommandOutput, command_at, output_of},
-    wait_for,
+    host::Host,
+    leftovers, wait_for,
 };
+
+/// The address of the server of host 1.
+pub const FIRST_SERVER: &str = "10.77.0.11:7400";
 
 /// The general time limit, long enough for debug builds on a loaded machine.
 const SOON: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Hosts {
+    /// Empty if `wharf dev` runs the hosts.
+    separate: Vec<Host>,
     /// The cluster. Its commands use the server of host 1.
     pub cluster: Cluster,
     count: u8,
-    /// The mount point of a separate small file system below the data of one server.
-    small_disk: Option<PathBuf>,
 }
 
 /// The direction in which packets of a host are dropped.
@@ -46,49 +42,97 @@ pub enum Cut {
 impl Hosts {
     /// Starts the hosts, and waits until all servers are voters and all nodes are ready.
     pub fn start(count: u8) -> Hosts {
-        Hosts::start_prepared(Cluster::prepare(&["--nodes", &count.to_string()]), count)
+        Hosts::unjoined(count).join()
     }
 
-    /// Starts a cluster that was prepared with `--nodes`.
-    pub fn start_prepared(mut cluster: Cluster, count: u8) -> Hosts {
-        cluster.resume();
-        let hosts = Hosts { cluster, count, small_disk: None };
-        hosts.wait_until_up();
+    /// Starts the hosts with the program and the registries of a prepared cluster.
+    pub fn start_prepared(cluster: Cluster, count: u8) -> Hosts {
+        Hosts::boot(cluster, count).join()
+    }
+
+    /// Boots hosts on which wharf has not run yet.
+    pub fn unjoined(count: u8) -> Hosts {
+        Hosts::boot(Cluster::prepare(&[]), count)
+    }
+
+    fn boot(cluster: Cluster, count: u8) -> Hosts {
+        let mut hosts = Hosts { separate: Vec::new(), cluster, count: 0 };
+        (0..count).for_each(|_| hosts.boot_next());
         hosts
     }
 
-    /// Starts the hosts, and gives the server of one host a separate disk with this size in MiB.
-    pub fn start_with_small_disk(count: u8, host: u8, mib: u32) -> Hosts {
-        let mut cluster = Cluster::prepare(&["--nodes", &count.to_string()]);
-        let disk = cluster.data().join(format!("hosts/host-{host}/server"));
-        std::fs::create_dir_all(&disk).expect("a folder");
-        let options = CString::new(format!("size={mib}m,mode=700")).expect("text");
-        mount("wharf-test", &disk, "tmpfs", MountFlags::empty(), options.as_c_str()).expect("a tmpfs");
-        cluster.resume();
-        let hosts = Hosts { cluster, count, small_disk: Some(disk) };
-        hosts.wait_until_up();
-        hosts
+    fn boot_next(&mut self) {
+        self.count += 1;
+        let number = self.count;
+        self.separate.push(Host::create(number, &self.cluster, self.folder(number), &self.socket(number)));
     }
 
-    pub fn small_disk(&self) -> &Path {
-        self.small_disk.as_deref().expect("a server has a disk to itself")
+    /// Creates the cluster with the commands of the manual.
+    pub fn join(self) -> Hosts {
+        self.host(1).ok(&["cluster", "init", "--advertise", FIRST_SERVER]);
+        self.host(1).start("server");
+        self.wait_for_answer(1);
+        self.join_missing_daemons();
+        self
     }
 
-    /// Restarts the same hosts after they were stopped or killed.
-    pub fn resume(&mut self) {
-        self.resume_with(self.count);
+    /// Adds a new host to the running cluster.
+    pub fn add(&mut self) {
+        self.boot_next();
+        self.join_missing_daemons();
     }
 
-    /// Restarts the hosts with another number of them.
-    pub fn resume_with(&mut self, count: u8) {
-        self.count = count;
-        self.cluster.set_arguments(&["--nodes", &count.to_string()]);
-        self.cluster.resume();
+    fn join_missing_daemons(&self) {
+        let daemons =
+            self.servers().map(|host| (host, "server")).chain(self.all().map(|host| (host, "agent")));
+        for (host, role) in
+            daemons.filter(|(host, role)| !self.folder(*host).join(role).join("trust").exists())
+        {
+            let token = self.cluster.ok(&["cluster", "token", "create", "--role", role]);
+            self.host(host).ok(&["join", "--token", token.trim(), FIRST_SERVER]);
+            self.host(host).start(role);
+        }
         self.wait_until_up();
     }
 
-    fn wait_until_up(&self) {
+    /// Waits until all servers are voters and all nodes are ready.
+    pub fn wait_until_up(&self) {
+        let wait_for_rows = |args: &[&str], cell: &str, count: usize| {
+            wait_for(&format!("{count} rows with {cell:?}"), 2 * SOON, || {
+                let table = self.cluster.wharf(args);
+                let rows = table.stdout.lines().filter(|row| row.split("  ").any(|one| one.trim() == cell));
+                if rows.count() == count { Ok(()) } else { Err(table) }
+            });
+        };
+        wait_for_rows(&["cluster", "members"], "voter", self.servers().len());
+        wait_for_rows(&["get", "nodes"], "ready", self.all().len());
+    }
+
+    /// Starts `wharf dev --nodes`, for tests of that command, and for benchmarks, which have no private host.
+    pub fn of_dev(count: u8) -> Hosts {
+        let mut hosts = Hosts { separate: Vec::new(), cluster: Cluster::prepare(&[]), count };
+        hosts.resume_dev(count);
+        hosts
+    }
+
+    /// Starts `wharf dev --nodes` again after it was stopped or killed.
+    pub fn resume_dev(&mut self, count: u8) {
+        self.count = count;
+        self.cluster.set_arguments(&["--nodes", &count.to_string()]);
+        self.cluster.resume();
         self.cluster.wait_for_text("Ctrl-C stops everything");
+    }
+
+    pub fn host(&self, number: u8) -> &Host {
+        self.separate.get(usize::from(number) - 1).expect("a host that is not one of `wharf dev`")
+    }
+
+    pub fn host_mut(&mut self, number: u8) -> &mut Host {
+        &mut self.separate[usize::from(number) - 1]
+    }
+
+    fn servers(&self) -> RangeInclusive<u8> {
+        1..=if self.count < 3 { 1 } else { 3 }
     }
 
     pub fn all(&self) -> RangeInclusive<u8> {
@@ -107,11 +151,15 @@ impl Hosts {
 
     fn daemon(&self, host: u8, what: &str) -> i32 {
         wait_for(&format!("the {what} of host {host}"), SOON, || {
-            let found = self.cluster.daemons(&format!("hosts/host-{host}/{what}"));
-            found.first().copied().ok_or_else(|| self.cluster.log("dev.log"))
+            let found = match self.separate.is_empty() {
+                true => self.cluster.daemons(&format!("hosts/host-{host}/{what}")).first().copied(),
+                false => self.host(host).pid(what),
+            };
+            found.ok_or("no process")
         })
     }
 
+    /// The folder with `server`, `agent`, their logs and `netns`.
     pub fn folder(&self, host: u8) -> PathBuf {
         self.cluster.data().join(format!("hosts/host-{host}"))
     }
@@ -170,12 +218,14 @@ impl Hosts {
 
     /// Waits until the server of each host answers a request that needs a quorum.
     pub fn wait_until_all_answer(&self) {
-        for host in self.all() {
-            wait_for(&format!("the server of host {host}"), SOON, || {
-                let output = self.ask(host, &["get", "nodes"]);
-                if output.code == 0 { Ok(()) } else { Err((output, self.log(host, "server"))) }
-            });
-        }
+        self.servers().for_each(|host| self.wait_for_answer(host));
+    }
+
+    fn wait_for_answer(&self, host: u8) {
+        wait_for(&format!("the server of host {host}"), SOON, || {
+            let output = self.ask(host, &["get", "nodes"]);
+            if output.code == 0 { Ok(()) } else { Err(output) }
+        });
     }
 
     /// Drops all packets between a host and the others from now on.
@@ -194,35 +244,19 @@ impl Hosts {
         self.run(host, "nft", &["delete table inet cut"]);
     }
 
-    /// Stops everything, and fails if anything of it is left on the machine.
-    pub fn end(mut self) {
-        self.cluster.stop();
-        self.unmount();
-        self.cluster.verify_nothing_is_left();
-    }
-
-    fn unmount(&mut self) {
-        if let Some(disk) = self.small_disk.take() {
-            unmount(&disk, UnmountFlags::DETACH).expect("it is mounted");
+    /// Stops everything, and fails if anything of it is left on a host that is on.
+    pub fn end(self) {
+        if self.separate.is_empty() {
+            return self.cluster.end();
         }
-    }
-}
-
-impl Drop for Hosts {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            for (host, what) in self.all().flat_map(|host| [(host, "server"), (host, "agent")]) {
-                let log = self.log(host, what);
-                let lines: Vec<&str> = log.lines().collect();
-                eprintln!(
-                    "the {what} of host {host}:\n{}",
-                    lines[lines.len().saturating_sub(30)..].join("\n")
-                );
-            }
-        }
-        if self.small_disk.is_some() {
-            self.cluster.stop();
-            self.unmount();
-        }
+        let running = || self.separate.iter().filter(|host| host.is_on());
+        thread::scope(|scope| running().for_each(|host| drop(scope.spawn(|| host.clean()))));
+        thread::scope(|scope| running().for_each(|host| drop(scope.spawn(|| host.stop("server")))));
+        wait_for("the processes of wharf to end", Duration::from_secs(10), || {
+            leftovers::processes()
+                .into_iter()
+                .find(|process| leftovers::is_ours(&process.command, self.cluster.folder()))
+                .map_or(Ok(()), Err)
+        });
     }
 }

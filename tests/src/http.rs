@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the body of a response with status 200, or an error for any other result.
 pub fn get(port: u16, path: &str) -> Result<String, String> {

@@ -139,6 +139,7 @@ impl HttpsLoad {
     /// send in time, because starting programs took the processors. Fails if any request has failed so far.
     #[track_caller]
     pub fn check(&self, after: &str, further: usize) {
+        let max_lag = timing::patience(MAX_LAG);
         let wanted = lock(&self.shared.tally).answered + further;
         crate::wait_for("further responses", 2 * TIMEOUT, || {
             let tally = lock(&self.shared.tally);
@@ -147,7 +148,7 @@ impl HttpsLoad {
                 "after {after}: {:#?}",
                 &tally.failed[..tally.failed.len().min(20)]
             );
-            let due = (self.started.elapsed().saturating_sub(MAX_LAG) * self.per_second).as_secs() as usize;
+            let due = (self.started.elapsed().saturating_sub(max_lag) * self.per_second).as_secs() as usize;
             if tally.answered >= wanted.max(due) { Ok(()) } else { Err(tally.answered) }
         });
     }

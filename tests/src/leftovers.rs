@@ -39,7 +39,6 @@ impl Host {
 
     /// Returns everything that is new since `before` and may belong to wharf.
     pub fn since(&self, before: &Host, folder: &Path) -> Vec<String> {
-        let folder = folder.display().to_string();
         let new = |now: &BTreeSet<String>, then: &BTreeSet<String>, what: &str| {
             now.difference(then).map(|item| format!("{what} {item}")).collect::<Vec<_>>()
         };
@@ -47,13 +46,19 @@ impl Host {
         left.extend(new(&self.tables, &before.tables, "nftables"));
         left.extend(new(&self.mounts, &before.mounts, "mount"));
         left.extend(new(&self.cgroups, &before.cgroups, "cgroup"));
-        let ours = |command: &str| {
-            command.starts_with("wharf-") || command.starts_with("/wharf ") || command.contains(&folder)
-        };
-        let processes = self.processes.difference(&before.processes).filter(|(_, command)| ours(command));
+        let processes =
+            self.processes.difference(&before.processes).filter(|(_, command)| is_ours(command, folder));
         left.extend(processes.map(|(pid, command)| format!("process {pid} {command}")));
         left
     }
+}
+
+/// Whether the command line is that of a process that the cluster in this folder has started.
+pub(crate) fn is_ours(command: &str, folder: &Path) -> bool {
+    command.starts_with("wharf-")
+        || command.starts_with("/wharf ")
+        || command.contains(" proxy serve")
+        || command.contains(&*folder.to_string_lossy())
 }
 
 fn output(program: &str, args: &[&str]) -> String {

@@ -1,9 +1,9 @@
 //! Shared code of the end-to-end tests, which use real processes on a real host.
 //!
 //! [`Cluster`] is a single-host cluster in `wharf dev`. Only one can run at a time, because it uses the host's bridge,
-//! firewall table and ports. When it is dropped, it stops the cluster and checks that nothing is left. [`Hosts`] is
-//! `wharf dev` with several hosts, which can be disconnected and killed. [`ProcessCluster`] consists of servers and
-//! agents as separate processes, which join like real hosts.
+//! firewall table and ports. When it is dropped, it stops the cluster and checks that nothing is left. [`Hosts`] have
+//! separate networks and disks, and can be disconnected or lose power. [`ProcessCluster`] consists of servers and agents
+//! as processes of one host, for tests of membership and versions.
 
 pub mod acme;
 pub mod application;
@@ -14,6 +14,7 @@ pub mod clients;
 pub mod cluster;
 pub mod curl;
 pub mod dashboard;
+pub mod host;
 pub mod hosts;
 pub mod http;
 pub mod https_load;
@@ -22,6 +23,7 @@ pub mod issuer;
 pub mod jobs;
 pub mod leftovers;
 pub mod load;
+mod logs;
 pub mod name_server;
 mod namespace;
 pub mod process_cluster;
@@ -43,7 +45,7 @@ pub use namespace::in_network_of;
 pub use process_cluster::ProcessCluster;
 pub use registry::Registry;
 
-/// Calls `look` until it succeeds. At the deadline, fails with its last error.
+/// Calls `look` until it succeeds. At the deadline, which [`timing::patience`] extends, fails with its last error.
 ///
 /// The pauses grow with the time waited and with the duration of a call. Many calls start a program, and would otherwise
 /// take the processors from the cluster for which they wait.
@@ -71,7 +73,7 @@ fn poll<T, E: Debug>(
     max_pause: Duration,
     mut look: impl FnMut() -> Result<T, E>,
 ) -> T {
-    let began = Instant::now();
+    let (began, deadline) = (Instant::now(), timing::patience(deadline));
     loop {
         let call_began = Instant::now();
         let seen = match look() {

@@ -5,7 +5,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::JoinHandle,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -16,6 +16,8 @@ use crate::http;
 #[derive(Debug)]
 pub struct Load {
     stop: Arc<AtomicBool>,
+    /// The number of requests that have ended.
+    ended: Arc<AtomicUsize>,
     workers: Vec<JoinHandle<Tally>>,
     started: Instant,
 }
@@ -40,13 +42,22 @@ impl Load {
 
     /// Sends the requests to another host.
     pub fn start_at(host: IpAddr, port: u16, per_second: u32) -> Load {
-        let stop = Arc::new(AtomicBool::new(false));
+        let (stop, ended) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let pause = Duration::from_secs(1) * WORKERS / per_second;
         let worker = |_| {
-            let stop = stop.clone();
-            std::thread::spawn(move || run(host, port, pause, &stop))
+            let (stop, ended) = (stop.clone(), ended.clone());
+            std::thread::spawn(move || run(host, port, pause, &stop, &ended))
         };
-        Load { workers: (0..WORKERS).map(worker).collect(), stop, started: Instant::now() }
+        Load { workers: (0..WORKERS).map(worker).collect(), stop, ended, started: Instant::now() }
+    }
+
+    /// Waits until this many further requests have ended.
+    pub fn wait_for_requests(&self, further: usize) {
+        let ended = || self.ended.load(Ordering::Relaxed);
+        let wanted = ended() + further;
+        crate::wait_for("further requests", Duration::from_secs(60), || {
+            if ended() >= wanted { Ok(()) } else { Err(ended()) }
+        });
     }
 
     pub fn stop(self) -> Tally {
@@ -71,11 +82,11 @@ pub(crate) fn clock() -> String {
     format!("{:02}:{:02}:{:02}.{micros:06}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }
 
-fn run(host: IpAddr, port: u16, pause: Duration, stop: &AtomicBool) -> Tally {
+fn run(host: IpAddr, port: u16, pause: Duration, stop: &AtomicBool, ended: &AtomicUsize) -> Tally {
     let mut tally = Tally::default();
     let mut next = Instant::now();
     while !stop.load(Ordering::Relaxed) {
-        match http::get_at(host, port, "/") {
+        match http::get_within(timing::patience(http::TIMEOUT), (host, port).into(), "/") {
             Ok(body) => {
                 tally.answered += 1;
                 let version = body.split("version ").nth(1).and_then(|rest| rest.split(',').next());
@@ -83,6 +94,7 @@ fn run(host: IpAddr, port: u16, pause: Duration, stop: &AtomicBool) -> Tally {
             }
             Err(error) => tally.failed.push(format!("{}: {error}", clock())),
         }
+        ended.fetch_add(1, Ordering::Relaxed);
         next += pause;
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::{
     cluster::{CommandOutput, NO_REGISTRY, TMPFS, kill_9, output_of, program, signal, take_host},
-    leftovers, wait_for,
+    leftovers, logs, wait_for,
 };
 
 /// The general time limit, long enough for debug builds on a loaded machine.
@@ -305,7 +305,7 @@ impl ProcessCluster {
     pub fn ok(&self, args: &[&str]) -> String {
         let server = self.running.keys().find(|name| name.starts_with("server")).expect("a server");
         let output = self.ask(server, args);
-        assert_eq!(output.code, 0, "wharf {args:?} at {server}: {output:#?}\n{}", self.logs());
+        assert_eq!(output.code, 0, "wharf {args:?} at {server}: {output:#?}");
         output.stdout
     }
 
@@ -334,7 +334,7 @@ impl ProcessCluster {
                 .filter_map(|line| line.split_whitespace().next())
                 .collect();
             voters.sort_unstable();
-            if voters == expected { Ok(()) } else { Err(format!("{seen:?}\n{}", self.logs())) }
+            if voters == expected { Ok(()) } else { Err(format!("{seen:?}")) }
         });
     }
 
@@ -345,7 +345,7 @@ impl ProcessCluster {
             let ready = nodes
                 .as_array()
                 .map_or(0, |nodes| nodes.iter().filter(|node| node["state"] == "ready").count());
-            if ready == expected { Ok(()) } else { Err(format!("{nodes}\n{}", self.logs())) }
+            if ready == expected { Ok(()) } else { Err(nodes.to_string()) }
         });
     }
 
@@ -357,15 +357,6 @@ impl ProcessCluster {
         let pid =
             |replica: &Value| Some((replica["slot"].as_u64()?, replica["containers"][0]["pid"].as_i64()?));
         replicas.iter().filter_map(pid).collect()
-    }
-
-    fn logs(&self) -> String {
-        let of = |name: &String| {
-            let log = self.log(name);
-            let lines: Vec<&str> = log.lines().collect();
-            format!("== {name}\n{}\n", lines[lines.len().saturating_sub(20)..].join("\n"))
-        };
-        self.running.keys().map(of).collect()
     }
 
     /// Stops everything, and fails if anything of it is left on the host.
@@ -393,8 +384,11 @@ fn names(what: &str, first: usize, last: usize) -> Vec<String> {
 }
 
 impl Drop for ProcessCluster {
-    /// Cleans up after a failed test. The agents stop their containers.
+    /// Prints the logs and cleans up after a failed test. The agents stop their containers.
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            logs::print_all_in(self.folder.path());
+        }
         for (name, child) in &mut self.running {
             let how = if name.starts_with("agent") {
                 rustix::process::Signal::TERM

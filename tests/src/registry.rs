@@ -40,7 +40,7 @@ impl Registry {
 
     /// Starts hosts that pull only from a new registry. Each of them reaches it at its own loopback address.
     pub fn start_with_hosts(count: u8) -> (Hosts, Registry) {
-        let mut cluster = crate::Cluster::prepare(&["--nodes", &count.to_string()]);
+        let mut cluster = crate::Cluster::prepare(&[]);
         let mut registry = Registry::start(cluster.folder());
         cluster.allow_registry(&registry.address);
         let hosts = Hosts::start_prepared(cluster, count);

@@ -42,6 +42,7 @@ use self::{
     qemu::{Forward, Hardware},
 };
 use crate::cluster::program;
+use crate::logs;
 
 /// The time limit for booting, which takes about three seconds on an idle host.
 const BOOT: Duration = Duration::from_secs(60);
@@ -351,6 +352,26 @@ impl Machine {
 
     fn running(&self) -> std::sync::MutexGuard<'_, Option<Running>> {
         self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Machine {
+    /// Prints the console and the logs of the daemons after a failed test.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        eprintln!("== the console of {}\n{}", self.name, logs::excerpt(&self.console()));
+        let mut running = self.running();
+        let Some(Running { channel, .. }) = running.as_mut() else { return };
+        for daemon in ["server", "agent"] {
+            let files = format!(
+                "/var/log/{daemon}.log /var/lib/wharf/{daemon}.log /var/lib/wharf/hosts/*/{daemon}.log"
+            );
+            let script = format!("{{ cat {files}; journalctl -q -u wharf-{daemon}; }} 2>/dev/null");
+            let Ok(ran) = channel.run(&script, Instant::now() + SCRIPT) else { return };
+            eprintln!("== the {daemon} of {}\n{}", self.name, logs::excerpt(&ran.output));
+        }
     }
 }
 

@@ -27,11 +27,10 @@ fn wait_until_after(seconds: u64) {
 
 #[test]
 fn each_scheduled_time_runs_once_or_is_reported_as_skipped() {
-    let mut cluster = ProcessCluster::of(1, 1);
+    let cluster = ProcessCluster::of(1, 1);
     let jobs = Jobs::prepare(&cluster.socket("server1"));
     times_during_an_active_run_are_skipped(&jobs);
     suspended_times_never_run(&jobs);
-    only_the_last_time_of_an_outage_runs(&mut cluster, &jobs);
     cluster.end();
 }
 
@@ -65,7 +64,10 @@ fn suspended_times_never_run(jobs: &Jobs) {
     jobs.cli.ok(&["delete", "tick", "--wait"]);
 }
 
-fn only_the_last_time_of_an_outage_runs(cluster: &mut ProcessCluster, jobs: &Jobs) {
+#[test]
+fn only_the_last_time_of_an_outage_runs() {
+    let mut cluster = ProcessCluster::of(1, 1);
+    let jobs = Jobs::prepare(&cluster.socket("server1"));
     let first = now() + 6;
     let last = first + 2;
     let schedule = format!("  schedule: '{},{},{} * * * * *'\n", first % 60, (first + 1) % 60, last % 60);
@@ -84,4 +86,5 @@ fn only_the_last_time_of_an_outage_runs(cluster: &mut ProcessCluster, jobs: &Job
     let skipped = format!("skipped the run for {}: the deadline of 10s", utc(first));
     jobs.wait_for_text(&["events", "punctual"], &skipped);
     assert!(jobs.runs("punctual").is_empty());
+    cluster.end();
 }

@@ -4,36 +4,30 @@ use std::{
     fs::{self, File},
     io::Write,
     path::PathBuf,
-    process::Command,
 };
 
-use rustix::{
-    fs::{FallocateFlags, fallocate},
-    mount::{UnmountFlags, unmount},
-};
-use tests::{Hosts, cluster::output_of};
+use rustix::fs::{FallocateFlags, fallocate};
+use tests::Hosts;
 
 /// Enough for the earlier copies of all moves. The images of the disks are sparse.
 const BYTES: u64 = 8 << 30;
 /// A name that is not that of a copy.
 const FILLER: &str = ".filler";
+const VOLUMES: &str = "/var/lib/wharf/agent/volumes";
 
 #[derive(Debug)]
 pub struct Disks(Vec<PathBuf>);
 
 impl Disks {
     pub fn mount(hosts: &Hosts) -> Disks {
-        let mut disks = Disks(Vec::new());
-        for host in hosts.all() {
-            let image = hosts.cluster.folder().join(format!("disk-{host}"));
-            let folder = hosts.folder(host).join("agent/volumes");
+        let mount = |number| {
+            let image = hosts.cluster.folder().join(format!("disk-{number}"));
             File::create(&image).and_then(|file| file.set_len(BYTES)).expect("an image");
-            let script = "mkfs.ext4 -q -m 0 \"$0\" && mount -o loop,noinit_itable \"$0\" \"$1\"";
-            let mounted = output_of(Command::new("sh").args(["-c", script]).arg(&image).arg(&folder));
-            assert_eq!(mounted.code, 0, "{mounted:#?}");
-            disks.0.push(folder);
-        }
-        disks
+            let (host, image) = (hosts.host(number), image.display());
+            host.sh(&format!("mkfs.ext4 -q -m 0 {image} && mount -o loop,noinit_itable {image} {VOLUMES}"));
+            host.path(VOLUMES)
+        };
+        Disks(hosts.all().map(mount).collect())
     }
 
     /// Takes all free blocks of a host's disk.
@@ -56,11 +50,5 @@ impl Disks {
         let all = self.0.iter().flat_map(|disk| fs::read_dir(disk).expect("a folder")).flatten();
         let temporary = all.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b".temporary"));
         temporary.map(|entry| entry.path()).collect()
-    }
-}
-
-impl Drop for Disks {
-    fn drop(&mut self) {
-        self.0.iter().for_each(|disk| unmount(disk, UnmountFlags::DETACH).expect("it is mounted"));
     }
 }

@@ -32,7 +32,7 @@ fn four_rollouts_with_faults_lose_no_request() {
 }
 
 fn check(per_second: u32, rollouts: u32) {
-    let mut cluster = Cluster::prepare(&["--nodes", "3"]);
+    let mut cluster = Cluster::prepare(&[]);
     let installed = cluster.folder().join("wharf");
     fs::copy(program(), &installed).expect("the program is installed");
     cluster.program.clone_from(&installed);
@@ -96,7 +96,9 @@ fn check(per_second: u32, rollouts: u32) {
     assert_eq!(tally.failed, [""; 0]);
     let arrived = shop.orders();
     assert_eq!(arrived.symmetric_difference(&tally.orders).collect::<Vec<_>>(), [""; 0]);
-    assert!(rate > 0.97 * f64::from(per_second), "{rate:.0} requests per second");
+    if timing::checks_promises() {
+        assert!(rate > 0.97 * f64::from(per_second), "{rate:.0} requests per second");
+    }
     hosts.end();
 }
 
@@ -120,7 +122,6 @@ fn upgrade(hosts: &Hosts, installed: &Path) {
     fs::copy(installed, &new).expect("a copy");
     OpenOptions::new().append(true).open(&new).and_then(|mut file| file.write_all(b"2")).expect("a change");
     fs::rename(&new, installed).expect("the program is replaced");
-    // These agents would stop their containers on SIGTERM.
     hosts.all().for_each(|host| kill_9(hosts.agent(host)));
     let size = |path: &Path| fs::metadata(path).map(|file| file.size()).ok();
     wait_for("three proxies of the new program, and no others", 2 * SOON, || {
