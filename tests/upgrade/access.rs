@@ -2,11 +2,11 @@
 
 use tests::{ProcessCluster, cli::Cli, cluster::output_of, jobs::expect, program};
 
-use crate::upgrade::{Service, ok, previous};
+use crate::upgrade::{Service, before_jobs, ok};
 
 const CREATE_CI: [&str; 7] = ["token", "create", "job", "--role", "ci", "--namespace", "default"];
 
-/// Returns the token of a deployer for one namespace, as the recipes of the previous version create it.
+/// Returns the token of a deployer for one namespace, as the recipes of the old version create it.
 pub fn create_deployer(cluster: &ProcessCluster) -> String {
     cluster
         .ok(&["token", "create", "deploy", "--role", "deployer", "--namespace", "default"])
@@ -47,7 +47,7 @@ pub fn check_after_upgrade(cluster: &ProcessCluster, server: &str, deployer: &st
     expect(&as_before(&apply), 0, &[]);
     expect(&as_before(&["exec", "mounting", "--", "/bin/cat", "/host/file"]), 0, &["of the host"]);
 
-    // The previous command line reads revisions with their authors.
+    // The old command line reads revisions with their authors.
     ci.ok(&["rollout", "restart", "side", "--wait"]);
-    ok(cluster, &previous(), server, &["rollout", "history", "side"]);
+    ok(cluster, &before_jobs(), server, &["rollout", "history", "side"]);
 }

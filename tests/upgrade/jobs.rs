@@ -8,7 +8,7 @@ use tests::{
     program,
 };
 
-use crate::upgrade::{ok, previous};
+use crate::upgrade::{before_jobs, ok};
 
 const JOB: &str = "\
 apiVersion: wharf/v1
@@ -21,7 +21,7 @@ spec:
   parallelism: 6
 ";
 
-/// Writes manifests with features that the previous version lacks. Returns their names and paths.
+/// Writes manifests with features that the old version lacks. Returns their names and paths.
 fn write_manifests(cluster: &ProcessCluster) -> [(&'static str, String); 3] {
     let service = |name, field| {
         busybox_service(name, "exec sleep 1000", &format!("  update: {{minReady: 0s}}\n  {field}\n"))
@@ -45,14 +45,14 @@ pub fn check_refusals(cluster: &ProcessCluster, servers: &[&str]) {
         for server in servers {
             expect(&cluster.ask_by(&program(), server, &["apply", "-f", &path]), 1, &["upgrade"]);
         }
-        let services = ok(cluster, &previous(), servers[0], &["get", "services"]);
+        let services = ok(cluster, &before_jobs(), servers[0], &["get", "services"]);
         assert!(!services.contains(name), "{services}");
     }
 }
 
 /// Checks the new features after the upgrade of all servers, while one agent and the CLI of some users are still old.
 pub fn check_after_servers(cluster: &ProcessCluster, server: &str, old_agent: &str) {
-    let (old, new) = (previous(), program());
+    let (old, new) = (before_jobs(), program());
     for (_, path) in write_manifests(cluster) {
         ok(cluster, &new, server, &["apply", "--wait", "--timeout", "2m", "-f", &path]);
     }

@@ -1,6 +1,6 @@
-//! Upgrades from the previous version to this one, host by host while the cluster is used.
+//! Upgrades from earlier releases to this one, host by host while the cluster is used.
 //!
-//! `tests/previous` determines and builds the previous version.
+//! `tests/previous` builds their programs. [`stored`] needs none of them.
 
 mod access;
 mod jobs;
@@ -20,15 +20,19 @@ use tests::{ProcessCluster, busybox::busybox_archive, cluster::CommandOutput, wa
 
 const SOON: Duration = Duration::from_secs(60);
 
-/// Returns the program of the previous version.
+/// Returns the program of the previous release.
 fn previous() -> PathBuf {
-    let told = std::env::var_os("WHARF_PREVIOUS_BIN").map(PathBuf::from);
-    let path = told.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/wharf"));
-    assert!(
-        path.exists(),
-        "the previous build is not at {}: `tests/previous` makes it, where the history of the repository is there",
-        path.display()
-    );
+    std::env::var_os("WHARF_PREVIOUS_BIN").map_or_else(|| release("b0025df5"), PathBuf::from)
+}
+
+/// Returns the program of the last release without jobs, routes, the role `ci` and notifications.
+fn before_jobs() -> PathBuf {
+    release("b29c28ed")
+}
+
+fn release(commit: &str) -> PathBuf {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/releases").join(commit).join("wharf");
+    assert!(path.exists(), "{} is missing: `tests/previous {commit}` builds it", path.display());
     path
 }
 

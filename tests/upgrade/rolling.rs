@@ -11,7 +11,7 @@ use tests::{
 };
 
 use crate::upgrade::{
-    Service, access, jobs, level, load_image, newest, ok, pids, previous, routes, wait_for_level,
+    Service, access, before_jobs, jobs, level, load_image, newest, ok, pids, previous, routes, wait_for_level,
 };
 
 const SERVERS: [&str; 3] = ["server1", "server2", "server3"];
@@ -40,8 +40,8 @@ fn replace_agent(cluster: &mut ProcessCluster, agent: &str, program: &Path, agen
 }
 
 /// Performs common user operations with both programs, through all servers.
-fn check_user_operations(cluster: &ProcessCluster, round: u32) {
-    let programs = [previous(), program()];
+fn check_user_operations(cluster: &ProcessCluster, old: &Path, round: u32) {
+    let programs = [old.to_owned(), program()];
     let asks = SERVERS.iter().flat_map(|server| programs.iter().map(move |program| (*server, program)));
     for (number, (server, program)) in (0u32..).zip(asks) {
         let version = round * 10 + number;
@@ -82,19 +82,71 @@ fn check_search_and_history(cluster: &ProcessCluster, of_history: &str) {
     }
 }
 
+/// A moment of the upgrade. Each one names a server that has the new program.
+#[derive(Clone, Copy)]
+enum Stage<'a> {
+    /// `agent1` is new too.
+    OneServer(&'a str),
+    /// `agent2` is the only old agent from here on.
+    TwoServers(&'a str),
+    AllServers(&'a str),
+    AllAgents(&'a str),
+}
+
+/// The service that answers requests during the upgrade.
+const WEB: Service =
+    Service { name: "web", home: Some("web"), replicas: REPLICAS as u32, version: 1, publish: Some(PORT) };
+
 #[test]
 fn hosts_are_upgraded_one_by_one_without_downtime() {
-    let (old, new) = (previous(), program());
+    let mut cluster = ProcessCluster::of_program(previous(), 3, 3);
+    upgrade(&mut cluster, &previous(), |_, _| {});
+    cluster.end();
+}
+
+#[test]
+fn hosts_of_a_release_without_jobs_are_upgraded_and_then_accept_the_new_features() {
+    let (old, new) = (before_jobs(), program());
     let mut cluster = ProcessCluster::of_program(old.clone(), 3, 3);
-    load_image(&cluster);
     let deployer = access::create_deployer(&cluster);
+    let check_refusals = |cluster: &ProcessCluster| {
+        jobs::check_refusals(cluster, &SERVERS);
+        routes::check_refusals(cluster, &SERVERS, &WEB);
+        access::check_refusals(cluster, &SERVERS);
+    };
+    upgrade(&mut cluster, &old, |cluster, stage| match stage {
+        Stage::OneServer(server) => {
+            check_search_and_history(cluster, "upgrade");
+            expect(&cluster.ask_by(&new, server, &["audit"]), 1, &["incomplete", "too old"]);
+            check_refusals(cluster);
+        }
+        Stage::TwoServers(server) => {
+            assert!(level(cluster, server).starts_with("14"), "{}", level(cluster, server));
+            check_refusals(cluster);
+        }
+        Stage::AllServers(server) => {
+            jobs::check_after_servers(cluster, server, "agent2");
+            check_search_and_history(cluster, "to keep a history: agent2");
+        }
+        Stage::AllAgents(server) => {
+            routes::check_after_upgrade(cluster, server, &WEB);
+            access::check_after_upgrade(cluster, server, &deployer);
+        }
+    });
+    check_older_build_is_refused(&mut cluster, &old, &new);
+    cluster.end();
+}
+
+/// Upgrades three servers and three agents under load. `check` has the checks that depend on the old release.
+fn upgrade(cluster: &mut ProcessCluster, old: &Path, check: impl Fn(&ProcessCluster, Stage<'_>)) {
+    let new = program();
+    load_image(cluster);
     // Keeps the replicas that answer requests away from the third node.
     for agent in ["agent1", "agent2"] {
         cluster.ok(&["node", "label", agent, "home=web"]);
     }
-    let web = Service { replicas: REPLICAS as u32, publish: Some(PORT), ..Service::at_home("web") };
-    cluster.ok(&["apply", "--wait", "-f", &web.write(&cluster)]);
-    let before = pids(&cluster, "web", REPLICAS);
+    cluster.ok(&["apply", "--wait", "-f", &WEB.write(cluster)]);
+    let before = pids(cluster, "web", REPLICAS);
     let load = Load::start_at(Ipv4Addr::LOCALHOST.into(), PORT, 50);
     let sockets = SERVERS.iter().map(|server| cluster.socket(server)).collect();
     let registers = Registers::start(Servers::at_sockets(sockets), Pace::LIGHT, "agent2");
@@ -102,50 +154,39 @@ fn hosts_are_upgraded_one_by_one_without_downtime() {
     // Upgrades a follower, downgrades it and upgrades it again.
     let leader = cluster.leader();
     let followers: Vec<&str> = SERVERS.into_iter().filter(|server| *server != leader).collect();
-    for program in [&new, &old, &new] {
-        replace_server(&mut cluster, followers[0], program);
+    for program in [&new, old, &new] {
+        replace_server(cluster, followers[0], program);
     }
-    replace_agent(&mut cluster, "agent1", &new, 3);
-    check_user_operations(&cluster, 1);
-    check_search_and_history(&cluster, "upgrade");
-    expect(&cluster.ask_by(&new, followers[0], &["audit"]), 1, &["incomplete", "too old"]);
-    jobs::check_refusals(&cluster, &SERVERS);
-    routes::check_refusals(&cluster, &SERVERS, &web);
-    access::check_refusals(&cluster, &SERVERS);
+    replace_agent(cluster, "agent1", &new, 3);
+    check_user_operations(cluster, old, 1);
+    check(cluster, Stage::OneServer(followers[0]));
     // Upgrades the leader. An upgraded server may become the next one.
     let leader = cluster.leader();
     let second = if leader == followers[0] { followers[1] } else { leader.as_str() };
-    replace_server(&mut cluster, second, &new);
-    replace_agent(&mut cluster, "agent3", &new, 3);
+    replace_server(cluster, second, &new);
+    replace_agent(cluster, "agent3", &new, 3);
     cluster.ok(&["cluster", "transfer-leader", followers[0]]);
-    check_user_operations(&cluster, 2);
-    assert!(level(&cluster, followers[0]).starts_with("14"), "{}", level(&cluster, followers[0]));
-    jobs::check_refusals(&cluster, &SERVERS);
-    routes::check_refusals(&cluster, &SERVERS, &web);
-    access::check_refusals(&cluster, &SERVERS);
+    check_user_operations(cluster, old, 2);
+    check(cluster, Stage::TwoServers(followers[0]));
     // Upgrades the last server, after which the cluster raises its feature level.
     let last =
         SERVERS.into_iter().find(|server| *server != second && *server != followers[0]).expect("one is left");
-    replace_server(&mut cluster, last, &new);
+    replace_server(cluster, last, &new);
     for server in SERVERS {
-        wait_for_level(&cluster, server);
+        wait_for_level(cluster, server);
     }
-    jobs::check_after_servers(&cluster, last, "agent2");
-    check_search_and_history(&cluster, "to keep a history: agent2");
-    replace_agent(&mut cluster, "agent2", &new, 3);
-    check_user_operations(&cluster, 3);
-    routes::check_after_upgrade(&cluster, last, &web);
-    access::check_after_upgrade(&cluster, last, &deployer);
+    check(cluster, Stage::AllServers(last));
+    replace_agent(cluster, "agent2", &new, 3);
+    check_user_operations(cluster, old, 3);
+    check(cluster, Stage::AllAgents(last));
 
     let writes = registers.stop();
     println!("{writes:?}");
-    assert!(writes.longest < MAX_REQUEST_DURATION, "{writes:?}");
+    assert!(writes.longest < timing::promised(MAX_REQUEST_DURATION), "{writes:?}");
     let requests = load.stop();
     println!("{} requests in {:?}", requests.answered, requests.lasted);
     assert!(requests.answered > 0 && requests.failed.is_empty(), "{:?}", requests.failed);
-    assert_eq!(pids(&cluster, "web", REPLICAS), before, "nothing was started again");
-    check_older_build_is_refused(&mut cluster, &old, &new);
-    cluster.end();
+    assert_eq!(pids(cluster, "web", REPLICAS), before, "nothing was started again");
 }
 
 /// Checks that an older server can no longer take part, neither as a new member nor with its existing data.

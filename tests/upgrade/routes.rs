@@ -2,7 +2,7 @@
 
 use tests::{ProcessCluster, curl::Curl, jobs::expect, program};
 
-use crate::upgrade::{Service, ok, previous};
+use crate::upgrade::{Service, before_jobs, ok};
 
 /// Writes the manifest of a running service with a route, and returns its path.
 fn write_with_route(cluster: &ProcessCluster, service: &Service) -> String {
@@ -19,7 +19,7 @@ pub fn check_refusals(cluster: &ProcessCluster, servers: &[&str], service: &Serv
     }
 }
 
-/// Gives a route to a service whose replicas the previous version has started.
+/// Gives a route to a service whose replicas the old version has started.
 pub fn check_after_upgrade(cluster: &ProcessCluster, server: &str, service: &Service) {
     let new = |args: &[&str]| ok(cluster, &program(), server, args);
     // The agents share the ports of this machine.
@@ -30,6 +30,6 @@ pub fn check_after_upgrade(cluster: &ProcessCluster, server: &str, service: &Ser
     std::fs::write(&authority, new(&["proxy", "ca"])).expect("a file");
     assert_eq!(Curl::local(&authority).get("https://shop.test/").expect(200), "version 1, replica\n");
     for args in [&["get", "services"][..], &["describe", service.name], &["events"]] {
-        expect(&cluster.ask_by(&previous(), server, args), 0, &[service.name]);
+        expect(&cluster.ask_by(&before_jobs(), server, args), 0, &[service.name]);
     }
 }

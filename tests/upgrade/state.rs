@@ -1,12 +1,23 @@
-//! This version takes over the state of the previous one.
+//! This version takes over the state of earlier releases.
+
+use std::path::Path;
 
 use tests::{ProcessCluster, program};
 
-use crate::upgrade::{Service, load_image, pids, previous, wait_for_level};
+use crate::upgrade::{Service, before_jobs, load_image, pids, previous, wait_for_level};
 
 #[test]
 fn backup_and_agent_of_the_previous_version_are_taken_over() {
-    let mut cluster = ProcessCluster::of_program(previous(), 1, 1);
+    check_takeover(&previous());
+}
+
+#[test]
+fn backup_and_agent_of_a_release_without_jobs_are_taken_over() {
+    check_takeover(&before_jobs());
+}
+
+fn check_takeover(old: &Path) {
+    let mut cluster = ProcessCluster::of_program(old.to_owned(), 1, 1);
     load_image(&cluster);
     cluster.ok(&["node", "label", "agent1", "home=web"]);
     let web = Service::at_home("web");
@@ -21,7 +32,7 @@ fn backup_and_agent_of_the_previous_version_are_taken_over() {
     cluster.kill("server1");
     std::fs::remove_dir_all(cluster.data("server1")).expect("the disk is lost");
     cluster.install_everywhere(&program());
-    cluster.install("agent1", &previous());
+    cluster.install("agent1", old);
     let (data, address) = (cluster.data("server1"), cluster.address("server1"));
     let itself = ["--data", &data, "--name", "server1", "--advertise", &address, "--listen", &address];
     let restore = ["cluster", "restore", &backup, "--backup-key", &key];

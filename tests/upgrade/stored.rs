@@ -1,18 +1,29 @@
-//! This version opens data that the release 40a9523 has stored. `40a9523/make` describes the data.
+//! This version opens the data that each release has stored. `40a9523/make` and `record` describe the data.
+//!
+//! Hosts with certificates get the date on which the data was recorded, so that these never expire.
 
-use std::{fs, os::unix::fs::PermissionsExt, process::Command};
+use std::{
+    fs,
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::TcpListener,
+    process::Command,
+};
 
-use tests::{Cluster, ProcessCluster, cluster::output_of, wait_for};
+use tests::{Cluster, Hosts, cluster::output_of, host::Host, hosts::FIRST_SERVER, http, wait_for};
 
-use crate::upgrade::{SOON, wait_for_level};
+use crate::upgrade::{SOON, newest};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade/40a9523");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/upgrade");
+/// 2026-12-27, the day after `40a9523/make` ran.
+const AFTER_FIRST_RELEASE: i64 = 1_798_329_600;
+/// 2015-01-01 at 13:00 UTC, an hour after the time in `record`.
+const AFTER_RECORDING: i64 = 1_420_117_200;
 
 #[test]
 fn log_ledger_and_images_of_the_first_release_are_opened() {
     let mut cluster = Cluster::prepare(&[]);
     let mut tar = Command::new("tar");
-    tar.args(["--xattrs", "--numeric-owner", "-xf", &format!("{FOLDER}/data.tar.gz"), "-C"]);
+    tar.args(["--xattrs", "--numeric-owner", "-xf", &format!("{FOLDER}/40a9523/data.tar.gz"), "-C"]);
     let unpacked = output_of(tar.arg(cluster.folder()));
     assert_eq!(unpacked.code, 0, "{unpacked:#?}");
     cluster.resume();
@@ -38,22 +49,181 @@ fn log_ledger_and_images_of_the_first_release_are_opened() {
 
 #[test]
 fn backup_of_the_first_release_is_restored() {
-    let mut cluster = ProcessCluster::found();
-    cluster.kill("server1");
-    let (data, address) = (cluster.data("server1"), cluster.address("server1"));
-    fs::remove_dir_all(&data).expect("the disk is lost");
+    let hosts = host_with("40a9523", &["backup", "backup.key"], AFTER_FIRST_RELEASE);
+    let host = hosts.host(1);
     // Git does not keep the permissions of the key.
-    let key = cluster.data("backup.key");
-    fs::copy(format!("{FOLDER}/backup.key"), &key).expect("a copy of the key");
-    fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).expect("a private key");
-    let restore = ["cluster", "restore", &format!("{FOLDER}/backup"), "--backup-key", &key];
-    let itself = ["--data", &data, "--name", "server1", "--advertise", &address, "--listen", &address];
-    cluster.ok_without_server(&[&restore[..], &itself[..]].concat());
-    cluster.start_to_answer("server1");
-    wait_for_level(&cluster, "server1");
-    let service = cluster.ok(&["get", "services", "web", "-o", "jsonpath={.spec.env.VERSION}"]);
-    assert_eq!(service.trim(), "first");
-    let tokens = cluster.ok(&["token", "ls"]);
+    host.sh("chmod 600 /srv/backup.key");
+    restore(host);
+    start_server(&hosts);
+    assert_eq!(host.ok(&["get", "services", "web", "-o", "jsonpath={.spec.env.VERSION}"]).trim(), "first");
+    let tokens = host.ok(&["token", "ls"]);
     assert!(tokens.lines().any(|line| line.starts_with("ci ") && line.contains("viewer")), "{tokens}");
-    cluster.end();
+}
+
+#[test]
+fn disk_of_b29c28ed_is_opened() {
+    check("b29c28ed", Server::Kept, &[check_services]);
+}
+
+#[test]
+fn backup_of_b29c28ed_is_restored() {
+    check("b29c28ed", Server::Restored, &[check_services]);
+}
+
+#[test]
+fn disk_of_b0025df5_is_opened() {
+    check("b0025df5", Server::Kept, ALL_CHECKS);
+}
+
+#[test]
+fn backup_of_b0025df5_is_restored() {
+    check("b0025df5", Server::Restored, ALL_CHECKS);
+}
+
+const ALL_CHECKS: &[fn(&Host)] = &[check_services, check_routes, check_jobs, check_project, check_receiver];
+
+/// The origin of the server's state. The agent always keeps its files.
+enum Server {
+    Kept,
+    Restored,
+}
+
+fn check(release: &str, server: Server, checks: &[fn(&Host)]) {
+    let hosts = host_with(release, &["data.tar.gz"], AFTER_RECORDING);
+    let host = hosts.host(1);
+    host.sh("tar --xattrs --xattrs-include='*' --numeric-owner -xf /srv/data.tar.gz");
+    host.start("agent");
+    // The ledger, the images and the stored values suffice, without a server.
+    wait_for_answer(8080, "/", "second, a secret, a config, pushed image\n");
+    match server {
+        Server::Kept => assert_ne!(host.sh("find /var/lib/wharf/server -name '*.snapshot'"), ""),
+        Server::Restored => restore(host),
+    }
+    start_server(&hosts);
+    hosts.wait_until_up();
+    checks.iter().for_each(|check| check(host));
+    hosts.end();
+}
+
+/// Boots a host that has these files of a release in `/srv`.
+fn host_with(release: &str, files: &[&str], time: i64) -> Hosts {
+    let mut hosts = Hosts::unjoined(1);
+    hosts.host_mut(1).set_clock(time);
+    for file in files {
+        fs::copy(format!("{FOLDER}/{release}/{file}"), hosts.host(1).path("/srv").join(file))
+            .expect("a copy");
+    }
+    hosts
+}
+
+fn restore(host: &Host) {
+    host.sh("rm -rf /var/lib/wharf/server");
+    host.ok(&[
+        "cluster",
+        "restore",
+        "/srv/backup",
+        "--backup-key",
+        "/srv/backup.key",
+        "--advertise",
+        FIRST_SERVER,
+    ]);
+}
+
+fn start_server(hosts: &Hosts) {
+    hosts.host(1).start("server");
+    wait_for("the newest feature level", SOON, || {
+        let status = hosts.cluster.wharf(&["cluster", "status"]);
+        if status.stdout.contains(&format!("level    {}\n", newest())) { Ok(()) } else { Err(status) }
+    });
+}
+
+/// Waits until a client outside of the host gets this answer from a published port.
+#[track_caller]
+fn wait_for_answer(port: u16, path: &str, expected: &str) {
+    wait_for(expected, SOON, || match http::get_at([10, 77, 0, 11].into(), port, path) {
+        Ok(body) if body == expected => Ok(()),
+        other => Err(other),
+    });
+}
+
+/// Checks that the stored objects equal the file from which the release has created them.
+#[track_caller]
+fn check_unchanged(host: &Host, file: &str) {
+    host.ok(&["diff", "--exit-code", "-f", file]);
+}
+
+fn check_services(host: &Host) {
+    check_unchanged(host, "/srv/services.yaml");
+    // The token connects with TLS.
+    let labels = host.sh("WHARF_TOKEN=$(cat /srv/token) wharf get nodes -o 'jsonpath={[*].labels.disk}'");
+    assert_eq!(labels.trim(), "ssd");
+    host.ok(&["rollout", "undo", "web", "--wait"]);
+    wait_for_answer(8080, "/", "first, a secret, a config, pushed image\n");
+    host.ok(&["rollout", "restart", "db", "--wait"]);
+    wait_for_answer(8081, "/rows", "in the backup\nafter the backup\n");
+    host.ok(&["volume", "restore", "db", "/srv/db.tar.zst"]);
+    wait_for_answer(8081, "/rows", "in the backup\n");
+}
+
+fn check_routes(host: &Host) {
+    check_unchanged(host, "/srv/routes.yaml");
+    assert_eq!(host.ok(&["proxy", "ca"]), host.sh("cat /srv/ca.pem"));
+    for name in ["local.test", "own.test", "acme.example.com"] {
+        let request = format!("printf 'GET /message HTTP/1.0\\r\\nHost: {name}\\r\\n\\r\\n'");
+        let client = format!("openssl s_client -ign_eof -connect 127.0.0.1:443 -servername {name}");
+        let certificate = host.sh(&format!("cat /srv/{name}.pem"));
+        wait_for(&format!("an answer of {name} with its stored certificate"), SOON, || {
+            let seen = host.sh(&format!("{request} | {client} || true"));
+            if seen.contains(&certificate) && seen.contains("loaded image") { Ok(()) } else { Err(seen) }
+        });
+    }
+}
+
+fn check_jobs(host: &Host) {
+    check_unchanged(host, "/srv/jobs.yaml");
+    let log = host.ok(&["logs", "import", "--run", "1"]);
+    assert!(log.contains("run 1"), "{log}");
+    host.ok(&["job", "run", "import", "--wait"]);
+    assert_eq!(host.sh("cat /srv/journal/import"), "run 1\nrun 2\n");
+    let nightly = host.ok(&["describe", "nightly"]);
+    assert!(nightly.contains("2015-01-02"), "{nightly}");
+}
+
+fn check_project(host: &Host) {
+    check_unchanged(host, "/srv/blog/compose.yaml");
+    wait_for_answer(8082, "/title", "a file of the project\n");
+    host.sh("cd /srv/blog && echo edited >title.conf && wharf apply --wait -f compose.yaml");
+    wait_for_answer(8082, "/title", "edited\n");
+    wait_for_answer(8082, "/data/posts", "a post\n");
+}
+
+/// Checks the two secrets of the webhook: its address and the key of its signatures.
+fn check_receiver(host: &Host) {
+    let listener = TcpListener::bind("10.77.0.1:9000").expect("the address of the webhook");
+    let (sender, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten().map(BufReader::new) {
+            let head: Vec<String> =
+                (&mut stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let mut body = vec![0; header(&head, "content-length").parse().expect("a number")];
+            stream.read_exact(&mut body).expect("a body");
+            let _ = sender.send((head, body));
+            let _ = stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n");
+        }
+    });
+    host.ok(&["notify", "test", "ops"]);
+    let (head, body) = requests.try_recv().expect("a request");
+    assert_eq!(head[0], "POST /secret-path HTTP/1.1");
+    let prefix = format!("{}.{}.", header(&head, "webhook-id"), header(&head, "webhook-timestamp"));
+    fs::write(host.path("/tmp/signed"), [prefix.as_bytes(), &body].concat()).expect("a file");
+    let key = "cut -d _ -f 2 /srv/signing-secret | base64 -d | basenc --base16 -w 0";
+    let signature = host.sh(&format!(
+        "openssl mac -digest sha256 -macopt hexkey:$({key}) -binary -in /tmp/signed HMAC | base64"
+    ));
+    assert_eq!(header(&head, "webhook-signature"), format!("v1,{}", signature.trim()));
+}
+
+fn header<'a>(head: &'a [String], name: &str) -> &'a str {
+    let found = head.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+    found.unwrap_or_else(|| panic!("no {name} in {head:?}"))
 }
