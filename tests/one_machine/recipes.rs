@@ -207,3 +207,11 @@ fn keeps_the_authors_of_a_revision(cluster: &Cluster, provider: &Provider<'_>) {
     repository.ok("wharf config set shop/settings mode=b", &as_ada);
     assert_eq!(authors(), ["ada"]);
 }
+
+#[test]
+fn actionlint_accepts_the_workflows_for_github() {
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", "PATH=$PWD/target/actionlint/bin:$PATH actionlint deploy/ci/github*.yml"]);
+    let output = tests::cluster::output_of(shell.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")));
+    assert_eq!(output.code, 0, "{output:#?}");
+}

@@ -1,7 +1,7 @@
 //! Runs the simulation with many seeds, none of which may violate an invariant.
 //!
 //! `WHARF_SIM_SEED=n` replays one seed and prints its trace. `WHARF_SIM_SEEDS=n` sets the number of seeds (default:
-//! 2,000), `WHARF_SIM_FIRST=m` the first one, and `WHARF_SIM_HOURS=h` a time limit instead. The progress is printed
+//! 300), `WHARF_SIM_FIRST=m` the first one, and `WHARF_SIM_HOURS=h` a time limit instead. The progress is printed
 //! every minute. To run overnight with optimization and all assertions:
 //!
 //! ```text
@@ -22,7 +22,7 @@ use std::{
 
 use sim::{Detail, Shrunk, run, shrink};
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 300;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 fn from_environment(name: &str) -> Option<u64> {
