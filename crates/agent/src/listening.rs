@@ -35,8 +35,9 @@ impl Program {
     pub(crate) fn is_server(&self) -> bool {
         let own_name = fs::read_to_string("/proc/self/comm").unwrap_or_default();
         let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
-        let verb = arguments.split(|byte| *byte == 0).nth(1);
-        self.uid == 0 && self.name == own_name.trim() && verb == Some(b"server")
+        self.uid == 0
+            && self.name == own_name.trim()
+            && verb(&String::from_utf8_lossy(&arguments)) == Some("server")
     }
 
     /// Whether this process has started it, as `wharf dev` does with an agent.
@@ -44,6 +45,18 @@ impl Program {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
         parent.is_some_and(|parent| parent.trim().parse() == Ok(std::process::id()))
+    }
+}
+
+/// Returns the verb in the arguments of a wharf process, which are separated by NUL. Global options can precede it.
+fn verb(arguments: &str) -> Option<&str> {
+    let mut words = arguments.split('\0').skip(1);
+    loop {
+        match words.next()? {
+            "-n" | "--namespace" | "--socket" | "--context" => _ = words.next(),
+            option if option.starts_with('-') => {}
+            verb => return Some(verb),
+        }
     }
 }
 
@@ -103,15 +116,29 @@ fn socket_inode(target: &str) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, UdpSocket};
+    use std::net::{TcpListener, TcpStream, UdpSocket};
 
     use super::*;
+
+    #[test]
+    fn verb_is_the_first_word_after_the_global_options() {
+        for (line, expected) in [
+            ("wharf server --data /srv", Some("server")),
+            ("wharf -q --socket /run/x --context=a server", Some("server")),
+            ("wharf -n server port-forward server 8080", Some("port-forward")),
+            ("wharf --version", None),
+        ] {
+            assert_eq!(verb(&line.replace(' ', "\0")), expected, "{line}");
+        }
+    }
 
     #[test]
     fn finds_the_program_that_listens_on_a_port() {
         let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).unwrap().port();
+        // Nothing listens on the port of a client, and no other test can take it.
+        let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
+        let free = client.local_addr().unwrap().port();
         let taken = [
             (Protocol::Tcp, tcp.local_addr().unwrap().port()),
             (Protocol::Udp, udp.local_addr().unwrap().port()),

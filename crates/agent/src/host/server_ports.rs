@@ -35,6 +35,7 @@ impl Host {
     /// Returns the ports without those on which a server of this host listens, or a program to which they yield.
     pub(super) fn without_server_ports(&self, ports: &[Published]) -> Vec<Published> {
         let found = if ports.is_empty() { Ok(Vec::new()) } else { network::listeners() };
+        let is_unknown = found.is_err();
         // Some kernels cannot list sockets. Ports must be published nevertheless.
         let mut listeners: Vec<Listener> = found.unwrap_or_else(|error| {
             tracing::debug!(error = chain(&error), "cannot list listening sockets");
@@ -43,7 +44,7 @@ impl Host {
         listeners.retain(|listener| ports.iter().any(|port| would_capture(port, listener)));
         let known = &mut self.state().server_ports;
         known.update_owners(ports, &listeners);
-        known.update_ports(&listeners, |port| self.lists_server_with(port));
+        known.update_ports(&listeners, |port| is_unknown || self.lists_server_with(port));
         ports.iter().flat_map(|port| port.without(&known.excluded(port, &listeners))).collect()
     }
 
