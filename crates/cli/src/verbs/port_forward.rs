@@ -26,8 +26,8 @@ use crate::{
     output::{report, say},
 };
 
-/// How long a replica behind a published port may take to accept a connection.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An unused port refuses a connection at once. A published one can hold it until a replica is ready.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forwards until Ctrl-C. Failures of single connections are reported, and do not end the command.
 pub async fn run(client: &mut Client, global: &Global, args: PortForward) -> Result<Code, Failure> {
@@ -38,6 +38,9 @@ pub async fn run(client: &mut Client, global: &Global, args: PortForward) -> Res
     for (local, port) in ports(&service, &args.ports)? {
         let listener = listen(args.address, local, port).await?;
         let address = listener.local_addr().or_fail("no local port")?;
+        if local != 0 && local != address.port() {
+            warn_of(&[format!("port {local} of this host is published, so {address} is used instead")]);
+        }
         say(format_args!("forwarding {address} to port {port} of {key}"));
         let connect = v1::ExecConnect { start: Some(start.clone()), port: port.into() };
         accepting.spawn(accept(listener, client.clone(), connect));
@@ -73,24 +76,21 @@ fn ports(service: &Service, wanted: &[ForwardedPort]) -> Result<Vec<(u16, u16)>,
 async fn listen(address: IpAddr, local: u16, port: u16) -> Result<TcpListener, Failure> {
     let mut address = SocketAddr::from((address, local));
     if local != 0 && is_published(address).await {
-        warn_of(&[format!(
-            "port {local} of this host is published and keeps its connections; using a free port"
-        )]);
         address.set_port(0);
     }
     TcpListener::bind(address).await.map_err(|error| {
         let failure = Failure::new(format!("cannot listen on {address}")).caused_by(error);
-        failure.help(format!("choose another local port, such as 8080:{port}, or any free one with :{port}"))
+        failure.help(format!("choose another local port with LOCAL:{port}, or any free one with :{port}"))
     })
 }
 
-/// Returns whether a free address accepts connections. The kernel redirects those of a published port before they reach
-/// a listener. And if the role `ci` has deployed the service, a listener would close the port for all its clients.
+/// Returns whether a free address accepts or holds connections. The kernel redirects those of a published port before
+/// they reach a listener. And if the role `ci` has deployed the service, a listener would close the port for everyone.
 async fn is_published(address: SocketAddr) -> bool {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
     let is_free =
         socket.as_ref().is_ok_and(|socket| socket.set_reuseaddr(true).and(socket.bind(address)).is_ok());
-    is_free && matches!(tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    is_free && !matches!(tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Err(_)))
 }
 
 /// Returns only if no more connections can be accepted.
