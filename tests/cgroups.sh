@@ -48,7 +48,7 @@ mount_sys() {
         # Like systemd's system.slice. Without it, each thread of a test would weigh as much as all containers together.
         # And in v2, only a group without processes can pass its controllers on.
         if [ -e "$path/cpu.shares" ] || [ "$path" = /sys/fs/cgroup ]; then
-            mkdir "$path/init"
+            mkdir -p "$path/init"
             echo $$ >"$path/init/cgroup.procs"
         fi
     done <<<"$1"
@@ -56,6 +56,7 @@ mount_sys() {
 
 # Sends the signal $1 to all processes in the groups. Each hierarchy lists all of them.
 signal_groups() {
+    # shellcheck disable=SC2038 # The output has process ids, not names of files.
     find "${groups[@]:0:1}" -name cgroup.procs -exec cat {} + 2>/dev/null | xargs -r kill "-$1" 2>/dev/null || true
 }
 

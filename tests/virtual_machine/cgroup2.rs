@@ -2,11 +2,21 @@
 
 use std::time::Duration;
 
-use tests::{busybox::busybox_service, wait_for};
+use tests::{busybox::busybox_service, vm::Machine, wait_for};
 
 use crate::virtual_machine::host::Host;
 
 const SOON: Duration = Duration::from_secs(180);
+
+#[test]
+fn private_host_passes_its_controllers_on_under_systemd() {
+    let machine = Machine::debian("private")
+        .file("/root/private-host", include_str!("../private-host"))
+        .file("/root/cgroups.sh", include_str!("../cgroups.sh"))
+        .start();
+    let script = "cd /sys/fs/cgroup && echo +memory +pids >cgroup.subtree_control && cat init/memory.max";
+    assert_eq!(machine.ok(&format!("/root/private-host sh -c '{script}'")).trim(), "max");
+}
 
 /// Acknowledged state must be on disk, because the power is cut immediately.
 #[test]
