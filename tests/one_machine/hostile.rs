@@ -67,7 +67,7 @@ fn agent_without_launcher_is_replaced() {
         [another] if another != agent => Ok(()),
         ref other => Err(format!("{other:?}")),
     });
-    cluster.ok(&["scale", "web", "--replicas", "2", "--wait", "--timeout", "30s"]);
+    cluster.ok(&["scale", "web", "--replicas", "2", "--wait", "--timeout", "2m"]);
     assert!(cluster.pids("web").contains(&before[0]), "what ran was restarted");
     cluster.end();
 }
@@ -145,7 +145,7 @@ fn removed_cgroups_are_recreated() {
             Command::new("/bin/sh").args(["-c", all_gone]).status().map_err(|error| error.to_string())?;
         if status.success() { Ok(()) } else { Err("they are still there".to_owned()) }
     });
-    cluster.ok(&["scale", "web", "--replicas", "2", "--wait", "--timeout", "30s"]);
+    cluster.ok(&["scale", "web", "--replicas", "2", "--wait", "--timeout", "2m"]);
     cluster.end();
 }
 

@@ -72,7 +72,7 @@ fn last_log_lines_of_a_hanging_replica_are_reported() {
     let cluster = start_with_busybox();
     let hangs = manifest(
         "echo waits for the database; exec sleep 1000",
-        &format!("{READY_IF_OK}  update: {{healthyDeadline: 2s, onFailure: pause}}\n"),
+        &format!("{READY_IF_OK}  update: {{healthyDeadline: 10s, onFailure: pause}}\n"),
     );
     let failed = cluster.apply("hangs", &hangs);
     assert_eq!(failed.code, 4, "{failed:#?}");

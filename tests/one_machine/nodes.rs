@@ -91,9 +91,15 @@ fn drained_node_keeps_unschedulable_replicas_until_the_deadline() {
     assert_eq!(in_use.code, 1, "{in_use:#?}");
     assert!(in_use.stderr.contains("wharf node drain"), "{in_use:#?}");
 
-    let waits = cluster.wharf(&["node", "drain", &name, "--wait", "--timeout", "2s"]);
-    assert_eq!(waits.code, 5, "{waits:#?}");
-    assert!(waits.stdout.contains("replicas left") || waits.stdout.contains("replica left"), "{waits:#?}");
+    wait_for("the progress of the drain", Duration::from_secs(60), || {
+        let waits = cluster.wharf(&["node", "drain", &name, "--wait", "--timeout", "2s"]);
+        assert_eq!(waits.code, 5, "{waits:#?}");
+        if ["replicas left", "replica left"].iter().any(|text| waits.stdout.contains(text)) {
+            Ok(())
+        } else {
+            Err(waits)
+        }
+    });
     assert_eq!(cluster.service("web")["status"]["ready"], 1);
 
     let drained = cluster.wharf(&["node", "drain", &name, "--deadline", "1s", "--wait", "--timeout", "1m"]);

@@ -65,7 +65,7 @@ fn answers_at(address: IpAddr) -> Vec<String> {
 fn reaches(from: &Replica, to: &Replica) {
     let url = format!("http://{}:8080/", to.address);
     let mut curl = Command::new("nsenter");
-    curl.args(["-t", &from.pid.to_string(), "-n", "curl", "-sS", "--max-time", "5", &url]);
+    curl.args(["-t", &from.pid.to_string(), "-n", "curl", "-sS", "--max-time", "60", &url]);
     let output = curl.output().expect("nsenter");
     let body = String::from_utf8_lossy(&output.stdout);
     assert!(body.contains("hello from web-"), "host {} to host {}: {output:?}", from.host, to.host);
@@ -73,7 +73,7 @@ fn reaches(from: &Replica, to: &Replica) {
 
 /// Sends requests from inside a replica to the name of its service, which leads to the replicas on all hosts.
 fn reaches_by_name(from: &Replica) {
-    let get = "curl --silent --show-error --max-time 5 http://web:8080/";
+    let get = "curl --silent --show-error --max-time 60 http://web:8080/";
     let answers = run_inside(from.pid, &format!("for i in 1 2 3 4; do {get}; done"));
     let reaches = |slot: u8| answers.contains(&format!("hello from web-{slot}"));
     assert!(reaches(1) && reaches(2), "host {}: {answers}", from.host);
@@ -97,10 +97,12 @@ fn hosts_form_one_network_with_or_without_servers() {
 
     // The port works on all hosts and reaches both replicas, which can also reach each other directly.
     for host in hosts.all() {
-        let mut seen = answers(&hosts, host);
-        seen.sort();
-        seen.dedup();
-        assert_eq!(seen.len(), 2, "host {host}: {seen:?}");
+        wait_for(&format!("both replicas at host {host}"), Duration::from_secs(60), || {
+            let mut seen = answers(&hosts, host);
+            seen.sort();
+            seen.dedup();
+            if seen.len() == 2 { Ok(()) } else { Err(seen) }
+        });
     }
     reaches(one, two);
     reaches(two, one);

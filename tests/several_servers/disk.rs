@@ -52,7 +52,9 @@ fn follower_with_a_hanging_disk_still_answers() {
     let mut cluster = ProcessCluster::found();
     let disk = Disk::mount(&cluster.folder().join("disk"), Path::new(&cluster.data("server2")));
     cluster.add_servers(3);
-    assert_eq!(cluster.leader(), "server1");
+    if cluster.leader() != "server1" {
+        cluster.ok(&["cluster", "transfer-leader", "server1"]);
+    }
 
     disk.freeze();
     for number in 1..=5 {

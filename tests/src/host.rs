@@ -133,7 +133,11 @@ impl Host {
         let log =
             OpenOptions::new().create(true).append(true).open(self.folder.join(format!("{daemon}.log")));
         let mut command = self.command();
-        command.args(["sh", "-c", "exec 2>&1; while :; do \"$0\" \"$1\"; sleep 0.2; done"]);
+        command.args([
+            "sh",
+            "-c",
+            "exec 2>&1; while :; do \"$0\" \"$1\"; echo WARN exit $?; sleep 0.2; done",
+        ]);
         command.arg(&self.program).arg(daemon).stdin(Stdio::null()).stdout(log.expect("a log file"));
         let earlier = self.supervisors().insert(daemon, command.spawn().expect("the script runs"));
         assert!(earlier.is_none(), "the {daemon} of host {} was started twice", self.number);
@@ -148,12 +152,17 @@ impl Host {
         let Some(mut supervisor) = self.supervisors().remove(daemon) else { return };
         // So that it starts no process after the search.
         signal(supervisor.id() as i32, Signal::STOP);
+        let status = |pid: i32| fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        wait_for("the loop to stop", Duration::from_secs(60), || {
+            let status = status(supervisor.id() as i32);
+            if status.contains("(stopped)") { Ok(()) } else { Err(status) }
+        });
         for child in children(&supervisor) {
             signal(child.pid, request);
             signal(child.pid, Signal::CONT);
             wait_for(&format!("the {daemon} to end"), Duration::from_secs(60), || {
                 // The last thread closes the files and releases the locks.
-                let status = fs::read_to_string(format!("/proc/{}/status", child.pid)).unwrap_or_default();
+                let status = status(child.pid);
                 let has_ended =
                     status.is_empty() || status.contains("(zombie)") && status.contains("Threads:\t1\n");
                 if has_ended { Ok(()) } else { Err(&child) }

@@ -21,7 +21,8 @@ const SOON: Duration = Duration::from_secs(60);
 #[test]
 fn a_slow_request_finishes_before_its_replica_is_stopped() {
     // Without a grace period, gunicorn cannot finish the request by itself.
-    let (cluster, shop, curl) = start(&[Service { more: "  stopGrace: 0s\n", ..Service::WEB }]);
+    let routes = "{host: shop.test, timeouts: {drain: 5m}}";
+    let (cluster, shop, curl) = start(&[Service { routes, more: "  stopGrace: 0s\n", ..Service::WEB }]);
     let old = format!("/proc/{}", cluster.pids("web")[0]);
     std::thread::scope(|scope| {
         let slow = scope.spawn(|| curl.request(&["--data", "an order"], "https://shop.test/slow"));

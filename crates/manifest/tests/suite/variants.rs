@@ -1,5 +1,5 @@
 //! The example manifests of the repository, saved and typed in other ways. Each variant either means the same, or causes
-//! an error or warning at the changed line. The seeds are fixed, so that every run tests the same variants.
+//! an error or warning at the changed line.
 
 use std::path::PathBuf;
 

@@ -240,7 +240,7 @@ fn a_lost_host_does_not_delay_the_others() {
             host.connect(Some(1), &[lost, other.peer(Some(1))]);
         }
         until("a way", || hosts[0].reaches(&hosts[1]), |reaches| *reaches);
-        assert!(asked.elapsed() < timing::promised(Duration::from_secs(5)));
+        assert!(asked.elapsed() < Duration::from_secs(5));
         let to = (lost.subnet.gateway(), INNER).into();
         assert!(enter(&hosts[0].replica.netns, || TcpStream::connect_timeout(&to, 10 * SHORT)).is_err());
     });

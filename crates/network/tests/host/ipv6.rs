@@ -5,8 +5,8 @@ use std::net::Ipv6Addr;
 use network::{Protocol, ipv6_address};
 
 use crate::test_host::{
-    HOST, HOST_IPV6, INNER, OUTER, OUTSIDE_IPV6, UdpClient, ask, enter, ip, published, run, serve,
-    with_and_without_bridge_netfilter, with_test_host,
+    HOST, HOST_IPV6, INNER, OUTER, OUTSIDE_IPV6, UdpClient, ask, enter, ip, is_unreachable, published, run,
+    serve, with_and_without_bridge_netfilter, with_test_host,
 };
 
 #[test]
@@ -67,7 +67,7 @@ fn sandboxes_of_an_earlier_version_get_ipv6_addresses_when_the_network_opens_aga
         run("nft", &format!("delete table ip6 {}", test_host.config.name));
         let to = (ipv6_address(sandboxes[1].address), INNER);
         assert!(
-            enter(&sandboxes[0].netns, || ask(to)).is_err(),
+            enter(&sandboxes[0].netns, || is_unreachable(to)),
             "the test would not notice missing addresses"
         );
         let _network = test_host.open();

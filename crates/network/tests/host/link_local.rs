@@ -8,7 +8,8 @@ use std::{
 use network::{LinkLocal, Sandbox};
 
 use crate::test_host::{
-    INNER, OUTSIDE, OUTSIDE_IPV6, SHORT, UdpClient, ask, enter, ip, serve, serve_at, until, with_test_host,
+    INNER, OUTSIDE, OUTSIDE_IPV6, SHORT, UdpClient, ask, enter, ip, is_unreachable, serve, serve_at, until,
+    with_test_host,
 };
 
 const MOCK: Ipv4Addr = Ipv4Addr::new(169, 254, 77, 77);
@@ -56,8 +57,8 @@ fn only_the_chosen_sandbox_is_refused_in_both_versions_of_ip_and_while_it_is_cho
         for to in &mocks[..2] {
             assert_eq!(reach(&sandboxes[0], *to), (Err(ErrorKind::ConnectionRefused), false), "{to}");
         }
-        let (tcp, udp) = reach(&sandboxes[0], ipv6);
-        assert!(tcp.is_err() && !udp, "{tcp:?} {udp}");
+        assert!(enter(&sandboxes[0].netns, || is_unreachable(ipv6)));
+        assert!(enter(&sandboxes[0].netns, || UdpClient::to(ipv6).ask_within(SHORT)).is_err());
         await_answer(&sandboxes[0], (OUTSIDE, INNER).into());
         await_answer(&sandboxes[0], (OUTSIDE_IPV6, INNER).into());
         await_answer(&sandboxes[1], mocks[0]);

@@ -247,6 +247,11 @@ pub(crate) fn connect(to: impl Into<SocketAddr>) -> std::io::Result<(TcpStream, 
     Ok((stream, Answer::parse(&line)))
 }
 
+/// Whether no connection is established. The kernel accepts one without waiting for the server.
+pub(crate) fn is_unreachable(to: impl Into<SocketAddr>) -> bool {
+    TcpStream::connect_timeout(&to.into(), Duration::from_secs(5)).is_err()
+}
+
 pub(crate) fn ask(to: impl Into<SocketAddr>) -> std::io::Result<Answer> {
     connect(to).map(|(_, answer)| answer)
 }

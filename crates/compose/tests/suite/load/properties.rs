@@ -1,4 +1,4 @@
-//! Properties of all inputs, and a short fuzz run. The seeds are fixed, so that every run tests the same inputs.
+//! Properties of all inputs, and a short fuzz run.
 
 use proptest::{prelude::*, sample::select};
 use serde_json::json;
