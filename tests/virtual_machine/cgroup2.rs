@@ -14,6 +14,7 @@ fn private_host_passes_its_controllers_on_under_systemd() {
         .file("/root/private-host", include_str!("../private-host"))
         .file("/root/cgroups.sh", include_str!("../cgroups.sh"))
         .start();
+    machine.ok("touch /etc/resolv.conf");
     let script = "cd /sys/fs/cgroup && echo +memory +pids >cgroup.subtree_control && cat init/memory.max";
     assert_eq!(machine.ok(&format!("/root/private-host sh -c '{script}'")).trim(), "max");
 }
