@@ -1,7 +1,8 @@
 """Finds the differences between the output of `docker-compose config` and that of `wharf convert`.
 
-It compares what a container gets: its image, command, environment, ports and mounts, and the services that start before
-it. Each function `check_*` yields triples of a subject, the value of the reference, and that of wharf.
+It compares what a container gets: its image, command, environment, user, health check, ports and mounts, and the
+services that start before it. Each function `check_*` yields triples of a subject, the value of the reference, and that
+of wharf.
 """
 
 import base64
@@ -16,7 +17,11 @@ Json = Any
 Checks = Iterator[tuple[str, object, object]]
 
 # The fields that name the source of a mount in a manifest.
-SOURCES = ["volume", "hostPath", "config", "secret", "tmpfs", "nfs"]
+SOURCES = ["volume", "hostPath", "config", "secret", "tmpfs", "nfs", "image"]
+# The paths of a host that belong to its system. They need not tie a service to a node.
+SYSTEM_PATH = re.compile(r"/$|/(boot|dev|etc|lib|proc|run|sys|tmp|usr|var/(run|log|lib/docker))(/|$)")
+CONFIG_BYTES = 1 << 20
+UNIT_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000}
 
 
 @dataclass
@@ -96,6 +101,10 @@ def check_service(pair: Pair, name: str) -> Checks:
     spec = document["spec"]
     container = next((it for it in spec.get("sidecars", []) if it["name"] == label(name)), spec)
     yield from check_program(pair, service, container)
+    yield from check_user(service, container)
+    # A job has no probes.
+    if document["kind"] != "Job":
+        yield from check_health(pair, service.get("healthcheck", {}), container)
     yield from check_mounts(pair, service, container)
     if name == owner:
         members = {key: it for key, it in pair.config["services"].items() if pair.owner(key) == name}
@@ -119,6 +128,34 @@ def check_program(pair: Pair, service: Json, container: Json) -> Checks:
     got = {key: pair.text(value) for key, value in container.get("env", {}).items()}
     for key in sorted(wanted.keys() | got.keys()):
         yield f"the variable {key}", wanted.get(key), got.get(key)
+
+
+def check_user(service: Json, container: Json) -> Checks:
+    # Docker reads a group without a user as root's.
+    yield "the user", re.sub("^:", "0:", service.get("user", "").rstrip(":")), str(container.get("user", ""))
+    yield "the set of groups", set(map(str, service.get("group_add", []))), set(map(str, container.get("groups", [])))
+
+
+def milliseconds(duration: str) -> float:
+    return sum(float(number) * UNIT_MS[unit] for number, unit in re.findall(r"([\d.]+)(ms|s|m|h)", duration))
+
+
+def check_health(pair: Pair, wanted: Json, container: Json) -> Checks:
+    kind, *words = ["NONE"] if wanted.get("disable") else wanted.get("test") or [None]
+    health = container.get("health")
+    if kind in (None, "NONE") or not isinstance(health, dict):
+        yield "the health check", {None: None, "NONE": "none"}.get(kind, words), health
+        return
+    probe = health.get("readiness", {})
+    command = ["/bin/sh", "-c", " ".join(words)] if kind == "CMD-SHELL" else words
+    yield "the health check", command, pair.words(container | probe.get("exec", {}), "command")
+    # Docker does not restart an unhealthy container.
+    yield "the liveness probe", None, health.get("liveness")
+    # Both outputs omit their defaults. wharf checks at least once an hour.
+    for key in ("interval", "timeout"):
+        span = min(milliseconds(wanted.get(key, "")) or 30_000, UNIT_MS["h"])
+        yield f"the {key} of the health check in ms", span, milliseconds(probe.get(key, "1s"))
+    yield "the number of retries of the health check", wanted.get("retries") or 3, probe.get("failures", 3)
 
 
 def check_ports(pair: Pair, members: list[Json], document: Json) -> Checks:
@@ -151,7 +188,8 @@ def volumes_of(pair: Pair, service: Json) -> dict[str, Json]:
 
 
 def check_mounts(pair: Pair, service: Json, container: Json) -> Checks:
-    got = {mount["target"]: mount for mount in container.get("mounts", [])}
+    mounts = container.get("mounts", [])
+    got = {mount["target"]: [it for it in mounts if it["target"] == mount["target"]] for mount in mounts}
     wanted = volumes_of(pair, service)
     wanted |= {clean(it.split(":")[0]): {"type": "tmpfs"} for it in service.get("tmpfs", [])}
     for section, folder in [("secrets", "/run/secrets"), ("configs", "/")]:
@@ -160,22 +198,46 @@ def check_mounts(pair: Pair, service: Json, container: Json) -> Checks:
             wanted[target] = {"type": "defined", **pair.config[section][it["source"]]}
     yield "the list of mounts", sorted(wanted), sorted(got)
     for target in sorted(wanted.keys() & got.keys()):
-        for what, *values in check_mount(pair, wanted[target], got[target]):
+        kinds, kind = kinds_for(pair, wanted[target]), " + ".join(sorted(map(kind_of, got[target])))
+        yield f"the kind of {target}", kind if kind in kinds else " or ".join(kinds), kind
+        for what, *values in (it for mount in got[target] for it in check_mount(pair, service, wanted[target], mount)):
             yield f"the {what} of {target}", *values
 
 
-def check_mount(pair: Pair, wanted: Json, got: Json) -> Checks:
-    kind = next(kind for kind in SOURCES if kind in got)
+def kind_of(mount: Json) -> str:
+    return next(kind for kind in SOURCES if kind in mount)
+
+
+def kinds_for(pair: Pair, wanted: Json) -> list[str]:
+    """Returns the kinds that a mount may become. `config + volume` stands for two mounts with one target."""
+    if wanted["type"] == "bind":
+        source = Path(wanted["source"])
+        return kinds_for_files(pair, source) if source.is_relative_to(pair.folder.parents[1]) else ["hostPath"]
+    if "driver_opts" in pair.config.get("volumes", {}).get(wanted.get("source"), {}):
+        return SOURCES
+    return ["config", "secret"] if wanted["type"] == "defined" else [wanted["type"]]
+
+
+def kinds_for_files(pair: Pair, source: Path) -> list[str]:
+    """Returns the kinds for a path of the project. It needs a volume if any service can write to a part of it."""
+    mounts = [it for service in pair.config["services"].values() for it in service.get("volumes", [])]
+    writable = [Path(it["source"]) for it in mounts if it["type"] == "bind" and not it.get("read_only")]
+    writable = [it for it in writable if it.is_relative_to(pair.folder.parents[1])]
+    sizes = [it.stat().st_size for it in [source, *source.rglob("*")] if it.is_file()]
+    kinds = ["image"] if sum(sizes) > CONFIG_BYTES else ["config", "secret"]
+    if any(source.is_relative_to(it) or it.is_relative_to(source) for it in writable):
+        return [f"{kind} + volume" for kind in kinds] + ([] if sizes else ["volume"])
+    return kinds
+
+
+def check_mount(pair: Pair, service: Json, wanted: Json, got: Json) -> Checks:
+    kind = kind_of(got)
     source = wanted.get("source") or wanted.get("file")
     definition = pair.config.get("volumes", {}).get(source, {})
-    # Only the files of a project can become something else than they are under Docker.
-    is_of_project = wanted["type"] == "bind" and Path(source).is_relative_to(pair.folder.parents[1])
-    kinds = {
-        "bind": ["volume", "config", "secret"] if is_of_project else ["hostPath"],
-        "volume": SOURCES if "driver_opts" in definition else ["volume"],
-        "defined": ["config", "secret"],
-    }.get(wanted["type"], [wanted["type"]])
-    yield "kind", kind if kind in kinds else " or ".join(kinds), kind
+    deploy = service.get("deploy", {})
+    is_spread = deploy.get("mode") == "global" or deploy.get("placement", {}).get("max_replicas_per_node") == 1
+    if kind == "image":
+        return
     if kind in ("config", "secret"):
         if source and Path(source).exists():
             yield "content", True, pair.stored(got) == read(Path(source))
@@ -188,9 +250,15 @@ def check_mount(pair: Pair, wanted: Json, got: Json) -> Checks:
         yield "read-only flag", wanted.get("read_only", False), options.get("readOnly", kind == "hostPath")
     if kind == "hostPath" and wanted["type"] == "bind":
         yield "path", clean(source), options["path"]
+        if not SYSTEM_PATH.match(clean(source)) and not is_spread:
+            is_single = service.get("scale", deploy.get("replicas", 1)) <= 1
+            yield "pin", is_single or not wanted.get("read_only"), options.get("pin", False)
+    if kind == wanted["type"] == "volume" and not source:
+        yield "prefix of the volume", "anon", got["volume"].split("--")[0]
     if kind == "volume" and definition and "driver_opts" not in definition:
         yield "volume", label(definition["name"].removeprefix(pair.config["name"] + "_")), got["volume"]
         yield "subfolder", wanted.get("volume", {}).get("subpath"), got.get("subPath")
+        yield "shared flag", definition.get("x-wharf", {}).get("shared", not is_spread), got.get("shared", False)
 
 
 def read(path: Path) -> bytes | dict[str, bytes]:

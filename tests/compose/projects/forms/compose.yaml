@@ -36,9 +36,15 @@ services:
       - /anonymous
       - ./site:/etc/site:ro
       - ./data:/var/lib/data
+      - ./web.env:/etc/web.env
+      - /srv/uploads:/uploads
+      - /srv/media:/media:ro
       - /var/log/:/host/log:ro
       - { type: volume, source: files, target: /part, read_only: true, volume: { subpath: part } }
     tmpfs: /tmp
+    user: 1000:100
+    group_add: [audio, 44]
+    healthcheck: { test: "test -e /tmp/$$READY", interval: 1m30s, timeout: 1.5s, retries: 5 }
     secrets: [key]
     configs:
       - { source: greeting, target: /etc/greeting, mode: 0440 }
@@ -58,6 +64,8 @@ services:
   exporter:
     image: tools/exporter:1
     network_mode: service:cache
+    user: nobody
+    healthcheck: { disable: true }
   migrate:
     image: tools/web:1
     volumes_from: [cache]
