@@ -1,0 +1,190 @@
+"""Random Compose projects, and the steps that a user takes with them. The seed alone decides both.
+
+All mounts are below /m. Each line that a container writes begins with `written`, which tells data from project files.
+"""
+
+import json
+import random
+from dataclasses import dataclass, field, replace
+
+SCRIPT = "task"
+# Scripts report their runs to the private host. A mount for that purpose would tie them to a node.
+REPORTS = ("10.77.0.1", 7000)
+LIST = (
+    "find /m -type f -exec stat -c '%n:%u:%g %a' {} +; find /m -type f -size -99 -exec grep -H . {} +; "
+    "find /m -type f -size +98 -exec md5sum {} + | while read sum path; do echo $path:$sum; done"
+)
+
+
+@dataclass(frozen=True)
+class Mount:
+    source: str
+    target: str
+    read_only: bool = False
+    # The paths of the initial files, as suffixes of the source.
+    files: tuple[str, ...] = ()
+    # Whether a fresh checkout has the source.
+    tracked: bool = False
+
+
+@dataclass(frozen=True)
+class File:
+    content: str
+    owner: int
+    mode: int
+
+
+IMAGE_VOLUME = Mount("", "/m/image")
+# The mounts of a group overlap, by their sources or their targets.
+GROUPS = [
+    [Mount("store", "/m/named")],
+    [Mount("store", "/m/named"), Mount("./inner", "/m/named/inner", True, ("/a.txt",), True)],
+    [Mount("", "/m/anonymous")],
+    [Mount("/srv/{}/new", "/m/host-new")],
+    [Mount("/srv/{}/old", "/m/host-old", False, ("/a.txt",))],
+    [Mount("/srv/{}/media", "/m/host-media", True, ("/a.txt",))],
+    [Mount("/srv/{}/all", "/m/host-all"), Mount("/srv/{}/all/part", "/m/host-part")],
+    [Mount("./conf", "/m/conf", True, ("/a.txt", "/deep/b.txt"), True)],
+    [Mount("./certs", "/m/certs", True, ("/a.txt",))],
+    [Mount("./data", "/m/data", False, ("/a.txt", "/deep/b.txt"), True)],
+    [Mount("./ignored", "/m/ignored", False, ("/a.txt",))],
+    [Mount("./blank", "/m/blank", False, (), True)],
+    [Mount("./absent", "/m/absent")],
+    [Mount("./assets", "/m/assets", True, ("/a.txt", "/large"), True)],
+    [Mount("./models", "/m/models", False, ("/a.txt", "/large"), True)],
+    [Mount("./site", "/m/site", False, ("/a.txt",), True), Mount("./site/sub", "/m/sub", True, ("/b.txt",), True)],
+    [Mount("./app.ini", "/m/app.ini", True, ("",), True)],
+    [Mount("./acme.json", "/m/acme.json", False, ("",), True)],
+]
+
+
+@dataclass
+class Service:
+    image: str
+    restart: str | None
+    mounts: list[Mount]
+    version: int = 1
+    scale: int | None = None
+
+
+@dataclass
+class Step:
+    kind: str
+    service: str = ""
+    # The changed files of the project. `None` deletes one.
+    files: dict[str, File | None] = field(default_factory=dict)
+
+
+class Project:
+    def __init__(self, seed: int):
+        self.random = chance = random.Random(seed)
+        self.name = f"seed{seed}"
+        self.user = chance.choice([0, 0, 1000])
+        chosen = [mount for group in chance.sample(GROUPS, chance.randint(1, 4)) for mount in group]
+        self.mounts = [replace(it, source=it.source.format(self.name)) for it in dict.fromkeys(chosen)]
+        self.files = {it.source + name: self.new_file(it, name) for it in self.mounts for name in it.files}
+        self.host_with_content = chance.randint(1, 3)
+        policies = ["always", "unless-stopped", "on-failure", "no", None]
+        self.servers = ["web", "db"][: chance.randint(1, 2)]
+        self.services = {name: self.new_service(policies, 0.75) for name in self.servers}
+        self.awaited = self.failing = self.can_fail = False
+        if chance.random() < 0.5:
+            script = self.services[SCRIPT] = self.new_service(["no", "no", "on-failure", None], 0.3)
+            self.awaited = chance.random() < 0.5
+            # With the other policies, a failing script repeats without end, so its runs cannot be counted.
+            self.can_fail = script.restart == "no" or (self.awaited and script.restart is None)
+            self.failing = self.can_fail and chance.random() < 0.15
+
+    def new_service(self, policies: list[str | None], share: float) -> Service:
+        mounts = [mount for mount in self.mounts if self.random.random() < share]
+        return Service(self.random.choice(["plain:1", "plain:1", "volume:1"]), self.random.choice(policies), mounts)
+
+    def new_file(self, mount: Mount, name: str) -> File:
+        content = f"project-{self.random.randrange(10**6):06}\n" * (80_000 if name.endswith("large") else 1)
+        owner = self.user if self.user and not mount.read_only else self.random.choice([0, 1000, 33])
+        private = [0o600, 0o640] if self.user in (0, owner) else []
+        return File(content, owner, self.random.choice([0o644, 0o664, 0o755, *private]))
+
+    def is_blocked(self) -> bool:
+        return self.awaited and self.failing
+
+    def next_step(self) -> Step:
+        """Chooses a step, and changes the project accordingly."""
+        chance = self.random
+        kinds = ["up", "remount", "restart", "run", "down", "down -v", "checkout", *["edit", "scale"] * 2]
+        kinds += ["files"] * 3 * any(it.tracked for it in self.mounts) + ["script"] * 3 * (SCRIPT in self.services)
+        kind = chance.choice(["up", "script", "script"] if self.is_blocked() else kinds)
+        name = SCRIPT if kind == "script" else chance.choice(list(self.services) if kind == "restart" else self.servers)
+        step, service = Step(kind, name), self.services[name]
+        if kind in ("edit", "script", "remount"):
+            service.version += 1
+        if kind == "script":
+            self.failing = self.can_fail and not self.failing and chance.random() < 0.6
+        elif kind == "scale":
+            service.scale = 1 if service.scale == 2 else 2
+        elif kind == "remount":
+            self.remount(service)
+        elif kind == "files":
+            step.files = self.change_files()
+        elif kind == "checkout":
+            step.files = {path: None for path in self.files if self.is_ignored(path)}
+        self.files = {path: file for path, file in (self.files | step.files).items() if file}
+        return step
+
+    def is_ignored(self, path: str) -> bool:
+        return any(not it.tracked and it.source[:1] == "." and path.startswith(it.source) for it in self.mounts)
+
+    def remount(self, service: Service) -> None:
+        """Adds a mount, or changes whether a mount of project files is read-only."""
+        mount = self.random.choice(self.mounts)
+        old = next((it for it in service.mounts if it.target == mount.target), None)
+        if old is None:
+            service.mounts.append(mount)
+        elif old.tracked and not self.user:
+            service.mounts[service.mounts.index(old)] = replace(old, read_only=not old.read_only)
+
+    def change_files(self) -> dict[str, File | None]:
+        changes = {}
+        for mount in self.random.choices([it for it in self.mounts if it.tracked], k=2):
+            name = "" if mount.files == ("",) else self.random.choice([*mount.files, "/added.txt"])
+            deletes = name and mount.source + name in self.files and self.random.random() < 0.35
+            changes[mount.source + name] = None if deletes else self.new_file(mount, name)
+        return changes
+
+    def writes(self, name: str, tag: str, appends: bool) -> str:
+        """Returns commands that try to create a file in each mount, and optionally to append to an initial file."""
+        service, commands = self.services[name], []
+        for mount in service.mounts + [IMAGE_VOLUME] * (service.image == "volume:1"):
+            # Docker creates the other folders for root, whereas wharf gives them to the container's user.
+            if self.user and not (mount.tracked or mount.target in ("/m/named", "/m/image", "/m/host-old")):
+                continue
+            if mount.files != ("",):
+                commands.append(f"echo written-{tag} >{mount.target}/{tag}")
+            if appends and mount.files:
+                path = mount.target + mount.files[0]
+                commands.append(f"[ -f {path} ] && echo written-{tag} >>{path}")
+        return f"{{ {'; '.join(['umask 027', *commands])}; }} 2>/dev/null; "
+
+    def command(self, name: str) -> str:
+        if name != SCRIPT:
+            return "trap exit TERM; sleep 99999 & wait"
+        version = self.services[name].version
+        report = f"{{ echo {self.name} {version}; {LIST}; echo end; }} | nc {REPORTS[0]} {REPORTS[1]}"
+        return f"{self.writes(name, f'{name}-{version}', appends=False)}{report}; exit {int(self.failing)}"
+
+    def compose_file(self, additions: dict) -> str:
+        services = {}
+        for name, it in self.services.items():
+            keys = {
+                "image": it.image,
+                "command": ["sh", "-c", self.command(name).replace("$", "$$")],
+                "environment": {"VERSION": str(it.version)},
+                "user": self.user and f"{self.user}:{self.user}",
+                "restart": it.restart,
+                "scale": it.scale,
+                "volumes": [f"{one.source}:{one.target}{':ro' * one.read_only}".lstrip(":") for one in it.mounts],
+            }
+            services[name] = {key: value for key, value in keys.items() if value} | additions
+        if self.awaited:
+            services["web"]["depends_on"] = {SCRIPT: {"condition": "service_completed_successfully"}}
+        return json.dumps({"services": services, "volumes": {"store": {}}}, indent=1)
