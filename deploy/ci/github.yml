@@ -31,8 +31,12 @@ jobs:
       - name: Deploy
         run: |
           # Jobs can start in any order, and an older commit must not replace a newer one.
-          newest=$(git ls-remote --exit-code origin "refs/heads/$GITHUB_REF_NAME")
-          case $newest in "$GITHUB_SHA"*) ;; *) echo "skipped: the branch has a newer commit"; exit 0 ;; esac
+          git fetch --quiet origin "refs/heads/$GITHUB_REF_NAME"
+          git merge-base --is-ancestor "$GITHUB_SHA" FETCH_HEAD || { echo "not deployed: the branch was rewritten"; exit 1; }
+          deployed=$(wharf get revisions --output json)
+          for newer in $(git rev-list --ancestry-path "$GITHUB_SHA..FETCH_HEAD"); do
+            case $deployed in *"$newer"*) echo "not deployed: the newer commit $newer came first"; exit 1 ;; esac
+          done
           docker build --tag "web:$GITHUB_SHA" .
           wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
           wharf image push "web:$GITHUB_SHA"

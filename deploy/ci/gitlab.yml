@@ -36,8 +36,12 @@ deploy:
   script:
     - |
       # Jobs can start in any order, and an older commit must not replace a newer one.
-      newest=$(git ls-remote --exit-code "$CI_REPOSITORY_URL" "refs/heads/$CI_COMMIT_BRANCH")
-      case $newest in "$CI_COMMIT_SHA"*) ;; *) echo "skipped: the branch has a newer commit"; exit 0 ;; esac
+      git fetch --quiet "$CI_REPOSITORY_URL" "refs/heads/$CI_COMMIT_BRANCH"
+      git merge-base --is-ancestor "$CI_COMMIT_SHA" FETCH_HEAD || { echo "not deployed: the branch was rewritten"; exit 1; }
+      deployed=$(wharf get revisions --output json)
+      for newer in $(git rev-list --ancestry-path "$CI_COMMIT_SHA..FETCH_HEAD"); do
+        case $deployed in *"$newer"*) echo "not deployed: the newer commit $newer came first"; exit 1 ;; esac
+      done
       docker build --tag "web:$CI_COMMIT_SHA" .
       wharf image prune --only "$WHARF_NAMESPACE" --older-than 1h
       wharf image push "web:$CI_COMMIT_SHA"

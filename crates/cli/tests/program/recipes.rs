@@ -6,11 +6,11 @@ const GITHUB: &str = include_str!("../../../../deploy/ci/github.yml");
 const GITLAB: &str = include_str!("../../../../deploy/ci/gitlab.yml");
 
 #[test]
-fn recipes_deploy_only_the_newest_commit_and_fail_if_they_cannot_tell() {
+fn recipes_deploy_or_fail_and_never_replace_a_newer_commit() {
     let folder = tempfile::tempdir().expect("a folder");
     for program in ["docker", "wharf"] {
         let path = folder.path().join(program);
-        fs::write(&path, "#!/bin/sh\necho \"$*\"\n").expect("a script");
+        fs::write(&path, "#!/bin/sh\ncat revisions\necho \"$*\"\n").expect("a script");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a script");
     }
     let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").unwrap_or_default());
@@ -28,12 +28,17 @@ fn recipes_deploy_only_the_newest_commit_and_fail_if_they_cannot_tell() {
 
     for recipe in [GITHUB, GITLAB] {
         let (_, script) = recipe.rsplit_once(" |\n").expect("a script at the end");
-        let deployed = run(script, new, "main");
-        let apply = format!("apply --wait --file service.yaml --set VERSION={new}\n");
-        assert!(deployed.code == 0 && deployed.stdout.ends_with(&apply), "{deployed:#?}");
-        for (commit, branch, succeeds) in [(old, "main", true), (new, "missing", false)] {
+        for (commit, branch, deployed, deploys) in [
+            (new, "main", old, true),
+            (new, "main", new, true),
+            (old, "main", "", true),
+            (old, "main", new, false),
+            (new, "missing", old, false),
+        ] {
+            fs::write(folder.path().join("revisions"), deployed).expect("a file");
             let ended = run(script, commit, branch);
-            assert!((ended.code == 0) == succeeds && !ended.stdout.contains("apply"), "{ended:#?}");
+            let apply = format!("apply --wait --file service.yaml --set VERSION={commit}\n");
+            assert_eq!([ended.code == 0, ended.stdout.ends_with(&apply)], [deploys; 2], "{ended:#?}");
         }
     }
 }
