@@ -7,6 +7,8 @@ spec:
   # Previews run code that nobody has reviewed yet, and must not connect to production.
   allowFrom: [{namespace: shop}]
   limits: {cpu: 8, memory: 8Gi, replicas: 20, imageStorage: 20Gi, objects: 1000, configStorage: 8Mi}
+  # For containers without limits, as in most Compose files.
+  defaults: {cpu: 1, memory: 1Gi}
 ---
 # Each namespace shop-pr-* gets these settings.
 apiVersion: wharf/v1
@@ -15,12 +17,13 @@ metadata: {name: shop-pr}
 spec:
   domains: [preview.example.com]
   limits:
-    cpu: 2
-    memory: 1Gi
-    replicas: 4
-    volumes: 2
+    cpu: 4
+    memory: 4Gi
+    replicas: 8
+    volumes: 10
     imageStorage: 5Gi
     publishedPorts: 0
     objects: 100
-    configStorage: 1Mi
+    configStorage: 4Mi
+  defaults: {cpu: 500m, memory: 512Mi}
   previews: {max: 10, deleteAfter: 7d}

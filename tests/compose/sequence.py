@@ -69,7 +69,7 @@ class Sequence:
             self.log.append(json.dumps(json.loads(self.project.compose_file({}))))
         result = self.wharf.compose(*words)
         has_begun = re.search(r"\(revision \d|up to date", result.stdout)
-        changes_mounts = step.kind in ("checkout", "files", "remount", "scale")
+        changes_mounts = step.kind in ("checkout", "files", "remount", "scale", "down", "down -v")
         if result.returncode and not has_begun and changes_mounts and self.verdicts.refused_mounts(result.stderr):
             self.compare()
             if step.kind not in ("checkout", "files") or "--change-mounts" not in result.stderr:

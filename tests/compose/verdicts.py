@@ -78,7 +78,9 @@ class Verdicts:
             mounts = [it for it in self.project.services[service].mounts if f"{path}/".startswith(f"{it.target}/")]
             mount = max(mounts, key=lambda it: len(it.target), default=IMAGE_VOLUME)
             details = f"{viewer} {path}: Docker has {wanted[path]}, wharf has {got[path]}"
-            if written(wanted[path]) - written(got[path]):
+            if viewer == "run" and any(f"without an anonymous volume at {mount.target}" in it for it in self.messages):
+                self.excused.add(("run has no anonymous volume", path))
+            elif written(wanted[path]) - written(got[path]):
                 self.faults.append((f"lost data in {mount.target}", details))
             elif kind := self.excuse(service, mount, path, wanted[path], got[path]):
                 self.excused.add((kind, path))
@@ -105,6 +107,8 @@ class Verdicts:
             return "data outlives the checkout"
         if not wanted and warnings and any(f"{it}/" in mount.source + path[len(mount.target) :] for it in self.emptied):
             return "files of an emptied folder stay"
+        if not wanted and "/large" in mount.files and any(path in it for it in warnings):
+            return "deleted file of a large folder stays"
         return None
 
     def compare_runs(self, of_docker: list[tuple[int, str]], of_wharf: list[tuple[int, str]], output: str) -> None:

@@ -37,7 +37,7 @@ fn services_keep_their_data_when_files_folders_and_profiles_change() {
         assert!(told.contains(expected), "{line}: {told}");
     };
     write("compose.yaml", COMPOSE);
-    write("data/db/rows", "orders");
+    write("data/db/PG_VERSION", "17");
     write("app.key", "key");
 
     // The advice is repeated until it has been followed.
@@ -50,15 +50,18 @@ fn services_keep_their_data_when_files_folders_and_profiles_change() {
     run("volume import shop/dir--data--db DIR/data/db --replace", 0);
     assert!(!run("diff -f DIR", 0).contains("volume import"));
 
-    // The folder was missing, and now looks like configuration.
+    // The folder was missing, and is now only read.
+    write("compose.yaml", &COMPOSE.replace(":/conf", ":/conf:ro"));
     write("conf/app.yml", "a: 1");
     let kept = run("up -d -f DIR --remove-orphans", 0);
-    for expected in ["keeps the volume dir--conf", "shop/db unchanged", "shop/debug is kept"] {
+    for expected in ["keeps the volume dir--conf", "shop/debug is kept"] {
         assert!(kept.contains(expected), "{kept}");
     }
 
+    expect("exec shop/db -- cat /conf/app.yml", 0, "a: 1");
+
     fs::remove_file(folder.join("app.key")).expect("the file");
-    expect("up -d -f DIR", 1, "its source is missing on this host");
+    expect("up -d -f DIR", 1, "is missing or empty on this host");
     write("app.key", "key");
 
     write("compose.override.yaml", "services: {backup: {image: 'box:1', volumes: ['./data:/data']}}");

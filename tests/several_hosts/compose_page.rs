@@ -127,7 +127,7 @@ fn the_page_takes_a_project_with_its_data_to_three_hosts() {
     let team = Team::start();
     team.follow("From Compose to wharf", "compose.yaml");
     let looked = team.follow("Look first", "");
-    assert!(looked.contains("`wharf volume import shop/dir--data--redis ./data/redis`"), "{looked}");
+    assert!(looked.contains("volume: dir--data--redis"), "{looked}");
     assert!(!looked.contains("will not fit"), "{looked}");
     assert!(!team.run("wharf image ls").contains("shop/web"));
 

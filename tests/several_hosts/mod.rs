@@ -5,6 +5,7 @@ mod applications;
 mod certificates;
 mod compose_application;
 mod compose_page;
+mod compose_projects;
 mod copies;
 mod dashboard;
 mod dashboard_access;

@@ -91,6 +91,12 @@ impl Host {
         ]);
     }
 
+    /// Selects the program of [`Host::ok`] and of the daemons that start from now on, by its path on the host.
+    pub fn set_program(&mut self, program: &Path) {
+        self.variables.push(("PATH", format!("{}:/usr/sbin:/usr/bin", program.with_file_name("").display())));
+        self.program = program.to_owned();
+    }
+
     /// Runs a shell script that must succeed on the host, and returns its output. It finds `wharf` in its `PATH`.
     #[track_caller]
     pub fn sh(&self, script: &str) -> String {

@@ -27,6 +27,7 @@ mod logs;
 pub mod name_server;
 mod namespace;
 pub mod process_cluster;
+pub mod project;
 pub mod registers;
 pub mod registry;
 pub mod runbook;

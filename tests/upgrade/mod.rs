@@ -3,6 +3,7 @@
 //! `tests/previous` builds their programs. [`stored`] needs none of them.
 
 mod access;
+mod compose;
 mod jobs;
 mod rolling;
 mod routes;

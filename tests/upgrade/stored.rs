@@ -190,11 +190,11 @@ fn check_jobs(host: &Host) {
 }
 
 fn check_project(host: &Host) {
-    check_unchanged(host, "/srv/blog/compose.yaml");
     wait_for_answer(8082, "/title", "a file of the project\n");
     host.sh("cd /srv/blog && echo edited >title.conf && wharf apply --wait -f compose.yaml");
     wait_for_answer(8082, "/title", "edited\n");
     wait_for_answer(8082, "/data/posts", "a post\n");
+    check_unchanged(host, "/srv/blog/compose.yaml");
 }
 
 /// Checks the two secrets of the webhook: its address and the key of its signatures.

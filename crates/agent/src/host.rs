@@ -18,6 +18,7 @@ pub(crate) mod freezes;
 mod granted_folders;
 mod guard;
 pub(crate) mod history;
+pub(crate) mod host_folders;
 mod host_network;
 mod host_paths;
 pub(crate) mod kept_logs;
@@ -33,6 +34,7 @@ mod restriction;
 mod run;
 mod server_ports;
 mod skeleton;
+mod supplies;
 mod tunnel_keys;
 mod ulimits;
 mod usage;
@@ -154,6 +156,8 @@ pub(crate) struct Sandbox {
     copies: BTreeSet<CopyId>,
     /// Notes for users about volumes and limits.
     notes: Vec<String>,
+    /// Set when the volumes have their content: further notes about them.
+    volume_notes: std::sync::OnceLock<Vec<String>>,
     /// The ports at which callers and probes expect a program.
     pub(crate) ports: Vec<(model::Protocol, u16)>,
 }
@@ -171,6 +175,9 @@ pub(crate) struct Startable {
     pub(crate) ephemeral_storage: Option<Bytes>,
     /// Protects the image from garbage collection.
     image: Prepared,
+    _mounted_images: Vec<Prepared>,
+    /// The places of the files of configs, secrets and images, by their targets.
+    files: std::collections::BTreeMap<String, std::path::PathBuf>,
 }
 
 /// Without the spec, whose environment can contain secrets.

@@ -97,6 +97,8 @@ async fn dial_back(
         Some(Request::RemoveImage(request)) => images::remove(&host, request, &mut stream, &events).await,
         Some(Request::ListListeners(request)) => listeners::list(&host, request, &stream).await,
         Some(Request::ResolveImage(request)) => images::resolve(&host, request, &stream).await,
+        Some(Request::ListImageVolumes(request)) => images::list_volumes(&host, request, &stream).await,
+        Some(Request::SurveyFolders(request)) => volumes::survey(request, &stream).await,
         Some(Request::TryLogin(request)) => images::try_login(&host, request).await,
         Some(Request::FindPart(request)) => pushes::find(&host, request, &stream).await,
         Some(Request::PushPart(request)) => pushes::push(&host, request, &mut stream).await,

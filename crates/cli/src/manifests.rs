@@ -2,6 +2,7 @@
 //! they name. [`projects`] decides which of them are Compose projects. Start at [`read`].
 
 mod disk;
+pub mod file_archive;
 mod files;
 mod input;
 pub mod projects;
@@ -47,6 +48,7 @@ pub fn read_named(global: &Global, args: ManifestFiles) -> Result<Input, Failure
     let mut input = read(global, &subfolders::expand(args.files, args.subfolders)?, &args.variables)?;
     input.replace_images(args.images)?;
     input.may_change_mounts = args.change_mounts;
+    input.may_take_over = args.take_over;
     input.pull(args.pull);
     if args.no_build {
         input.skip_builds();
@@ -59,13 +61,13 @@ pub fn read_for_deletion(
     global: &Global,
     paths: &[PathBuf],
     variables: &Variables,
-) -> Result<Manifests, Failure> {
+) -> Result<Input, Failure> {
     let input = read_with(global, paths, variables, Unreadable::Empty)?;
     // The warnings of a project are about the way in which it runs.
     if input.projects.is_empty() {
         print_warnings(&input);
     }
-    Ok(input.manifests)
+    Ok(input)
 }
 
 /// Reads one Compose project, also from a folder that has manifests. Prints no warnings.
@@ -84,7 +86,7 @@ pub fn read_project_for(
     let translations = projects.translate(global)?;
     check_variables(&project.variables, &projects, &BTreeSet::new())?;
     let namespace = translations.first().map_or(&global.namespace, |only| &only.namespace).clone();
-    Ok(Input::new(Manifests::default(), translations, namespace))
+    Ok(Input::new(global, Manifests::default(), translations, namespace))
 }
 
 pub fn print_warnings(input: &Input) {
@@ -130,7 +132,7 @@ fn read_with(
     }
     let manifests = parsed.map_err(|errors| invalid(&errors, "manifests"))?;
     check_variables(variables, &projects, &parser.declared.borrow())?;
-    Ok(Input::new(manifests, translations, namespace))
+    Ok(Input::new(global, manifests, translations, namespace))
 }
 
 /// The meaning of a file or folder with values that cannot be read.

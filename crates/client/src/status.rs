@@ -164,7 +164,8 @@ impl ServiceView {
         }
         let all: Vec<_> = found.replicas.into_iter().map(ReplicaView::read).collect::<Result<_, _>>()?;
         let (attempts, replicas) = all.into_iter().partition(|found| found.replica.run.is_some());
-        let wanted = found.wanted.filter(|_| service.spec.mode == Mode::Global);
+        let wanted =
+            found.wanted.filter(|_| service.spec.mode == Mode::Global || !service.spent_slots().is_empty());
         Ok(ServiceView {
             wanted: wanted.unwrap_or(service.spec.replicas),
             service,

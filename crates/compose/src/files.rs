@@ -15,6 +15,31 @@ pub trait Files {
 
     /// Returns the names of the entries of a folder, sorted.
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError>;
+
+    /// Returns a hash of the names, contents, owners and modes of the files of an image, or the reason why they cannot be
+    /// one. Links in a folder are not followed.
+    fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError>;
+}
+
+/// A file or folder of a project that is sent to the nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalFiles {
+    pub path: PathBuf,
+    /// The folders in it that are sent without their content.
+    pub excluded: Vec<PathBuf>,
+}
+
+impl LocalFiles {
+    /// The name of the file or folder in its image.
+    pub const TOP: &str = "files";
+    /// Files by which PostgreSQL, MySQL, MariaDB and MongoDB mark their folders. Those are never sent: a copy of a running
+    /// database is damaged, and so is one that later gets single files.
+    pub const DATABASE_FILES: [&str; 4] = ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger"];
+
+    /// Whether a file only keeps its folder in a repository.
+    pub fn is_placeholder(path: &str) -> bool {
+        [".gitkeep", ".keep", ".gitignore"].iter().any(|name| Path::new(path).ends_with(name))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +58,8 @@ pub struct Metadata {
     pub kind: FileKind,
     /// The permission bits, such as `0o644`.
     pub mode: u32,
+    /// The user and the group.
+    pub owner: (u32, u32),
     /// The length of a file in bytes.
     pub size: u64,
 }

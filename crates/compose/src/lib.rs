@@ -11,7 +11,7 @@ mod translate;
 mod files;
 mod tree;
 
-pub use files::{FileError, FileKind, Files, Metadata, Request};
+pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
 pub use load::{FILE_NAMES, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name};
 pub use translate::*;
 pub use tree::{Node, Scalar, Value, Variable};

@@ -50,7 +50,7 @@ use model::Name;
 pub use keys::keys_manual;
 pub use names::{namespace_name, service_name};
 pub use storage::{Relatives, is_folder_volume};
-pub use translation::{Build, DataFolder, Dockerfile, Guess, NamedVolume, Translation};
+pub use translation::{Build, DataFolder, Dockerfile, LocalSource, NamedVolume, Translation};
 
 use crate::{Files, Node, Project};
 use field::{Field, Report};
@@ -116,12 +116,15 @@ pub fn translate(
     Ok(Translation {
         warnings: report.finish()?,
         obstacles: report.obstacles(),
+        name: project.name.clone(),
+        directory: project.directory.clone(),
         namespace: context.namespace.clone(),
         objects: sets.into_declarations().chain(workloads).collect(),
         builds: images.builds,
         data_folders,
         named_volumes,
-        guesses: storage.guesses(&context),
+        sources: storage.sources(&context),
+        file_images: storage.images(&context),
         relatives: storage.relatives(&context),
         inactive: inactive.entries().filter_map(|service| service_name(service.key)).collect(),
         owns_namespace: namespace_name(&project.name).as_ref() == Some(&context.namespace),

@@ -34,6 +34,19 @@ impl Prepared {
         copy_directory(&self.layers, path, to)
     }
 
+    /// Returns the place of a file or directory of the image on this host. A directory must be in one layer only.
+    pub fn host_path(&self, path: &str) -> io::Result<PathBuf> {
+        let place = |entry: &OwnedFd| std::fs::read_link(format!("/proc/self/fd/{}", entry.as_raw_fd()));
+        match merged::find(&self.layers, path)? {
+            Found::File(file) => place(&file),
+            Found::Directory(layers) if layers.len() == 1 => place(&layers[0]),
+            Found::Directory(_) => {
+                Err(io::Error::other("its files are in several layers; add them in one step"))
+            }
+            Found::Nothing | Found::Link(_) => Err(Errno::NOENT.into()),
+        }
+    }
+
     /// Whether the image has a directory with entries at this path.
     pub fn has_content(&self, path: &str) -> io::Result<bool> {
         let Found::Directory(directory) = merged::find(&self.layers, path)? else { return Ok(false) };

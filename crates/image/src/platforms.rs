@@ -73,6 +73,23 @@ impl Store {
         Ok(all.into_iter().map(|one| one.platform).collect())
     }
 
+    /// Returns the paths that a stored image declares as volumes.
+    pub fn stored_volumes(&self, digest: &Digest) -> Option<Vec<String>> {
+        self.inner.listed(digest).map(|(_, image)| image.config.volumes.clone())
+    }
+
+    /// Returns the paths that an image declares as volumes, without storing it.
+    pub fn fetch_volumes(&self, digest: &Digest, origin: &dyn Origin) -> Result<Vec<String>, PullError> {
+        let fetch = |platforms| -> Result<_, PullError> {
+            let mut documents = Documents::new(&self.inner, origin)?;
+            let root = documents.begin(digest)?.0;
+            Ok(oci::follow_root(&mut documents, &root, platforms)?)
+        };
+        let found = fetch(Platforms::Host).or_else(|error| fetch(Platforms::All).map_err(|_| error))?;
+        let configs = found.into_iter().filter_map(|one| one.document.config);
+        Ok(configs.flat_map(|config| document::ImageConfig::from(config).volumes).collect())
+    }
+
     /// Fetches the compressed layers of all platforms of an image, and unpacks those of this host.
     pub fn pull_all_platforms(&self, digest: &Digest, origin: &dyn Origin) -> Result<(), PullError> {
         let inner = &self.inner;

@@ -148,7 +148,7 @@ pub(crate) struct Fetched {
 
 impl Inner {
     /// Returns an image whose documents are in the store, and pins it.
-    fn listed(self: &Arc<Self>, digest: &Digest) -> Option<(Pin, Arc<ParsedImage>)> {
+    pub(crate) fn listed(self: &Arc<Self>, digest: &Digest) -> Option<(Pin, Arc<ParsedImage>)> {
         let manifest = self.state().index.by_digest(digest).cloned()?;
         let pin = self.pin(&manifest);
         // Damaged documents are fetched again.

@@ -16,8 +16,8 @@ use std::{
 
 use model::{
     Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
-    ListedReplica, ListedRule, ListedService, ListedServices, Node, NodeEncryption, NodeId, Port, Replica,
-    ReplicaId, Service, ServiceKey, ServiceSpec, Timestamp, UnreachableReason,
+    ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Node, NodeEncryption, NodeId,
+    Port, Replica, ReplicaId, Service, ServiceKey, ServiceSpec, Timestamp, UnreachableReason,
 };
 
 use crate::{
@@ -144,6 +144,12 @@ impl Directory {
             Some(listed) => self.services.insert(key.clone(), Arc::clone(listed)),
             None => self.services.remove(&key),
         };
+        let [was, is] = [&before, &listed].map(|it| it.as_ref().map_or(&[][..], |it| &it.networks));
+        if was != is {
+            // Their rules list the members of their networks.
+            let members = self.services.iter().filter(|(_, other)| !other.networks.is_empty());
+            self.dirty_services.extend(members.map(|(key, _)| key.clone()));
+        }
         if before != listed {
             self.version += 1;
             self.changed_services.record(key, self.version);
@@ -297,6 +303,7 @@ impl<C: Codec> Manager<C> {
             maintenance: service.maintenance.clone(),
             split: service.split(),
             aliases: service.spec.aliases.clone(),
+            networks: self.state.networks_of(service).cloned().collect(),
             holds: self.directory.gaps.update(&self.state, &self.observed, service, has_ready, now),
         }
     }
@@ -315,7 +322,17 @@ impl<C: Codec> Manager<C> {
         let revisions = running.into_iter().chain([service.revision]);
         let revisions = revisions.filter_map(|number| self.state.revision(key, number));
         let ports: Vec<&Port> = revisions.flat_map(|revision| &revision.template.ports).collect();
-        Some(rules.iter().map(|rule| rule.resolve(&key.namespace, ports.iter().copied())).collect())
+        let members: BTreeSet<_> =
+            self.state.networks_of(service).flat_map(|it| self.state.members_of(it)).collect();
+        let of_networks =
+            members.into_iter().map(|it| ListedRule { from: ListedSource::Service(it.clone()), ports: None });
+        Some(
+            rules
+                .iter()
+                .map(|rule| rule.resolve(&key.namespace, ports.iter().copied()))
+                .chain(of_networks)
+                .collect(),
+        )
     }
 
     fn listing(&mut self, node: &Node) -> DirectoryEntry {

@@ -64,6 +64,16 @@ impl<'a> GrantCheck<'a> {
         GrantError::of(self.of_volume(&key.namespace, &key.name, Extent::InUse).collect())
     }
 
+    /// Also refuses a host folder that no service pins, because its path cannot be compared with the grants.
+    pub fn content_of(&self, key: &VolumeKey) -> Result<(), GrantError> {
+        let templates = self.state.services_in(&key.namespace).flat_map(|user| self.in_use(user));
+        let is_pinned = templates.flat_map(ReplicaTemplate::host_folders).any(|it| *it.volume == key.name);
+        if !is_pinned && self.state.volumes().get(key).is_some_and(|it| it.current.id.is_host_folder()) {
+            return Err(GrantError::HostFolder(key.clone()));
+        }
+        self.volume(key)
+    }
+
     /// Refuses to delete everything in a namespace if a service of another role beyond the grants would be affected.
     pub fn clearing(&self, namespace: &Name) -> Result<(), GrantError> {
         let services = self.state.services_in(namespace);
@@ -99,8 +109,8 @@ impl<'a> GrantCheck<'a> {
     /// Returns the services of all namespaces whose next apply would take an image with a matching name.
     fn of_images(&self, object: &str, matches: impl Fn(&PushedName) -> bool) -> Vec<Excess> {
         self.users(object, self.state.services(), |service| {
-            self.in_use(service).flat_map(ReplicaTemplate::containers).any(|container| {
-                let found = self.state.pushed_image_for(&service.key.namespace, &container.image.reference);
+            self.in_use(service).flat_map(ReplicaTemplate::images).any(|image| {
+                let found = self.state.pushed_image_for(&service.key.namespace, &image.reference);
                 matches!(found, PushedImageLookup::Found(image) if matches(&image.name))
             })
         })
@@ -108,7 +118,7 @@ impl<'a> GrantCheck<'a> {
 
     fn of_login(&self, namespace: &Name, registry: &str) -> Vec<Excess> {
         self.users(&format!("the login for {registry}"), self.state.services_in(namespace), |service| {
-            let images = self.in_use(service).flat_map(ReplicaTemplate::containers).map(|one| &one.image);
+            let images = self.in_use(service).flat_map(ReplicaTemplate::images);
             let pulled = images.filter(|image| image.from_registry);
             let mut names = pulled.filter_map(|image| image.reference.parse::<Reference>().ok());
             names.any(|name| name.registry() == Some(registry))

@@ -151,6 +151,8 @@ impl ImageResolver<'_> {
         let errors = self.resolve_digests(service, template, kept, registry)?;
         for (container, declared) in template.containers_mut().zip(&declared) {
             container.image.platforms = self.known_platforms(service, &container.image, declared);
+            // Mounted files do not restrict the nodes.
+            container.images_mut().skip(1).for_each(|image| image.platforms = Platforms::default());
         }
         Ok(errors)
     }
@@ -163,25 +165,27 @@ impl ImageResolver<'_> {
         registry: &BTreeMap<String, Digest>,
     ) -> Result<Vec<ImageError>, RequestError> {
         let mut errors = Vec::new();
-        for container in template.containers_mut() {
-            if let Some(&known) = kept.iter().find(|known| known.reference == container.image.reference) {
-                container.image = known.clone();
+        let named =
+            template.containers_mut().flat_map(|it| std::iter::repeat(it.name.clone()).zip(it.images_mut()));
+        for (container, image) in named {
+            if let Some(&known) = kept.iter().find(|known| known.reference == image.reference) {
+                *image = known.clone();
                 continue;
             }
-            let reference = container.image.reference.clone();
+            let reference = image.reference.clone();
             match self.state.pushed_image_for(&service.namespace, &reference) {
                 PushedImageLookup::Found(pushed) => {
-                    container.image = self.pushed_image(service, reference, &pushed);
+                    *image = self.pushed_image(service, reference, &pushed);
                     continue;
                 }
                 // Only dry runs assume images that have not been pushed. Their forecast lets all nodes get them.
                 PushedImageLookup::Missing if registry.contains_key(&reference) => {
                     let digest = registry.get(&reference).cloned();
-                    container.image = ImageRef { digest, from_registry: true, ..ImageRef::named(reference) };
+                    *image = ImageRef { digest, from_registry: true, ..ImageRef::named(reference) };
                     continue;
                 }
                 PushedImageLookup::Missing => {
-                    let (service, container) = (service.clone(), container.name.clone());
+                    let service = service.clone();
                     errors.push(ImageError::NotPushed { service, container, reference });
                     continue;
                 }
@@ -193,18 +197,18 @@ impl ImageResolver<'_> {
                 (Resolution::Certain(digest) | Resolution::Reported(digest), _) => (digest, false),
                 (Resolution::Unknown, Some(digest)) => (digest.clone(), true),
                 (Resolution::Unknown, None) => {
-                    let (service, container) = (service.clone(), container.name.clone());
+                    let service = service.clone();
                     errors.push(ImageError::Unknown { service, container, reference });
                     continue;
                 }
                 (Resolution::Ambiguous(found), _) => {
-                    let (service, container) = (service.clone(), container.name.clone());
+                    let service = service.clone();
                     errors.push(ImageError::Ambiguous { service, container, reference, found });
                     continue;
                 }
             };
             let platforms = if from_registry { Platforms::default() } else { self.loaded_platforms(&digest) };
-            container.image = ImageRef { reference, digest: Some(digest), from_registry, platforms };
+            *image = ImageRef { reference, digest: Some(digest), from_registry, platforms };
         }
         Ok(errors)
     }

@@ -20,6 +20,7 @@ pub mod event;
 pub mod problems;
 mod view;
 
+mod applies;
 mod dependencies;
 mod forecast;
 mod grants;
@@ -32,6 +33,7 @@ mod restrictions;
 mod routes;
 mod running;
 mod runs;
+mod scripts;
 mod stages;
 mod value_sets;
 mod value_warnings;

@@ -14,15 +14,15 @@ use store::{Apply, Command, Rejected, State, Step};
 
 use crate::{
     Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, Reply, Request, RequestError,
-    RequestId, RunError, dependencies,
+    RequestId, RunError, VolumeError, applies, dependencies,
     images::platforms,
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
     routes, running,
-    value_sets::{DeclaredSets, Scope, exceeded_limit},
+    value_sets::exceeded_limit,
     value_warnings,
-    volumes::check_sharing,
+    volumes::{Located, check_sharing},
 };
 
 impl<C: Codec> Manager<C> {
@@ -48,7 +48,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the author to record in a command. During an upgrade, deploys work without one.
-    fn author(&self) -> Option<model::Author> {
+    pub(crate) fn author(&self) -> Option<model::Author> {
         let is_stored = self.proposed_state().level() >= model::FeatureLevel::AUTHORS;
         self.requester().filter(|_| is_stored).map(|requester| requester.author.clone())
     }
@@ -107,13 +107,17 @@ impl<C: Codec> Manager<C> {
         request: Request,
     ) -> Result<Option<Reply>, RequestError> {
         let is_dry_run = matches!(request, Request::Apply { dry_run: true, .. });
-        let declared: Vec<ObjectKey> = match &request {
-            Request::Apply { declarations, .. } => declarations.iter().map(Declaration::key).collect(),
-            _ => Vec::new(),
-        };
+        let declarations =
+            if let Request::Apply { declarations, .. } = &request { &declarations[..] } else { &[] };
+        let declared: Vec<ObjectKey> = declarations.iter().map(Declaration::key).collect();
+        let services = declarations.iter().filter_map(Declaration::as_service);
+        let surveys = services.flat_map(|service| service.facts.folders.clone()).collect();
         let changes = self.changes(now, request)?;
+        let of_declared = changes.iter().filter(|(key, _)| declared.contains(key));
+        let located = self.locate_data(of_declared.filter_map(|(_, command)| command.as_ref()), &surveys);
         let mut commands =
             self.restrictions_before(changes.iter().filter_map(|(_, command)| command.as_ref()));
+        commands.extend(located.iter().flat_map(|located| located.commands(now)));
         let mut objects = Vec::new();
         for (key, command) in changes {
             objects.push((key, command.is_some().then_some(commands.len())));
@@ -122,26 +126,14 @@ impl<C: Codec> Manager<C> {
         let before = self.proposed_state().clone();
         let prepared = self.prepare(commands)?;
         let after = prepared.last().map_or(&before, |last| &last.after);
-        let changed = objects.iter().filter(|(_, command)| command.is_some()).map(|(key, _)| key);
-        self.check_grants((&before, after), changed.clone())?;
+        self.check_result((&before, after), &declared, &objects)?;
         if !is_dry_run {
-            self.check_protected_settings((&before, after), changed)?;
+            self.check_protected_settings((&before, after), changed(&objects))?;
         }
-        // Services that only get new values keep their dependencies, which may have been deleted since.
-        let services = declared.iter().filter_map(ObjectKey::as_service);
-        dependencies::check(after, services).map_err(RequestError::Dependency)?;
-        routes::check((&before, after), objects.iter().map(|(key, _)| key))?;
-        check_sharing((&before, after), objects.iter().filter_map(|(key, _)| key.as_service()))?;
-        crate::limits::check((&before, after), objects.iter().map(|(key, _)| key.namespace()))?;
-        self.check_enforcement((&before, after), &declared)?;
-        platforms::check_global((&before, after), &declared)?;
-        if declared.iter().any(|key| matches!(key, ObjectKey::ValueSet(_)))
-            && let Some(error) = exceeded_limit(before.value_sets(), after.value_sets())
-        {
-            return Err(RequestError::Values(vec![error]));
-        }
+        // After the checks, so that nodes are not asked about paths that the user may not mount.
+        let located = located?;
         let applied = objects.into_iter().filter_map(|(key, command)| match key {
-            ObjectKey::Service(key) => Some(applied_service(key, prepared.get(command?)?)),
+            ObjectKey::Service(key) => Some(applied_service(key, prepared.get(command?)?, &located)),
             ObjectKey::ValueSet(key) => Some(applied_value_set(key, &before, after)),
             ObjectKey::Namespace(name) => Some(applied_namespace(name, &before, after)),
         });
@@ -154,6 +146,36 @@ impl<C: Codec> Manager<C> {
             return Ok(Some(reply));
         }
         self.propose(prepared, Origin::User { id, reply }).map(|()| None)
+    }
+
+    /// Checks the state after a request, and returns all its refusals. `objects` have the indexes of their commands.
+    fn check_result(
+        &self,
+        states: (&State, &State),
+        declared: &[ObjectKey],
+        objects: &[(ObjectKey, Option<usize>)],
+    ) -> Result<(), RequestError> {
+        let ((before, after), keys) = (states, objects.iter().map(|(key, _)| key));
+        let has_sets = declared.iter().any(|key| matches!(key, ObjectKey::ValueSet(_)));
+        let too_large = has_sets.then(|| exceeded_limit(before.value_sets(), after.value_sets())).flatten();
+        let results = [
+            self.check_grants(states, changed(objects)).map_err(RequestError::from),
+            // Services that only get new values keep their dependencies, which may have been deleted since.
+            dependencies::check(after, declared.iter().filter_map(ObjectKey::as_service))
+                .map_err(RequestError::Dependency),
+            routes::check(states, keys.clone()),
+            check_sharing(states, keys.clone().filter_map(ObjectKey::as_service)),
+            crate::limits::check(states, keys.map(ObjectKey::namespace)),
+            self.check_enforcement(states, declared),
+            platforms::check_global(states, declared),
+            too_large.map_or(Ok(()), |error| Err(RequestError::Values(vec![error]))),
+        ];
+        let mut refusals: Vec<RequestError> = results.into_iter().filter_map(Result::err).collect();
+        if refusals.len() > 1 {
+            Err(RequestError::Several(refusals))
+        } else {
+            refusals.pop().map_or(Ok(()), Err)
+        }
     }
 
     /// Converts a request that concerns declared objects to commands.
@@ -177,6 +199,12 @@ impl<C: Codec> Manager<C> {
                 let to = to.map_or_else(|| self.newest_other_stable(&service), Ok)?;
                 if let Some(revision) = self.proposed_state().revision(&service, to) {
                     self.check_own_ports(&service, &revision.template)?;
+                    let state = self.proposed_state();
+                    if let Some(path) =
+                        state.service(&service).and_then(|it| state.data_hidden_by(it, &revision.template))
+                    {
+                        return Err(VolumeError::HiddenByUndo { service, path: path.to_owned() }.into());
+                    }
                 }
                 (service.clone(), Command::Undo { service, to, author: self.author(), at })
             }
@@ -223,87 +251,16 @@ impl<C: Codec> Manager<C> {
         let (of_value_sets, sets) = self.value_set_changes(now, value_sets)?;
         changes.extend(of_value_sets);
         let declared = services.iter().map(|service| service.key.clone()).collect();
-        let mut commands = self.service_commands(now, services, &sets)?;
+        let applies = self.applies(now, services, &sets)?.into_iter();
+        let mut commands: Vec<_> =
+            applies.map(|apply| (apply.service.clone(), Command::Apply(apply))).collect();
         commands.extend(self.rollouts_of_sets(now, &sets, &declared)?);
         changes.extend(commands.into_iter().map(|(key, command)| (ObjectKey::Service(key), Some(command))));
         Ok(changes)
     }
 
-    fn service_commands(
-        &self,
-        now: Timestamp,
-        declarations: Vec<ServiceDeclaration>,
-        sets: &DeclaredSets,
-    ) -> Result<Vec<(ServiceKey, Command)>, RequestError> {
-        let mut commands = Vec::with_capacity(declarations.len());
-        let mut invalid_uses = Vec::new();
-        let mut unresolved = Vec::new();
-        let mut images = self.image_resolver(now);
-        for declaration in declarations {
-            self.check_client_level(&declaration)?;
-            let ServiceDeclaration {
-                key: service,
-                labels,
-                annotations,
-                mut spec,
-                keep_replicas,
-                amendment,
-                registry,
-                expects,
-                client_level: _,
-            } = declaration;
-            self.check_own_ports(&service, &spec.template)?;
-            let state = self.proposed_state();
-            let existing = state.service(&service);
-            let runs = existing.and_then(|existing| state.revision(&service, existing.revision));
-            // The rollout of a failed revision is paused. A newer image or value may be its repair.
-            let amended = runs.filter(|runs| amendment.is_some() && running::failure(runs).is_none());
-            let scope = amended.map_or(Scope::All, |runs| {
-                running::keep_values(runs, &mut spec.template);
-                Scope::New
-            });
-            invalid_uses.extend(sets.resolve(state, &service, &mut spec.template, scope));
-            let amendment = amended.and(amendment.as_ref());
-            let kept = runs.map(|runs| running::kept_images(runs, spec.image_policy, amendment));
-            unresolved.extend(images.resolve(
-                &service,
-                &mut spec.template,
-                &kept.unwrap_or_default(),
-                &registry,
-            )?);
-            platforms::omit_needless_rule(state, &mut spec.placement);
-            // The manifest does not contain the nonce of a requested restart; applying it again must neither undo the
-            // restart nor repeat one that was rolled back.
-            spec.template.restart_nonce = runs.map_or(0, |runs| runs.template.restart_nonce);
-            // Resolved before the log, which always contains a number: servers of all builds apply the same.
-            if let (true, Some(existing)) = (keep_replicas, existing) {
-                spec.replicas = existing.spec.replicas;
-            }
-            let hash = self.hash(&spec.template);
-            let key = service.clone();
-            let schedule_from = spec.schedule().map(|_| self.clock.wall());
-            let apply = Apply {
-                service,
-                labels,
-                annotations,
-                spec,
-                hash,
-                expects,
-                schedule_from,
-                author: self.author(),
-                at: now,
-            };
-            commands.push((key, Command::Apply(apply)));
-        }
-        match (unresolved.is_empty(), invalid_uses.is_empty()) {
-            (_, false) => Err(RequestError::Values(invalid_uses)),
-            (false, true) => Err(RequestError::Images(unresolved)),
-            (true, true) => Ok(commands),
-        }
-    }
-
     /// Refuses the changed copy of a service from a client that has dropped some of its fields.
-    fn check_client_level(&self, declared: &ServiceDeclaration) -> Result<(), RequestError> {
+    pub(crate) fn check_client_level(&self, declared: &ServiceDeclaration) -> Result<(), RequestError> {
         let state = self.proposed_state();
         let Some(existing) = state.service(&declared.key).filter(|_| declared.is_copy()) else {
             return Ok(());
@@ -326,9 +283,7 @@ impl<C: Codec> Manager<C> {
             return Err(RunError::NotMigrated(key).into());
         }
         let running = state.revision(&key, service.revision).map(|revision| &*revision.template);
-        // Larger than the nonce of any kept revision, so that the restart is always a new revision.
-        let kept = state.revisions(&key).map(|revision| revision.template.restart_nonce);
-        let restart_nonce = kept.chain([service.spec.template.restart_nonce]).max().unwrap_or_default() + 1;
+        let restart_nonce = next_nonce(state, &key);
         let template = ReplicaTemplate { restart_nonce, ..running.unwrap_or(&service.spec.template).clone() };
         Ok(self.template_command(now, service, template))
     }
@@ -380,13 +335,23 @@ impl<C: Codec> Manager<C> {
         store::baseline(service).or(found).ok_or_else(|| RequestError::NothingToUndo { service: key.clone() })
     }
 
-    fn hash(&self, template: &ReplicaTemplate) -> RevisionHash {
+    pub(crate) fn hash(&self, template: &ReplicaTemplate) -> RevisionHash {
         RevisionHash(Sha256::digest(self.codec.encode_template(&template.without_platforms())).into())
     }
 }
 
 /// An object of a request with the command that changes it. Services always have one; other objects only if they change.
 pub(crate) type ObjectChange = (ObjectKey, Option<Command>);
+
+fn changed(objects: &[(ObjectKey, Option<usize>)]) -> impl Iterator<Item = &ObjectKey> + Clone {
+    objects.iter().filter(|(_, command)| command.is_some()).map(|(key, _)| key)
+}
+
+/// Returns a nonce above that of every kept revision, which therefore makes a new one.
+pub(crate) fn next_nonce(state: &State, key: &ServiceKey) -> u64 {
+    let kept = state.revisions(key).map(|revision| revision.template.restart_nonce);
+    kept.chain(state.service(key).map(|it| it.spec.template.restart_nonce)).max().unwrap_or_default() + 1
+}
 
 pub(crate) fn no_service(key: &ServiceKey) -> RequestError {
     RequestError::Rejected(vec![Rejected::NoService(key.clone())])
@@ -401,7 +366,7 @@ fn applied_value_set(key: ValueSetKey, before: &State, after: &State) -> Applied
     Applied::ValueSet(AppliedValueSet { previous: of(before), current: of(after), key })
 }
 
-fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
+fn applied_service(service: ServiceKey, command: &PreparedCommand, located: &Located) -> Applied {
     let previous = command.before.service(&service).cloned();
     let current = command.after.service(&service).cloned();
     let generation = current.as_ref().map(|service| service.generation).unwrap_or_default();
@@ -415,6 +380,8 @@ fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
     let earlier_failure = target.filter(|_| is_rolled_out).and_then(|known| running::failure(known)).cloned();
     let value_warnings =
         current.iter().flat_map(|current| value_warnings::of(&command.after, current)).collect();
+    let of_data = located.warnings.iter().filter(|(key, _)| *key == service).map(|(_, text)| text.clone());
+    let warnings = of_data.chain(applies::network_warnings(&command.after, &service)).collect();
     Applied::Service(AppliedService {
         service,
         outcome,
@@ -425,6 +392,7 @@ fn applied_service(service: ServiceKey, command: &PreparedCommand) -> Applied {
         current,
         namespace_rules,
         value_warnings,
+        warnings,
         unfit: Vec::new(),
     })
 }

@@ -18,7 +18,7 @@ pub(crate) fn kept_images<'a>(
         ImagePolicy::Keep => true,
         ImagePolicy::Always => amendment.is_some_and(|change| !change.new_images.contains(&image.reference)),
     };
-    running.template.containers().map(|container| &container.image).filter(is_kept).collect()
+    running.template.images().filter(is_kept).collect()
 }
 
 /// Gives each use of a config or secret the content that it has in the running revision, or none if it is new.

@@ -208,6 +208,7 @@ impl DeclaredSets {
                         resolver.fill(template, Expected::OneValue, MAX_FILE_BYTES, place);
                     }
                     Mount::Tmpfs { .. }
+                    | Mount::Image { .. }
                     | Mount::HostPath { .. }
                     | Mount::Volume { .. }
                     | Mount::Nfs { .. } => {}

@@ -1,9 +1,10 @@
 //! Volumes: the orders for the nodes, their reports, and the removal of copies.
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
-//! `sharing` checks new shared mounts.
+//! `sharing` checks new shared mounts, and `locating` finds the data that new volumes begin with.
 
 mod conflicts;
+mod locating;
 mod requests;
 mod sharing;
 mod transfers;
@@ -18,6 +19,7 @@ use store::{Command, ReportedCopies, VolumeChange};
 
 pub use conflicts::explain_conflict;
 pub(crate) use conflicts::{explain_sharing_conflict, slot_conflict};
+pub(crate) use locating::{Located, add_image_volumes};
 pub(crate) use sharing::check_sharing;
 pub(crate) use transfers::holds_attempts;
 

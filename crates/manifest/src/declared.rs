@@ -85,7 +85,7 @@ pub fn check<'a>(declared: impl Into<Declared<'a>>) -> Result<(), Errors> {
         job.trigger = Trigger::Request;
     }
     for container in expected.spec.template.containers_mut() {
-        container.image.digest = None;
+        container.images_mut().for_each(|image| image.digest = None);
         container.value_refs_mut().for_each(|used| used.content = None);
     }
     let revalidated = expected.shape().revalidate(&expected, &mut SizeBudget::of_a_text());

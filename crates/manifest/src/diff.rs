@@ -213,7 +213,11 @@ fn walk(
                 let mut item = item.clone();
                 let name = take_name(&mut item).unwrap_or_default();
                 walk(&format!("{path}[{name}]"), &item, leaves, orders);
-                orders.entry(path.to_owned()).or_default().push(name);
+                // A volume has the target of the files that are copied into it.
+                let order = orders.entry(path.to_owned()).or_default();
+                if !order.contains(&name) {
+                    order.push(name);
+                }
             }
         }
         // A list of texts, such as a command, or of rules is compared as a whole.

@@ -281,11 +281,6 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("", "depends_on", "it is called `dependsOn`, a list in `spec`: `dependsOn: [db]`"),
     (
         "",
-        "networks",
-        "all services are in one network; to keep others out, list the callers: `allowFrom: [{ service: web }]`",
-    ),
-    (
-        "",
         "network_mode",
         "write `hostNetwork: true` instead of `host`; `allowFrom: []` refuses callers, and wharf cannot forbid outgoing connections",
     ),

@@ -200,6 +200,6 @@ pub(crate) fn single_writer(spec: &ServiceSpec) -> Option<&'static str> {
         Mount::HostPath { read_only, .. } => (!read_only).then_some("a writable hostPath"),
         Mount::Volume { read_only, shared, .. } => (*shared && !read_only && spec.replicas <= 1)
             .then_some("one replica that writes to a shared volume"),
-        Mount::Tmpfs { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+        Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
     })
 }

@@ -2,7 +2,7 @@
 
 mod routes;
 
-use model::ServiceSpec;
+use model::{Mode, ServiceSpec};
 
 use crate::characters::{corrected, describe, is_quote, is_stray, look_alike};
 use crate::describe::value::{decimal_mode, decimal_mode_fix};
@@ -32,8 +32,45 @@ pub(crate) fn of(document: &Node, values: Values) -> Vec<Fault> {
 
 /// Returns the warnings about a valid service or job that involve several fields.
 pub(crate) fn of_spec(document: &Node, spec: &ServiceSpec) -> Vec<Fault> {
-    let own = [pre_deploy_without_volumes(document, spec), rules_on_host_network(document, spec)];
+    let own = [
+        unpinned_path(document, spec),
+        open_networks(document, spec),
+        pre_deploy_without_volumes(document, spec),
+        rules_on_host_network(document, spec),
+    ];
     own.into_iter().flatten().chain(routes::of(document, spec)).collect()
+}
+
+/// Warns that the data in a writable host path stays behind when a replica changes its node.
+fn unpinned_path(document: &Node, spec: &ServiceSpec) -> Option<Fault> {
+    fn find(node: &Node) -> Option<&Node> {
+        let is_false =
+            |node: &Node| matches!(&node.value, Value::Scalar(it) if it.kind() == Kind::Bool(false));
+        let is_open =
+            |path: &&Node| path.at(&["pin"]).is_none() && path.at(&["readOnly"]).is_some_and(is_false);
+        node.at(&["hostPath"]).filter(is_open).or_else(|| match &node.value {
+            Value::Map(entries) => entries.iter().find_map(|(_, node)| find(node)),
+            Value::List(items) => items.iter().find_map(find),
+            Value::Scalar(_) => None,
+        })
+    }
+    let has_fixed_nodes =
+        spec.mode == Mode::Global || spec.placement.nodes.contains_key(model::Node::NAME_LABEL);
+    let path = find(document.at(&["spec"])?).filter(|_| !has_fixed_nodes)?;
+    let message =
+        "a new replica can start on another node, without the files written to this path".to_owned();
+    let help = "add `pin: true` to stay with the data, or `pin: false` if any node will do";
+    Some(Fault { message, at: path.key_place(), related: None, help: Some(help.to_owned()) })
+}
+
+/// Users of Docker expect that networks separate services.
+fn open_networks(document: &Node, spec: &ServiceSpec) -> Option<Fault> {
+    let networks = document
+        .at(&["spec", "networks"])
+        .filter(|_| !spec.networks.is_empty() && spec.allow_from.is_none())?;
+    let message = "`networks` lets further services connect, but keeps none out".to_owned();
+    let help = "add `allowFrom: []` to admit only the members of these networks";
+    Some(Fault { message, at: networks.key_place(), related: None, help: Some(help.to_owned()) })
 }
 
 fn rules_on_host_network(document: &Node, spec: &ServiceSpec) -> Option<Fault> {
@@ -48,7 +85,7 @@ fn pre_deploy_without_volumes(document: &Node, spec: &ServiceSpec) -> Option<Fau
     let commands = document.at(&["spec", "preDeploy"]).filter(|_| !spec.template.pre_deploy.is_empty())?;
     let volume = spec.template.own_volumes().next()?;
     let message = format!("`preDeploy` commands run without the volume `{volume}`");
-    let help = "only the replica can use its volume: change files in it with one of `initContainers`";
+    let help = "add `shared: true` to its mount, or change the files with one of `initContainers`";
     Some(Fault { message, at: commands.key_place(), related: None, help: Some(help.to_owned()) })
 }
 

@@ -15,12 +15,14 @@ pub struct Assignment {
     pub revision: RevisionNumber,
     pub desired: Desired,
     pub template: Arc<ReplicaTemplate>,
-    /// The copies of its volumes on this node, by their names.
+    /// The copies of its volumes on this node, by their names. See also [`Assignment::heirs`].
     pub volumes: BTreeMap<Name, CopyId>,
     /// Set if the replica is an attempt of a run.
     pub attempt: Option<AttemptRules>,
     /// Whether the replica starts only after all others of its slot with the same shared volume have ended.
     pub is_stop_first: bool,
+    /// Whether the deploy of the revision is over, so that sidecars with [`crate::RestartWhen::Once`] do not start.
+    pub skips_scripts: bool,
     /// Set if the namespace is restricted.
     pub restriction: Option<Arc<crate::Restriction>>,
 }

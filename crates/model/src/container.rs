@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Bytes, Digest, EnvValue, FeatureLevel, Health, HostAccess, MilliCpu, MountedValues, Name, TextPart,
-    ValueRef,
+    Bytes, Digest, EnvValue, FeatureLevel, Health, HostAccess, MilliCpu, Mount, MountedValues, Name,
+    RestartWhen, TextPart, ValueRef,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +43,8 @@ pub struct ContainerSpec {
     /// Whether the standard streams are a pseudo-terminal, whose input never ends.
     pub terminal: bool,
     pub host: HostAccess,
+    /// The restart policy of a sidecar. `None`: that of the replica.
+    pub restart: Option<RestartWhen>,
 }
 
 impl ContainerSpec {
@@ -70,6 +72,7 @@ impl ContainerSpec {
             shm_size: None,
             terminal: false,
             host: HostAccess::default(),
+            restart: None,
         }
     }
 
@@ -97,6 +100,7 @@ impl ContainerSpec {
             shm_size,
             terminal,
             host,
+            restart,
         } = self;
         // Also without a config or secret, older servers cannot read these forms.
         let has_values = env.values().any(|value| matches!(value, EnvValue::Template(_)))
@@ -120,6 +124,8 @@ impl ContainerSpec {
             (self.has_url_encoding(), FeatureLevel::URL_ENCODING),
             (self.volumes().next().is_some(), FeatureLevel::VOLUMES),
             (self.has_nfs(), FeatureLevel::NFS),
+            (self.keeps_files(), FeatureLevel::KEPT_FILES),
+            (restart.is_some(), FeatureLevel::SCRIPTS),
             (has_volume_owner, FeatureLevel::VOLUME_OWNERS),
         ];
         needs.into_iter().filter(|(is_used, _)| *is_used).map(|(_, level)| level).max().unwrap_or_default()
@@ -127,10 +133,7 @@ impl ContainerSpec {
 
     /// Iterates over the names of the volumes that the container uses. One can occur several times.
     pub fn volumes(&self) -> impl Iterator<Item = &Name> {
-        self.mounts.iter().filter_map(|mount| match mount {
-            Mount::Volume { name, .. } => Some(name),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
-        })
+        self.mounts.iter().filter_map(Mount::volume)
     }
 
     pub fn has_nfs(&self) -> bool {
@@ -238,114 +241,6 @@ impl Default for Resources {
         let (memory, pids) = (Some(Bytes(512 << 20)), Some(512));
         Resources { cpu: None, memory, pids, ephemeral_storage: None, reserve: Reservation::default() }
     }
-}
-
-/// A mount in addition to the image's files. Always nosuid and nodev.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mount {
-    Tmpfs {
-        /// An absolute path in the container.
-        target: String,
-        /// The content counts towards the container's memory limit.
-        size: Bytes,
-    },
-    HostPath {
-        /// An absolute path on the node.
-        source: String,
-        target: String,
-        read_only: bool,
-        /// Whether the node creates a directory if the path does not exist. Otherwise the container fails to start.
-        create: bool,
-    },
-    /// A directory that outlives the replica. Each slot of a service has its own data, unless the volume is shared.
-    Volume {
-        name: Name,
-        target: String,
-        read_only: bool,
-        /// The size limit, if the file system of the node has project quotas. `None` means no limit.
-        size: Option<Bytes>,
-        /// The user to whom the node gives all files, like [`ContainerSpec::user`]. `None`: they keep their owners.
-        owner: Option<String>,
-        /// A relative path in the volume, which is mounted instead of the whole volume.
-        sub_path: Option<String>,
-        /// Whether all replicas of the namespace that mount it use the same data, and therefore run on its node.
-        shared: bool,
-    },
-    /// A directory that all replicas on all nodes share.
-    Nfs { export: NfsExport, target: String },
-    /// Read-only files with values of configs and secrets.
-    Values {
-        target: String,
-        source: MountedValues,
-        /// The owner of the files, like [`ContainerSpec::user`]. The default is the user of the container.
-        owner: Option<String>,
-        /// The permission bits of the files. The default is 0444, or 0400 if they contain a secret.
-        mode: Option<u16>,
-        /// The keys whose files are executable.
-        executable: BTreeSet<String>,
-    },
-}
-
-impl Mount {
-    /// The size of a tmpfs that only the memory limits.
-    pub const UNLIMITED_TMPFS: Bytes = Bytes(64 << 40);
-
-    pub fn target(&self) -> &str {
-        match self {
-            Mount::Tmpfs { target, .. }
-            | Mount::HostPath { target, .. }
-            | Mount::Volume { target, .. }
-            | Mount::Nfs { target, .. }
-            | Mount::Values { target, .. } => target,
-        }
-    }
-
-    /// Returns the owner that the manifest names for the files.
-    pub fn owner(&self) -> Option<&str> {
-        match self {
-            Mount::Volume { owner, .. } | Mount::Values { owner, .. } => owner.as_deref(),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } => None,
-        }
-    }
-
-    /// Whether the mount has a field of [`FeatureLevel::CONTAINER_OPTIONS`].
-    fn has_options(&self) -> bool {
-        match self {
-            Mount::HostPath { create, target, .. } => {
-                let mut folders = target.split('/').filter(|part| !["", "."].contains(part));
-                *create || matches!((folders.next(), folders.next()), (Some("sys"), _) | (Some("dev"), None))
-            }
-            Mount::Volume { sub_path, shared, .. } => sub_path.is_some() || *shared,
-            Mount::Values { executable, .. } => !executable.is_empty(),
-            Mount::Tmpfs { .. } | Mount::Nfs { .. } => false,
-        }
-    }
-
-    fn values(&self) -> Option<&MountedValues> {
-        match self {
-            Mount::Values { source, .. } => Some(source),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Volume { .. } | Mount::Nfs { .. } => None,
-        }
-    }
-
-    fn values_mut(&mut self) -> Option<&mut MountedValues> {
-        match self {
-            Mount::Values { source, .. } => Some(source),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Volume { .. } | Mount::Nfs { .. } => None,
-        }
-    }
-}
-
-/// A directory of an NFS server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NfsExport {
-    /// A host name or an address, which nodes can reach.
-    pub server: String,
-    /// An absolute path on the server: an exported directory, or one below it.
-    pub path: String,
-    pub read_only: bool,
-    /// Whether a node creates the directory if it is missing, owned by the user of the container.
-    pub create: bool,
 }
 
 /// Changes to the default capability set. Names are upper-case without `CAP_`, such as `NET_BIND_SERVICE`.

@@ -117,6 +117,8 @@ pub struct ListedService {
     pub holds: bool,
     /// See [`crate::ServiceSpec::aliases`].
     pub aliases: Vec<String>,
+    /// The networks that the service names and may join.
+    pub networks: Vec<Name>,
     /// See [`crate::ServiceSpec::serve_unready`].
     pub serve_unready: bool,
     /// Whether the role `ci` has deployed the service, so that its published ports yield to programs of the host.

@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 21] = [
+    pub const FEATURES: [&str; 22] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -41,6 +41,7 @@ impl FeatureLevel {
         "shared volumes, `aliases`, options of containers and ports, access to the host, folders in configs",
         "the role ci, grants, limits and previews of namespaces, logins of CI jobs, images for several platforms",
         "notifications and their receivers",
+        "pinned host paths, `imageVolumes`, files from images and into volumes, scripts, `networks`, default resources",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -120,6 +121,14 @@ impl FeatureLevel {
     pub const HISTORY: FeatureLevel = FeatureLevel(21);
     /// Servers of lower levels do not reserve the namespace of the published dashboard for admins.
     pub const DASHBOARD: FeatureLevel = FeatureLevel(21);
+    /// Pinned host paths, `imageVolumes`, mounts of images, files that are copied into volumes, and origins of volumes.
+    pub const KEPT_FILES: FeatureLevel = FeatureLevel(22);
+    /// The restart policy `once`, restart policies of sidecars, `followDependencies`, and [`crate::ScriptRuns`].
+    pub const SCRIPTS: FeatureLevel = FeatureLevel(22);
+    /// Only servers need this level. Agents of lower levels resolve no short names of other namespaces.
+    pub const NETWORKS: FeatureLevel = FeatureLevel(22);
+    /// Only servers need this level.
+    pub const DEFAULT_RESOURCES: FeatureLevel = FeatureLevel(22);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 pub use needed::NeededGrant;
 
-use crate::PlacementRules;
+use crate::{Name, PlacementRules};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grants {
@@ -26,6 +26,8 @@ pub struct Grants {
     pub ports: BTreeSet<u16>,
     /// The purposes of the reserved nodes on which replicas may run.
     pub reserved_nodes: BTreeSet<String>,
+    /// The networks that services may join. They are not refused without the grant, but stay outside.
+    pub networks: BTreeSet<Name>,
     pub host_network: bool,
     pub host_pid: bool,
     /// Includes all other grants, because such a container controls its host.
@@ -144,6 +146,7 @@ impl Grants {
             devices,
             ports,
             reserved_nodes,
+            networks,
             host_network,
             host_pid,
             privileged,
@@ -160,6 +163,7 @@ impl Grants {
             ("devices", texts(devices)),
             ("ports", ports.iter().map(u16::to_string).collect()),
             ("reservedNodes", texts(reserved_nodes)),
+            ("networks", networks.iter().map(|name| scalar(name.as_str())).collect()),
         ];
         let flags = [
             ("hostNetwork", host_network),

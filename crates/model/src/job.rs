@@ -50,6 +50,8 @@ pub struct JobSpec {
     pub overlap: Overlap,
     /// Whether a new value in a secret counts as a change for [`Trigger::Change`].
     pub follow_secrets: bool,
+    /// Whether an apply that replaces a service in `depends_on` counts as a change for [`Trigger::Change`].
+    pub follow_dependencies: bool,
 }
 
 impl JobSpec {
@@ -68,6 +70,7 @@ impl Default for JobSpec {
             timeout: None,
             overlap: Overlap::Forbid,
             follow_secrets: false,
+            follow_dependencies: false,
         }
     }
 }

@@ -16,12 +16,15 @@ pub mod event;
 pub mod feature_level;
 mod grants;
 mod host_access;
+mod host_folder;
 mod host_name;
 pub mod id;
+pub mod image_volumes;
 pub mod job;
 mod limits;
 pub mod listing;
 pub mod member;
+mod mount;
 pub mod namespace;
 mod namespace_limits;
 mod namespace_set;
@@ -48,6 +51,7 @@ pub mod rollout;
 pub mod route;
 pub mod run;
 pub mod schedule;
+mod script;
 pub mod service;
 pub mod settings;
 mod severity;
@@ -59,14 +63,13 @@ pub mod value_set;
 pub mod volume;
 pub mod volume_inventory;
 mod volume_mounts;
+pub mod volume_names;
 pub mod waiting;
 
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
 pub use certificate::{Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure};
-pub use container::{
-    Capabilities, CapabilityBase, ContainerSpec, ImageRef, Mount, NfsExport, Reservation, Resources, Ulimit,
-};
+pub use container::{Capabilities, CapabilityBase, ContainerSpec, ImageRef, Reservation, Resources, Ulimit};
 pub use directory::{
     Directory, DirectoryEntry, DirectoryUpdate, Endpoint, ListedCaller, ListedReplica, ListedService,
     ListedServices, NodeEncryption, TunnelKey,
@@ -75,21 +78,25 @@ pub use event::{Event, EventKind};
 pub use feature_level::FeatureLevel;
 pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
 pub use host_access::{Device, HostAccess};
+pub use host_folder::{FolderSurvey, HostFolder};
 pub use host_name::{HostName, HostNameError};
 pub use id::{
     ClusterId, ContentId, CopyId, Digest, Generation, IdSource, MemberId, Name, NodeId, ReplicaId,
     RevisionNumber, ServiceKey, Slot, TokenId, Version,
 };
+pub use image_volumes::ImageVolumes;
 pub use job::{JobSpec, Mode, Overlap, PreDeploy, Trigger};
 pub use limits::LimitHits;
 pub use member::{Member, MemberPart};
-pub use namespace::{Allowance, Namespace, Preview, Previews};
+pub use mount::{FileAccess, Mount, NfsExport};
+pub use namespace::{Allowance, DefaultResources, Namespace, Preview, Previews};
 pub use namespace_limits::{NamespaceLimits, Quantity};
 pub use namespace_set::{NamespacePattern, NamespacePatternError, NamespaceSet};
 pub use network_policy::{AllowRule, Caller, ListedRule, ListedSource, Source, port_runs};
 pub use node::{Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Scheduling, UnreachableReason, Usage};
 pub use object::{
-    Amendment, Declaration, Kind, NamespaceDeclaration, ObjectKey, ServiceDeclaration, ValueSetDeclaration,
+    Amendment, Declaration, Kind, NamespaceDeclaration, NodeFacts, ObjectKey, ServiceDeclaration,
+    ValueSetDeclaration,
 };
 pub use observed::{
     ContainerObserved, ContainerState, Exit, ExitCause, Observed, ObservedIpv6, Phase, Stop, Timeline,
@@ -114,6 +121,7 @@ pub use rollout::{AwaitedRun, Rollout, RolloutPhase};
 pub use route::{BackendProtocol, Route, RouteTimeouts, Tls};
 pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, RunResult, Runs};
 pub use schedule::{Schedule, ScheduleError, Timetable};
+pub use script::{ScriptRuns, ScriptState};
 pub use service::{ImagePolicy, OnFailure, Service, ServiceSpec, SessionAffinity, UpdateOrder, UpdatePolicy};
 pub use settings::{HeartbeatReply, Settings};
 pub use severity::Severity;

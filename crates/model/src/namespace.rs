@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::{AllowRule, Grants, HostName, Millis, Name, NamespaceLimits, Timestamp, Version};
+use crate::{
+    AllowRule, Bytes, FeatureLevel, Grants, HostName, MilliCpu, Millis, Mount, Name, NamespaceLimits,
+    ReplicaTemplate, Timestamp, Version,
+};
 
 /// A declared namespace in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +32,54 @@ pub struct Allowance {
     /// A namespace with grants is restricted, also if they are empty.
     pub grants: Option<Grants>,
     pub limits: NamespaceLimits,
+    pub defaults: DefaultResources,
     pub previews: Option<Previews>,
+}
+
+impl Allowance {
+    /// Returns the feature level that servers need for an allowance that is not empty.
+    pub fn needs(&self) -> FeatureLevel {
+        let defaults =
+            (self.defaults != DefaultResources::default()).then_some(FeatureLevel::DEFAULT_RESOURCES);
+        let networks = self.grants.iter().any(|it| !it.networks.is_empty()).then_some(FeatureLevel::NETWORKS);
+        defaults.max(networks).unwrap_or(FeatureLevel::RESTRICTED_NAMESPACES)
+    }
+}
+
+/// The limits that an apply gives to containers and volumes without their own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DefaultResources {
+    pub cpu: Option<MilliCpu>,
+    pub memory: Option<Bytes>,
+    pub volume_size: Option<Bytes>,
+}
+
+impl DefaultResources {
+    /// Adds the limits to a template. They reserve nothing, and are never below a reservation.
+    pub fn apply_to(self, template: &mut ReplicaTemplate) {
+        let sized: Vec<Name> = template
+            .volumes()
+            .into_iter()
+            .filter(|name| template.volume_size(name).is_some())
+            .cloned()
+            .collect();
+        for container in template.containers_mut() {
+            let resources = &mut container.resources;
+            if let (None, Some(cpu)) = (resources.cpu, self.cpu) {
+                resources.cpu = Some(cpu.max(*resources.reserve.cpu.get_or_insert(MilliCpu(0))));
+            }
+            if let (None, Some(memory)) = (resources.memory, self.memory) {
+                resources.memory = Some(memory.max(*resources.reserve.memory.get_or_insert(Bytes(0))));
+            }
+            for mount in &mut container.mounts {
+                if let Mount::Volume { name, size, .. } = mount
+                    && !sized.contains(name)
+                {
+                    *size = self.volume_size;
+                }
+            }
+        }
+    }
 }
 
 /// Settings for previews: the undeclared namespaces `NAME-*`, each of which has the settings of the namespace `NAME`.

@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::{
-    AllowRule, Digest, FeatureLevel, HostName, Name, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind,
-    Values, Version,
+    AllowRule, Digest, FeatureLevel, FolderSurvey, HostName, Name, ServiceKey, ServiceSpec, ValueSetKey,
+    ValueSetKind, Values, Version,
 };
 
 /// Defines [`Kind`] together with the list of its variants, which therefore cannot miss one.
@@ -130,6 +130,15 @@ impl Declaration {
     }
 }
 
+/// The answers of nodes that an apply needs. Servers add them; clients do not send them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeFacts {
+    /// The paths that images declare with `VOLUME`. `None`: they are assumed to be those of the present image.
+    pub image_volumes: BTreeMap<Digest, Option<Vec<String>>>,
+    /// The pinned host paths that have no node yet.
+    pub folders: BTreeMap<String, FolderSurvey>,
+}
+
 /// A declared service. Its images may lack digests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceDeclaration {
@@ -143,6 +152,7 @@ pub struct ServiceDeclaration {
     pub amendment: Option<Amendment>,
     /// Digests from registries, by image name, for images that the cluster does not have. Only servers add them.
     pub registry: BTreeMap<String, Digest>,
+    pub facts: NodeFacts,
     /// The version that the service must have, for compare-and-set.
     pub expects: Option<Version>,
     /// The feature level of the client. If it has read the service and sends it back, all newer fields are missing.
@@ -164,6 +174,7 @@ impl ServiceDeclaration {
             amendment,
             registry,
             expects,
+            facts: NodeFacts::default(),
             client_level,
         }
     }

@@ -105,7 +105,9 @@ impl Service {
         let has_succeeded = self.runs.last_success().is_some_and(|run| run.revision == self.revision);
         let is_active = |number| self.runs.active().any(|run| run.number == number);
         let ignores_secrets = spec.mode.as_job().is_some_and(|job| !job.follow_secrets);
+        let follows = spec.mode.as_job().is_some_and(|job| job.follow_dependencies);
         match awaited {
+            _ if is_restart && follows => Some(AwaitedRun::Due),
             // A job that had another trigger until now may never have run with this template.
             None if !self.spec.begins_with_run() && spec.is_job() && !has_succeeded => Some(AwaitedRun::Due),
             // A new password must not repeat an import.

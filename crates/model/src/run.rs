@@ -6,8 +6,8 @@
 use std::{fmt, sync::Arc};
 
 use crate::{
-    EnvValue, Exit, Health, Millis, Mount, NodeId, ReplicaId, ReplicaTemplate, RevisionNumber, Slot,
-    Timestamp, schedule,
+    EnvValue, Exit, Health, Millis, Mount, NodeId, ReplicaId, ReplicaTemplate, RestartWhen, RevisionNumber,
+    Slot, Timestamp, schedule,
 };
 
 /// The number of a run. The runs of a job or service are numbered from 1.
@@ -238,6 +238,7 @@ fn reduce_to_one_command(template: &mut ReplicaTemplate) {
     let is_own = |mount: &Mount| matches!(mount, Mount::Volume { shared: false, .. });
     template.init.clear();
     template.sidecars.retain(|sidecar| !sidecar.mounts.iter().any(is_own));
+    template.sidecars.retain(|sidecar| sidecar.restart != Some(RestartWhen::Once));
     template.main.mounts.retain(|mount| !is_own(mount));
     template.main.health = Health { ignore_image: true, ..Health::default() };
     // Probes of sidecars can name the ports.

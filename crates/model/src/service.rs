@@ -6,9 +6,9 @@ use std::{
 };
 
 use crate::{
-    AllowRule, CountOrPercent, FeatureLevel, Generation, Millis, Mode, Name, NodeLoss, OnDrain,
-    PlacementRules, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, Runs, Schedule, ServiceKey,
-    Strategy, Timestamp, Trigger, Version,
+    AllowRule, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis, Mode, Name, NodeLoss, OnDrain,
+    PlacementRules, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, Runs, Schedule, ScriptRuns,
+    ServiceKey, Strategy, Timestamp, Trigger, Version,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -24,6 +24,7 @@ pub struct ServiceSpec {
     /// Those in `depends_on` that only have to have started a replica of their current revision.
     pub depends_on_start: Vec<Name>,
     pub image_policy: ImagePolicy,
+    pub image_volumes: ImageVolumes,
     /// Who may connect to the replicas. `None`: the rules of the namespace apply.
     pub allow_from: Option<Vec<AllowRule>>,
     pub on_drain: OnDrain,
@@ -38,6 +39,8 @@ pub struct ServiceSpec {
     pub routes: Vec<Route>,
     /// Further names of the service for the replicas of its namespace, in lower case.
     pub aliases: Vec<String>,
+    /// Services of any namespace with a common network may connect to each other, and find each other by name.
+    pub networks: Vec<Name>,
     /// A change to the template creates a new revision. Changes to other fields do not.
     pub template: ReplicaTemplate,
 }
@@ -54,6 +57,7 @@ impl ServiceSpec {
             depends_on: Vec::new(),
             depends_on_start: Vec::new(),
             image_policy: ImagePolicy::default(),
+            image_volumes: ImageVolumes::default(),
             allow_from: None,
             on_drain: OnDrain::default(),
             session_affinity: SessionAffinity::default(),
@@ -62,6 +66,7 @@ impl ServiceSpec {
             serve_unready: false,
             routes: Vec::new(),
             aliases: Vec::new(),
+            networks: Vec::new(),
             template,
         }
     }
@@ -91,6 +96,7 @@ impl ServiceSpec {
             depends_on,
             depends_on_start,
             image_policy,
+            image_volumes,
             allow_from,
             on_drain,
             session_affinity,
@@ -99,6 +105,7 @@ impl ServiceSpec {
             serve_unready,
             routes,
             aliases,
+            networks,
             template: _,
         } = self;
         let settings = [
@@ -116,6 +123,8 @@ impl ServiceSpec {
             (*routes != new.routes, "routes"),
             (*aliases != new.aliases, "aliases"),
             (*serve_unready != new.serve_unready, "`serveUnready`"),
+            (*image_volumes != new.image_volumes, "`imageVolumes`"),
+            (*networks != new.networks, "networks"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -132,6 +141,7 @@ impl ServiceSpec {
             depends_on,
             depends_on_start,
             image_policy,
+            image_volumes,
             allow_from,
             on_drain,
             session_affinity,
@@ -140,41 +150,33 @@ impl ServiceSpec {
             serve_unready,
             routes,
             aliases,
+            networks,
             template,
         } = self;
-        let order = if depends_on.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::DEPENDS_ON };
-        let policy = match image_policy {
-            ImagePolicy::Always => FeatureLevel::FIRST,
-            ImagePolicy::Keep => FeatureLevel::IMAGE_POLICY,
-        };
         let access = allow_from.as_deref().map_or(FeatureLevel::FIRST, AllowRule::all_need);
-        let drain = match on_drain {
-            OnDrain::Wait => FeatureLevel::FIRST,
-            OnDrain::Move => FeatureLevel::VOLUMES,
-        };
-        let affinity = match session_affinity {
-            SessionAffinity::None => FeatureLevel::FIRST,
-            SessionAffinity::ClientAddress => FeatureLevel::SESSION_AFFINITY,
-        };
-        let ipv6 = if *dual_stack { FeatureLevel::DUAL_STACK } else { FeatureLevel::FIRST };
-        let local = if *prefer_local { FeatureLevel::PREFER_LOCAL } else { FeatureLevel::FIRST };
         let mode = match mode {
             Mode::Replicated => FeatureLevel::FIRST,
             Mode::Global => FeatureLevel::SLOT_TARGETS,
+            Mode::Job(job) if job.follow_dependencies => FeatureLevel::SCRIPTS,
             Mode::Job(job) if job.follow_secrets => FeatureLevel::FOLLOW_SECRETS,
             Mode::Job(_) => FeatureLevel::RUNS,
         };
-        let is_plain = routes.is_empty() && update.strategy == Strategy::Rolling;
-        let routes = match (routes.iter().any(|route| route.public), is_plain) {
-            (true, _) => FeatureLevel::PUBLIC_ROUTES,
-            (false, true) => FeatureLevel::FIRST,
-            (false, false) => FeatureLevel::ROUTES,
-        };
-        let aliases = if aliases.is_empty() { FeatureLevel::FIRST } else { FeatureLevel::ALIASES };
-        let uses_unready = *serve_unready || !depends_on_start.is_empty();
-        let unready = if uses_unready { FeatureLevel::UNREADY_REPLICAS } else { FeatureLevel::FIRST };
-        let levels = [order, policy, access, drain, affinity, ipv6, local, mode, routes, aliases, unready];
-        levels.into_iter().fold(template.needs().max(placement.needs()), FeatureLevel::max)
+        let features = [
+            (!depends_on.is_empty(), FeatureLevel::DEPENDS_ON),
+            (*image_policy != ImagePolicy::Always, FeatureLevel::IMAGE_POLICY),
+            (*image_volumes != ImageVolumes::Discard, FeatureLevel::KEPT_FILES),
+            (*on_drain != OnDrain::Wait, FeatureLevel::VOLUMES),
+            (*session_affinity != SessionAffinity::None, FeatureLevel::SESSION_AFFINITY),
+            (*dual_stack, FeatureLevel::DUAL_STACK),
+            (*prefer_local, FeatureLevel::PREFER_LOCAL),
+            (!routes.is_empty() || update.strategy != Strategy::Rolling, FeatureLevel::ROUTES),
+            (routes.iter().any(|route| route.public), FeatureLevel::PUBLIC_ROUTES),
+            (!aliases.is_empty(), FeatureLevel::ALIASES),
+            (!networks.is_empty(), FeatureLevel::NETWORKS),
+            (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
+        ];
+        let used = features.into_iter().filter_map(|(is_used, level)| is_used.then_some(level));
+        used.chain([access, mode, placement.needs()]).fold(template.needs(), FeatureLevel::max)
     }
 
     /// Returns the cause of the run that a rollout can wait for. `None` for jobs that do not run for a change.
@@ -302,6 +304,7 @@ pub struct Service {
     /// below [`FeatureLevel::STORED_ADDRESSES`]. No plan depends on it, so a change keeps the version.
     pub virtual_address: Option<Ipv4Addr>,
     pub runs: Runs,
+    pub scripts: Option<ScriptRuns>,
     /// Set while the routes answer with a maintenance page: its text, which may be empty. It is not part of the spec, so
     /// that a deploy during the maintenance does not end it.
     pub maintenance: Option<String>,

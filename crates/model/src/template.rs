@@ -8,7 +8,9 @@ use std::{
     str::FromStr,
 };
 
-use crate::{Bytes, ContainerSpec, FeatureLevel, Millis, Mount, Name, OnPartition, PreDeploy, ValueRef};
+use crate::{
+    Bytes, ContainerSpec, FeatureLevel, ImageRef, Millis, Mount, Name, OnPartition, PreDeploy, ValueRef,
+};
 
 /// The specification of a replica. Its containers share one network namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +82,7 @@ impl ReplicaTemplate {
             hostname,
             sysctls,
             host_network,
-            restart: _,
+            restart,
             stop_grace: _,
             on_partition: _,
             restart_nonce: _,
@@ -98,13 +100,25 @@ impl ReplicaTemplate {
             && ports.iter().map(|port| (port.port, port.protocol)).collect::<BTreeSet<_>>().len()
                 == ports.len();
         let options = if is_plain { FeatureLevel::FIRST } else { FeatureLevel::CONTAINER_OPTIONS };
-        let own = search.max(hosts).max(runs).max(options);
+        let once =
+            if restart.when == RestartWhen::Once { FeatureLevel::SCRIPTS } else { FeatureLevel::FIRST };
+        let own = search.max(hosts).max(once).max(runs).max(options);
         self.containers().map(ContainerSpec::needs).fold(own, FeatureLevel::max)
     }
 
     /// Iterates over all containers in the order in which they start: init containers, sidecars, the main container.
     pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> {
         self.init.iter().chain(&self.sidecars).chain([&self.main])
+    }
+
+    /// Iterates over the mounts of all containers.
+    pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.containers().flat_map(|container| &container.mounts)
+    }
+
+    /// Iterates over all images that a node needs for the replica. One can occur several times.
+    pub fn images(&self) -> impl Iterator<Item = &ImageRef> {
+        self.containers().flat_map(ContainerSpec::images)
     }
 
     /// Returns the names of the volumes that the replica uses.
@@ -116,7 +130,11 @@ impl ReplicaTemplate {
     pub fn volume_size(&self, volume: &Name) -> Option<Bytes> {
         let size = |mount: &Mount| match mount {
             Mount::Volume { name, size, .. } => size.filter(|_| name == volume),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+            Mount::Tmpfs { .. }
+            | Mount::Image { .. }
+            | Mount::HostPath { .. }
+            | Mount::Nfs { .. }
+            | Mount::Values { .. } => None,
         };
         self.containers().flat_map(|container| &container.mounts).filter_map(size).min()
     }
@@ -246,7 +264,10 @@ pub enum RestartWhen {
     Always,
     /// Only after a non-zero exit code or a signal.
     OnFailure,
+    /// The cluster replaces a replica that has failed.
     Never,
+    /// Neither the node nor the cluster starts the program again; only a deploy does.
+    Once,
 }
 
 /// The pause before a restart: none before the first, `base` before the second, then doubled up to `max`.

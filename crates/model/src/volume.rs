@@ -70,10 +70,15 @@ pub struct Volume {
     pub kept: Vec<KeptCopy>,
     /// The largest size limit with which a replica has mounted it, because a smaller one removes no data.
     pub size: Option<Bytes>,
+    /// The annotation [`Volume::ORIGIN`] of the last service that had one and used the volume.
+    pub origin: Option<String>,
     pub created_at: Timestamp,
 }
 
 impl Volume {
+    /// The annotation with which clients describe the source of a service, so that they recognize the data of others.
+    pub const ORIGIN: &str = "wharf/origin";
+
     /// How long the earlier copy is kept after a move or a restore, and at most a snapshot for a backup.
     pub const KEPT_FOR: Millis = Millis::from_secs(24 * 3_600);
 

@@ -4,7 +4,7 @@
 //! its data when it becomes shared, and when it becomes that replica's own again. Two replicas use a volume at the same
 //! time only if both share it.
 
-use crate::{Assignment, CopyId, Mount, Name, ReplicaTemplate, ServiceKey, Slot, VolumeKey};
+use crate::{Assignment, CopyId, Mount, Name, ReplicaTemplate, ServiceKey, Slot, VolumeKey, volume_names};
 
 /// A volume as one replica mounts it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,8 @@ impl ReplicaTemplate {
     pub fn shared_volumes(&self) -> impl Iterator<Item = &Name> {
         self.containers().flat_map(|container| &container.mounts).filter_map(|mount| match mount {
             Mount::Volume { name, shared, .. } => shared.then_some(name),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+            Mount::HostPath { pin, .. } => pin.as_ref(),
+            Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
         })
     }
 
@@ -53,6 +54,13 @@ impl ReplicaTemplate {
 }
 
 impl Assignment {
+    /// Iterates over the volumes that get the files in the `VOLUME` paths of a stopped replica, which does not mount them.
+    pub fn heirs(&self) -> impl Iterator<Item = &Name> {
+        self.volumes
+            .keys()
+            .filter(|name| volume_names::is_anonymous(name) && !self.template.volumes().contains(name))
+    }
+
     pub fn volume_key(&self, name: &Name) -> VolumeKey {
         self.template.volume_key(&self.service, self.slot, name)
     }

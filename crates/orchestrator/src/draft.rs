@@ -8,8 +8,8 @@ mod tracks;
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Mode, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Service, Slot,
-    StopReason, Timestamp, Transfer, UpdateOrder, VolumeCopy,
+    Desired, IdSource, Mode, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, ScriptRuns,
+    ScriptState, Service, Slot, StopReason, Timestamp, Transfer, UpdateOrder, VolumeCopy,
 };
 use store::{Observations, State, Step};
 pub(crate) use tracks::Track;
@@ -42,6 +42,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) dependencies: Dependencies,
     /// Whether the plan evicts a replica that was available at the target.
     pub(crate) has_evicted_available: bool,
+    /// The slots whose scripts have run at the target.
+    pub(crate) spent: BTreeMap<Slot, ScriptState>,
     /// No list is empty.
     slots: BTreeMap<Slot, Vec<SlotReplica<'a>>>,
     steps: Vec<Step>,
@@ -85,6 +87,7 @@ impl<'a> Draft<'a> {
             is_blocked_by_availability: false,
             dependencies: Dependencies::Ready { since: None },
             has_evicted_available: false,
+            spent: service.spent_slots().clone(),
             slots,
             steps: Vec::new(),
         };
@@ -245,6 +248,15 @@ impl<'a> Draft<'a> {
         self.limits = limits(self.state, self.service, &self.wanted, &self.slots, self.target);
     }
 
+    pub(crate) fn set_spent(&mut self, slots: BTreeMap<Slot, ScriptState>) {
+        if slots != self.spent {
+            self.spent.clone_from(&slots);
+            let (generation, revision) = (self.service.generation, self.target);
+            self.steps.push(Step::Scripts(ScriptRuns { generation, revision, slots }));
+        }
+    }
+
+    /// Creates a replica, unless the script of the slot has run.
     pub(crate) fn create(
         &mut self,
         slot: Slot,
@@ -252,6 +264,9 @@ impl<'a> Draft<'a> {
         desired: Desired,
         ids: &mut IdSource,
     ) {
+        if self.spent.contains_key(&slot) {
+            return;
+        }
         let id = ids.replica();
         self.steps.push(Step::Create { id, slot, revision, desired });
         let target = self.wanted.node_of(slot).or_else(|| moves::destination(self, slot));
@@ -316,6 +331,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn roll_back(&mut self, back_to: RevisionNumber, reason: String) {
         self.steps.push(Step::RollBack { back_to, reason: reason.clone() });
         self.target = back_to;
+        self.spent.clear();
         self.wanted = wanted(self.state, self.observations, self.service, back_to);
         self.rollout.awaited_run = None;
         self.update_limits();

@@ -7,9 +7,11 @@
 //! The whole rollout fails if no replica becomes available within the progress deadline. A replica that crashes after
 //! it was available is restarted by its node. That can delay a rollout, which then fails only at the progress deadline.
 
+use std::sync::Arc;
+
 use model::{
-    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, Phase, RevisionNumber, RevisionStatus,
-    RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
+    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, Phase, Revision, RevisionNumber,
+    RevisionStatus, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
 };
 use store::State;
 
@@ -117,7 +119,7 @@ fn missed_progress_deadline(draft: &Draft<'_>) -> Option<String> {
 }
 
 /// Returns the revision to roll back to: the baseline of a stage, the previous one if it was stable, or else the newest
-/// stable one.
+/// stable one. Never one that repeats a script, or lacks data.
 ///
 /// A target that was stable itself is rolled back to the previous revision only. The cause of its failure is most
 /// likely not its template, but its environment or a larger number of replicas.
@@ -125,8 +127,14 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
     let key = &service.key;
     let is_stable =
         |number| state.revision(key, number).is_some_and(|one| one.status == RevisionStatus::Stable);
+    let is_harmless = |earlier: &Arc<Revision>| {
+        !service.was_script(earlier) && state.data_hidden_by(service, &earlier.template).is_none()
+    };
     let may_run = |number: &RevisionNumber| {
-        *number != target && state.may_run(key, *number) && state.may_fall_back(key, target, *number)
+        *number != target
+            && state.revision(key, *number).is_some_and(is_harmless)
+            && state.may_run(key, *number)
+            && state.may_fall_back(key, target, *number)
     };
     let is_usable = |number: &RevisionNumber| is_stable(*number) && may_run(number);
     let before = store::baseline(service).filter(may_run).or(service.rollout.from.filter(is_usable));

@@ -25,6 +25,7 @@
 //! and `wharf run`; their replicas are in no slot of the service. `wanted` lists the slots to fill, `global` handles
 //! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors.
+//! `scripts` keeps programs that have done their work from running again.
 
 mod clearing;
 mod counts;
@@ -42,6 +43,7 @@ mod refusals;
 mod rollout;
 mod runs;
 mod scale;
+mod scripts;
 mod shared_volumes;
 mod slot_replica;
 mod stages;
@@ -93,6 +95,7 @@ pub fn reconcile(
         Outlook::of(&draft).and(Outlook { waiting_on: Vec::new(), wake_at: clearing.wake_at })
     } else {
         scale::stop_surplus(&mut draft);
+        scripts::plan(&mut draft);
         global::stop_unplaced(&mut draft);
         moves::cancel_failed(&mut draft);
         eviction::stop_overdue(&mut draft);

@@ -74,6 +74,9 @@ pub(crate) fn stop_failed(draft: &mut Draft<'_>) {
 /// set if that had to wait for the replica to grow older (`State::counts_down`).
 pub(crate) fn replaced_from(draft: &Draft<'_>, slot: Slot) -> Option<Timestamp> {
     let failed = draft.successor(slot).filter(|replica| has_failed(draft, replica))?;
+    if draft.spent.contains_key(&slot) {
+        return None;
+    }
     if failed_in_earlier_attempt(draft, &failed) {
         return Some(draft.now);
     }

@@ -92,7 +92,7 @@ fn prepares_successor(service: &Service, slot: Slot) -> bool {
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => true,
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => false,
     };
-    is_rollout_over && slot.get() <= service.wanted()
+    is_rollout_over && slot.get() <= service.wanted() && !service.spent_slots().contains_key(&slot)
 }
 
 fn has_successor(draft: &Draft<'_>, slot: Slot) -> bool {

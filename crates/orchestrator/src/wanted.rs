@@ -13,8 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Desired, Mode, Node, NodeId, Replica, RevisionNumber, Scheduling, Service, Slot, StopReason, Unplaceable,
-    UpdateOrder,
+    Desired, Mode, Node, NodeId, Replica, RevisionNumber, Scheduling, ScriptState, Service, Slot, StopReason,
+    Unplaceable, UpdateOrder,
 };
 use scheduler::Eligibility;
 use store::{Observations, State};
@@ -63,7 +63,16 @@ pub fn wanted<'a>(
     if service.spec.mode == Mode::Global && service.deleting_since.is_none() {
         return of_global(state, observed, service, target);
     }
-    let slots = (1..=service.wanted()).filter_map(Slot::new).map(|slot| (slot, None)).collect();
+    let is_done = |slot: &Slot| {
+        target == service.revision
+            && service.spent_slots().get(slot) == Some(&ScriptState::Succeeded)
+            && !state.replicas_of(&service.key).any(|one| one.slot == *slot && one.fills_slot())
+    };
+    let slots = (1..=service.wanted())
+        .filter_map(Slot::new)
+        .filter(|slot| !is_done(slot))
+        .map(|slot| (slot, None))
+        .collect();
     Wanted { slots, size: service.wanted(), ..Wanted::default() }
 }
 

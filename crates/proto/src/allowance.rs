@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use model::{
-    Allowance, Bytes, FolderGrant, Grants, MilliCpu, Millis, NamespaceLimits, Preview, Previews,
-    RestrictedNamespace, Restriction,
+    Allowance, Bytes, DefaultResources, FolderGrant, Grants, MilliCpu, Millis, NamespaceLimits, Preview,
+    Previews, RestrictedNamespace, Restriction,
 };
 
 use crate::{error::DecodeError, field, table, v1};
@@ -40,7 +40,17 @@ table::conversions! {
     Allowance as v1::Allowance {
         grants: optional,
         limits: with(|limits| Some(limits.into()), |wire| wire.unwrap_or_default().try_into()?),
+        defaults: with(
+            |defaults| (*defaults != DefaultResources::default()).then(|| defaults.into()),
+            |wire| crate::field::optional(wire, "defaults")?.unwrap_or_default(),
+        ),
         previews: optional,
+    }
+
+    DefaultResources as v1::DefaultResources {
+        cpu as cpu_millicores: optional_newtype(model::MilliCpu),
+        memory as memory_bytes: optional_newtype(model::Bytes),
+        volume_size as volume_size_bytes: optional_newtype(model::Bytes),
     }
 
     Grants as v1::Grants {
@@ -57,6 +67,10 @@ table::conversions! {
         host_pid: same,
         privileged: same,
         link_local: same,
+        networks: with(
+            |names| names.iter().map(ToString::to_string).collect(),
+            |wire| crate::field::each_parsed(&wire, "networks")?.into_iter().collect(),
+        ),
     }
 
     Restriction as v1::Restriction {

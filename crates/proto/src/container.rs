@@ -1,8 +1,9 @@
 //! Conversions of containers with their commands, limits, mounts, capabilities and probes.
 
 use model::{
-    Bytes, Capabilities, ContainerSpec, Device, Digest, Health, HostAccess, ImageRef, MilliCpu, Millis,
-    Mount, NfsExport, Probe, ProbeAction, Reservation, Resources, Ulimit, probe::ProbePort,
+    Bytes, Capabilities, ContainerSpec, Device, Digest, FileAccess, Health, HostAccess, ImageRef, MilliCpu,
+    Millis, Mount, NfsExport, Probe, ProbeAction, Reservation, Resources, Ulimit, probe::ProbePort,
+    volume_names,
 };
 
 use crate::{
@@ -37,6 +38,7 @@ impl From<&ContainerSpec> for v1::ContainerSpec {
             groups: spec.groups.clone(),
             shm_bytes: spec.shm_size.map(|size| size.0),
             terminal: spec.terminal,
+            restart: spec.restart.map(|when| v1::RestartWhen::from(when).into()),
             host: (spec.host != HostAccess::default()).then(|| (&spec.host).into()),
         }
     }
@@ -68,6 +70,10 @@ impl TryFrom<v1::ContainerSpec> for ContainerSpec {
             groups: wire.groups,
             shm_size: wire.shm_bytes.map(Bytes),
             terminal: wire.terminal,
+            restart: wire
+                .restart
+                .map(|when| field::value::<v1::RestartWhen, _>(when, "restart"))
+                .transpose()?,
             host: field::optional(wire.host, "host")?.unwrap_or_default(),
         })
     }
@@ -104,6 +110,11 @@ table::conversions! {
     Reservation as v1::Reservation {
         cpu as cpu_millicores: optional_newtype(MilliCpu),
         memory as memory_bytes: optional_newtype(Bytes),
+    }
+
+    FileAccess as v1::FileAccess {
+        owner: same,
+        mode: with(|mode| u32::from(*mode), |wire| field::ranged(wire, 0..=0o777, "mode")?),
     }
 
     Ulimit as v1::Ulimit {
@@ -147,7 +158,8 @@ impl From<&Mount> for v1::Mount {
             Mount::Tmpfs { target, size } => {
                 Kind::Tmpfs(v1::Tmpfs { target: target.clone(), size_bytes: size.0 })
             }
-            Mount::HostPath { source, target, read_only, create } => Kind::HostPath(v1::HostPath {
+            Mount::HostPath { source, target, read_only, create, pin } => Kind::HostPath(v1::HostPath {
+                pin: pin.is_some(),
                 create: *create,
                 source: source.clone(),
                 target: target.clone(),
@@ -173,13 +185,21 @@ impl From<&Mount> for v1::Mount {
                     create: *create,
                 })
             }
-            Mount::Values { target, source, owner, mode, executable } => Kind::Values(v1::MountedValues {
+            Mount::Image { image, sub_path, target } => Kind::Image(v1::MountedImage {
+                image: Some(image.into()),
+                sub_path: sub_path.clone(),
                 target: target.clone(),
-                source: Some(values::mounted_to_wire(source)),
-                owner: owner.clone(),
-                mode: mode.map(u32::from),
-                executable: executable.iter().cloned().collect(),
             }),
+            Mount::Values { target, source, owner, mode, executable, access } => {
+                Kind::Values(v1::MountedValues {
+                    access: access.iter().map(|(path, access)| (path.clone(), access.into())).collect(),
+                    target: target.clone(),
+                    source: Some(values::mounted_to_wire(source)),
+                    owner: owner.clone(),
+                    mode: mode.map(u32::from),
+                    executable: executable.iter().cloned().collect(),
+                })
+            }
         };
         v1::Mount { kind: Some(kind) }
     }
@@ -191,8 +211,12 @@ impl TryFrom<v1::Mount> for Mount {
         use v1::mount::Kind;
         Ok(match field::kind(wire.kind, "kind")? {
             Kind::Tmpfs(tmpfs) => Mount::Tmpfs { target: tmpfs.target, size: Bytes(tmpfs.size_bytes) },
-            Kind::HostPath(v1::HostPath { source, target, read_only, create }) => {
-                Mount::HostPath { source, target, read_only, create }
+            Kind::HostPath(v1::HostPath { source, target, read_only, create, pin }) => {
+                let pin = pin.then(|| volume_names::of_host_path(&source));
+                Mount::HostPath { source, target, read_only, create, pin }
+            }
+            Kind::Image(v1::MountedImage { image, sub_path, target }) => {
+                Mount::Image { image: field::required(image, "image.image")?, sub_path, target }
             }
             Kind::Volume(volume) => Mount::Volume {
                 name: field::parsed(&volume.name, "volume.name")?,
@@ -208,12 +232,14 @@ impl TryFrom<v1::Mount> for Mount {
             }
             Kind::Values(mounted) => {
                 let mode = |mode| field::ranged(mode, 0..=0o777, "values.mode");
+                let access = |(path, access)| Ok::<_, DecodeError>((path, FileAccess::try_from(access)?));
                 Mount::Values {
                     target: mounted.target,
                     source: values::mounted_from_wire(mounted.source).within("values")?,
                     owner: mounted.owner,
                     mode: mounted.mode.map(mode).transpose()?,
                     executable: mounted.executable.into_iter().collect(),
+                    access: mounted.access.into_iter().map(access).collect::<Result<_, _>>()?,
                 }
             }
         })
@@ -223,6 +249,7 @@ impl TryFrom<v1::Mount> for Mount {
 field::same_variants! {
     zero is the default:
     CapabilityBase { Wharf, Docker }
+    ImageVolumes { Discard, Keep }
 }
 
 table::conversions! {

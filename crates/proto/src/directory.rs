@@ -103,6 +103,7 @@ pub(crate) fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) 
         ports: plain.into_iter().map(Into::into).collect(),
         ports_with_options: with_options.into_iter().map(Into::into).collect(),
         aliases: listed.aliases.clone(),
+        networks: listed.networks.iter().map(ToString::to_string).collect(),
         policy: listed.allow_from.as_deref().map(policy_to_wire),
         session_affinity: v1::SessionAffinity::from(listed.session_affinity).into(),
         dual_stack: listed.dual_stack,
@@ -135,6 +136,7 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
             split: field::optional(wire.split, "split")?,
             holds: wire.holds,
             aliases: wire.aliases,
+            networks: field::each_parsed(&wire.networks, "networks")?,
             serve_unready: wire.serve_unready,
             is_restricted: wire.restricted,
         };

@@ -262,6 +262,7 @@ impl From<&Step> for v1::Step {
             }
             Step::RolledBack => Kind::RolledBack(wire::RolledBack {}),
             Step::Pause { reason } => Kind::Pause(wire::Pause { reason: reason.clone() }),
+            Step::Scripts(runs) => Kind::Scripts(runs.into()),
             Step::PauseByUser => Kind::PauseByUser(wire::PauseByUser {}),
             Step::Remove => Kind::Remove(wire::Remove {}),
             Step::Target { id, node } => {
@@ -298,6 +299,7 @@ impl TryFrom<v1::Step> for Step {
             }
             Kind::RolledBack(_) => Step::RolledBack,
             Kind::Pause(pause) => Step::Pause { reason: pause.reason },
+            Kind::Scripts(runs) => Step::Scripts(runs.try_into()?),
             Kind::PauseByUser(_) => Step::PauseByUser,
             Kind::Remove(_) => Step::Remove,
             Kind::Target(target) => Step::Target { id: ReplicaId(target.id), node: target.node.map(NodeId) },

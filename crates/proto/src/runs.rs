@@ -49,6 +49,7 @@ table::conversions! {
         timeout as timeout_ms: optional_newtype(Millis),
         overlap: value(v1::Overlap),
         follow_secrets: same,
+        follow_dependencies: same,
     }
 
     Schedule as v1::Schedule {

@@ -46,6 +46,7 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                 volumes: volumes::copies_to_wire(&assignment.volumes),
                 attempt: assignment.attempt.as_ref().map(Into::into),
                 stop_first: assignment.is_stop_first,
+                skips_scripts: assignment.skips_scripts,
                 restriction: assignment.restriction.as_deref().map(Into::into),
             });
         }
@@ -84,6 +85,7 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         volumes: volumes::copies_from_wire(wire.volumes)?,
         attempt: field::optional(wire.attempt, "attempt")?,
         is_stop_first: wire.stop_first,
+        skips_scripts: wire.skips_scripts,
         restriction: field::optional(wire.restriction, "restriction")?.map(Arc::new),
     })
 }

@@ -15,7 +15,7 @@ field::same_variants! {
     UpdateOrder { StartFirst, StopFirst }
     OnFailure { Rollback, Pause, Continue }
     Protocol { Tcp, Udp }
-    RestartWhen { Always, OnFailure, Never }
+    RestartWhen { Always, OnFailure, Never, Once }
 }
 
 field::same_variants! {
@@ -61,6 +61,11 @@ table::conversions! {
         serve_unready: same,
         routes: list,
         aliases: same,
+        image_volumes: value(v1::ImageVolumes),
+        networks: with(
+            |names| names.iter().map(ToString::to_string).collect(),
+            |wire| crate::field::each_parsed(&wire, "networks")?,
+        ),
         template: required,
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{
     AwaitedRun, Generation, NodeId, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout,
-    RolloutPhase, RunNumber, Runs, Service, StopReason, Timestamp, Version,
+    RolloutPhase, RunNumber, Runs, ScriptRuns, ScriptState, Service, StopReason, Timestamp, Version,
 };
 
 use crate::{
@@ -15,6 +15,10 @@ use crate::{
 
 field::same_variants! {
     Desired { Prepared, Running, Stopped }
+}
+
+fn script_of_slot((slot, has_succeeded): (u32, bool)) -> Result<(model::Slot, ScriptState), DecodeError> {
+    Ok((field::slot(slot)?, if has_succeeded { ScriptState::Succeeded } else { ScriptState::Started }))
 }
 
 table::conversions! {
@@ -37,7 +41,17 @@ table::conversions! {
             |runs| (*runs != Runs::default()).then(|| runs.into()),
             |wire| wire.map(Runs::try_from).transpose().within("runs")?.unwrap_or_default(),
         ),
+        scripts: optional,
         maintenance: same,
+    }
+
+    ScriptRuns as v1::ScriptRuns {
+        generation: newtype(Generation),
+        revision: newtype(RevisionNumber),
+        slots: with(
+            |slots| slots.iter().map(|(slot, state)| (slot.get(), *state == ScriptState::Succeeded)).collect(),
+            |wire| wire.into_iter().map(script_of_slot).collect::<Result<_, _>>()?,
+        ),
     }
 
     Rollout as v1::Rollout {

@@ -53,6 +53,7 @@ table::conversions! {
         current: with(|copy| Some(copy.into()), |wire| field::kind(wire, "current")?.into()),
         generation: newtype(VolumeGeneration),
         kept: list,
+        origin: same,
         size as size_bytes: optional_newtype(model::Bytes),
         created_at as created_at_unix_ms: newtype(Timestamp),
     }

@@ -25,10 +25,10 @@ pub(crate) fn ineligible(
     revision: RevisionNumber,
 ) -> BTreeMap<NodeId, Ineligible> {
     let template = state.revision(service, revision).map(|revision| &revision.template);
-    let containers = template.into_iter().flat_map(|template| template.containers());
+    let all = template.into_iter().flat_map(|template| template.images());
     // Nodes pull images from registries themselves.
-    let loaded = containers.filter(|container| !container.image.from_registry);
-    let images: Vec<&Digest> = loaded.filter_map(|container| container.image.digest.as_ref()).collect();
+    let loaded = all.filter(|image| !image.from_registry);
+    let images: Vec<&Digest> = loaded.filter_map(|image| image.digest.as_ref()).collect();
     let platforms: BTreeSet<&Platform> = state.nodes().map(|node| &node.info.platform).collect();
     let wanted = platforms.iter().flat_map(|platform| images.iter().map(|image| (Some(*platform), *image)));
     let copied: BTreeSet<(Option<&Platform>, &Digest)> = wanted

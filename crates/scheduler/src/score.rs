@@ -18,6 +18,9 @@ pub struct Score {
     /// Similar replicas on all nodes with the same value of the label that the service is spread over.
     pub in_domain: SimilarReplicas,
     pub on_node: SimilarReplicas,
+    /// The replicas on the node, for a replica that reserves nothing: its placement does not change the fullness, so
+    /// all such replicas would choose the same node. 0 for others.
+    pub crowding: u32,
     /// The higher of cpu and memory usage after the placement, in thousandths of the node's capacity.
     pub fullness_permille: u64,
     pub replicas: u32,
@@ -31,6 +34,7 @@ impl Score {
             is_dispensable: similar.on_node.revision > 0 || !node.has_follower(pending),
             in_domain: similar.in_domain,
             on_node: similar.on_node,
+            crowding: if pending.wants == Amount::NOTHING { node.replicas } else { 0 },
             fullness_permille: fullness_permille(then, node.capacity),
             replicas: node.replicas,
             node: node.id,

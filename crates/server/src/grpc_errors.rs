@@ -30,7 +30,13 @@ pub(crate) fn read_error(error: LinearizableReadError) -> Status {
 }
 
 pub(crate) fn request_error(error: RequestError) -> Status {
-    let reason = match &error {
+    refuse(reason_of(&error), error.to_string())
+}
+
+fn reason_of(error: &RequestError) -> Reason {
+    match error {
+        RequestError::Several(all) => all.first().map_or(Reason::Unspecified, reason_of),
+        RequestError::NeedsFacts { .. } => Reason::Conflict,
         RequestError::NotLeader { .. } => Reason::NoLeader,
         RequestError::LeadershipLost => Reason::OutcomeUnknown,
         RequestError::Rejected(rejected) => rejected.first().map_or(Reason::Unspecified, rejection),
@@ -55,8 +61,7 @@ pub(crate) fn request_error(error: RequestError) -> Status {
         RequestError::Overloaded | RequestError::CannotWrite { .. } | RequestError::WriteDelayed { .. } => {
             Reason::Overloaded
         }
-    };
-    refuse(reason, error.to_string())
+    }
 }
 
 fn route_conflict(conflict: &RouteConflict) -> Reason {

@@ -136,7 +136,7 @@ impl Command {
             Command::PutValueSet(PutValueSet { values: Some(values), .. }) => model::value_set::needs(values),
             Command::PutValueSet(_) | Command::DeleteValueSet { .. } => FeatureLevel::VALUE_SETS,
             Command::PutNamespace(put) if put.allowance != model::Allowance::default() => {
-                FeatureLevel::RESTRICTED_NAMESPACES
+                put.allowance.needs()
             }
             Command::Routing { .. } | Command::PutNamespace(PutNamespace { domains: Some(_), .. }) => {
                 FeatureLevel::ROUTES
@@ -376,6 +376,8 @@ pub enum Step {
     },
     /// Pauses a rollout that makes progress, at the request of a user.
     PauseByUser,
+    /// Sets [`model::Service::scripts`].
+    Scripts(model::ScriptRuns),
     /// Removes a deleted service, after its last replica.
     Remove,
     /// Sets [`model::Replica::target`].
@@ -394,6 +396,7 @@ impl Step {
     fn needs(&self) -> FeatureLevel {
         match self {
             Step::Stop { reason: StopReason::VolumesCopied, .. } => FeatureLevel::VOLUMES,
+            Step::Scripts(_) => FeatureLevel::SCRIPTS,
             Step::PauseByUser => FeatureLevel::PAUSES_BY_USERS,
             Step::Target { .. } => FeatureLevel::SLOT_TARGETS,
             Step::Run(_) => FeatureLevel::RUNS,
@@ -417,7 +420,9 @@ impl Step {
             Step::Progressed { .. } | Step::Complete | Step::RolledBack => true,
             Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => false,
             Step::RollBack { .. } | Step::Pause { .. } | Step::PauseByUser | Step::Remove => false,
-            Step::Target { .. } | Step::Run(_) | Step::Stage(_) | Step::Maintenance(_) => false,
+            Step::Target { .. } | Step::Run(_) | Step::Stage(_) | Step::Scripts(_) | Step::Maintenance(_) => {
+                false
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{Grant, Name, Revision, RevisionNumber, ServiceKey};
+use model::{Grant, Name, Revision, RevisionNumber, Service, ServiceKey};
 
 use crate::State;
 
@@ -11,6 +11,23 @@ impl State {
     pub fn is_granted(&self, namespace: &Name, grant: &Grant) -> bool {
         let grants = self.settings_of(namespace).and_then(|settings| settings.allowance.grants.as_ref());
         grants.is_some_and(|grants| grants.covers(grant))
+    }
+
+    /// Iterates over the networks that a service names and may join. Restricted namespaces need a grant for each.
+    pub fn networks_of<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Name> {
+        let namespace = &service.key.namespace;
+        service.spec.networks.iter().filter(|network| {
+            let grants = self.settings_of(namespace).and_then(|settings| settings.allowance.grants.as_ref());
+            self.restricted_by(namespace).is_none()
+                || grants.is_some_and(|grants| grants.privileged || grants.networks.contains(*network))
+        })
+    }
+
+    /// Iterates over the services that have joined a network.
+    pub fn members_of<'a>(&'a self, network: &'a Name) -> impl Iterator<Item = &'a ServiceKey> {
+        let members =
+            self.services().filter(move |service| self.networks_of(service).any(|own| own == network));
+        members.map(|service| &service.key)
     }
 
     /// Whether a rollout to `target` may start replicas of the revision `earlier`, as a rollback or a baseline. Rollouts

@@ -49,15 +49,15 @@ impl<'a> Scope<'a> {
 /// Returns the images in the specs of services and in the revisions of replicas.
 pub(crate) fn current_images(state: &State) -> BTreeSet<&Digest> {
     let running = state.replicas().filter_map(|replica| state.revision(&replica.service, replica.revision));
-    let declared = state.services().flat_map(|service| service.spec.template.containers());
-    let containers = declared.chain(running.flat_map(|revision| revision.template.containers()));
-    containers.filter_map(|container| container.image.digest.as_ref()).collect()
+    let declared = state.services().flat_map(|service| service.spec.template.images());
+    let images = declared.chain(running.flat_map(|revision| revision.template.images()));
+    images.filter_map(|image| image.digest.as_ref()).collect()
 }
 
 /// Iterates over the images of all revisions, with their namespaces and digests.
 pub(crate) fn revision_images(state: &State) -> impl Iterator<Item = (&Name, &ImageRef, &Digest)> {
     state.all_revisions().flat_map(|(service, revision)| {
-        let images = revision.template.containers().map(|container| &container.image);
+        let images = revision.template.images();
         images.filter_map(|image| Some((&service.namespace, image, image.digest.as_ref()?)))
     })
 }

@@ -228,7 +228,11 @@ fn host_paths(template: &ReplicaTemplate) -> impl Iterator<Item = &Path> {
     let sources = template.containers().flat_map(|container| {
         let mounts = container.mounts.iter().filter_map(|mount| match mount {
             Mount::HostPath { source, .. } => Some(source),
-            Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+            Mount::Tmpfs { .. }
+            | Mount::Image { .. }
+            | Mount::Volume { .. }
+            | Mount::Nfs { .. }
+            | Mount::Values { .. } => None,
         });
         mounts.chain(container.host.devices.iter().filter_map(|device| match device {
             Device::Path { source, .. } => Some(source),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     AttemptRules, AwaitedRun, Ending, Halt, Replica, ReplicaId, ReplicaTemplate, RevisionNumber, Run,
-    RunCause, RunNumber, Service, Slot, Timestamp,
+    RunCause, RunNumber, Service, Slot, StopReason, Timestamp,
 };
 
 use crate::{State, Step};
@@ -94,7 +94,7 @@ impl State {
 
 /// Returns the steps that keep a state from repeating runs after it was restored at the time of day `now`. The cluster
 /// that it was copied from may have continued.
-pub fn steps_after_restore(service: &Service, now: Timestamp) -> Vec<Step> {
+pub fn steps_after_restore(state: &State, service: &Service, now: Timestamp) -> Vec<Step> {
     let halted = service.runs.active().map(|run| RunStep::Halt { run: run.number, halt: Halt::Restored });
     let schedule = service.spec.schedule().filter(|schedule| !schedule.is_suspended).map(|_| {
         let skipped =
@@ -104,5 +104,12 @@ pub fn steps_after_restore(service: &Service, now: Timestamp) -> Vec<Step> {
     let is_due = service.rollout.awaited_run == Some(AwaitedRun::Due);
     let reason = "the cluster was restored, and the run for this revision may have happened after the backup";
     let pause = is_due.then(|| Step::Pause { reason: reason.to_owned() });
-    halted.chain(schedule).map(Step::Run).chain(pause).collect()
+    // Their nodes may have forgotten these replicas, and would start them again.
+    let spent = state
+        .replicas_of(&service.key)
+        .filter(|one| one.fills_slot() && service.spent_slots().contains_key(&one.slot));
+    let reason =
+        StopReason::Failed { reason: "the cluster was restored, and scripts are not repeated".to_owned() };
+    let scripts = spent.map(|replica| Step::Stop { id: replica.id, reason: reason.clone() });
+    halted.chain(schedule).map(Step::Run).chain(pause).chain(scripts).collect()
 }

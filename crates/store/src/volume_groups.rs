@@ -1,11 +1,12 @@
 //! Groups: the volumes that have to be on one node, because replicas need them together.
 //!
 //! Without shared volumes, a group is the volumes of one slot. A shared volume connects all slots of all services that
-//! mount it, and through them their other volumes. Groups are not stored: they follow from the target revisions.
+//! mount it, and through them their other volumes. So do pinned host paths that overlap. Groups are not stored:
+//! they follow from the target revisions.
 
 use std::collections::BTreeSet;
 
-use model::{OnDrain, Scheduling, Service, Slot, TransferKey, Volume, VolumeKey};
+use model::{HostFolder, OnDrain, Scheduling, Service, Slot, TransferKey, Volume, VolumeKey};
 
 use crate::State;
 
@@ -67,6 +68,8 @@ impl State {
                     continue;
                 }
                 group.users.push(GroupUser { service, slot });
+                let neighbours = template.host_folders().flat_map(|folder| self.overlapping_folders(folder));
+                next.extend(neighbours.filter(|other| other.namespace == volume.namespace));
                 next.extend(
                     template
                         .volume_uses(&service.key, slot.unwrap_or(Slot::FIRST))
@@ -86,6 +89,17 @@ impl State {
         }
         group.users.sort_by_key(|user| (&user.service.key, user.slot));
         group
+    }
+
+    /// Iterates over the volumes of the pinned host paths that overlap with one, in all namespaces, except converted ones.
+    pub fn overlapping_folders<'a>(&'a self, folder: HostFolder<'a>) -> impl Iterator<Item = VolumeKey> {
+        let all = self.services().flat_map(move |service| {
+            let others = self.target_template(service).into_iter().flat_map(|it| it.host_folders());
+            others
+                .filter(move |other| other.overlaps(folder))
+                .map(|other| VolumeKey::of_slot(&service.key, Slot::FIRST, other.volume))
+        });
+        all.filter(|key| self.volumes.get(key).is_none_or(|volume| volume.current.id.is_host_folder()))
     }
 
     /// Whether the own volumes of a slot belong to the group of a service. Those of removed slots stay where they are.

@@ -7,7 +7,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    Desired, Mount, Name, Replica, ReplicaTemplate, Service, ServiceKey, Slot, VolumeKey, VolumeUse,
+    CopyId, Desired, ImageVolumes, Mount, Name, Replica, ReplicaTemplate, Service, ServiceKey, Slot,
+    VolumeKey, VolumeUse, image_volumes::is_expendable, volume_names,
 };
 
 use crate::State;
@@ -123,6 +124,43 @@ impl State {
             }
         }
         template
+    }
+
+    /// Returns a path with data that the replicas of an earlier revision would not see, because it was no volume then.
+    pub fn data_hidden_by(&self, service: &Service, earlier: &ReplicaTemplate) -> Option<&str> {
+        // An apply creates the volumes that inherit files, together with its revision. Placements create the others.
+        let is_heir = |name: &Name| {
+            let volume = self.volumes.get(&VolumeKey::of_slot(&service.key, Slot::FIRST, name));
+            volume.is_some_and(|it| {
+                self.revisions(&service.key).any(|revision| revision.created_at == it.created_at)
+            })
+        };
+        let is_hidden = |mount: &&Mount| match earlier.mounts().find(|old| old.target() == mount.target()) {
+            None => {
+                !is_expendable(mount.target())
+                    && mount.volume().is_some_and(|name| volume_names::is_anonymous(name) && is_heir(name))
+            }
+            Some(old) => {
+                let Mount::HostPath { pin: Some(name), .. } = mount else { return false };
+                let volume = self.volumes.get(&VolumeKey::of_slot(&service.key, Slot::FIRST, name));
+                let can_leave = earlier.volumes().is_empty() && self.nodes().nth(1).is_some();
+                old.volume().is_none()
+                    && volume.is_some_and(|it| can_leave || !it.current.id.is_host_folder())
+            }
+        };
+        self.target_template(service)?.mounts().find(is_hidden).map(Mount::target)
+    }
+
+    /// Iterates over the copies that inherit files when a replica stops. See [`model::Assignment::heirs`].
+    pub fn heirs_of(&self, replica: &Replica) -> impl Iterator<Item = (Name, CopyId)> {
+        let service = self.service(&replica.service).filter(|_| replica.run.is_none());
+        let keeping = service.filter(|service| service.spec.image_volumes == ImageVolumes::Keep);
+        let own = keeping.into_iter().flat_map(|service| service.spec.template.own_volumes());
+        let new = own.filter(|name| volume_names::is_anonymous(name) && !replica.volumes.contains_key(*name));
+        new.filter_map(|name| {
+            let copy = self.volumes.get(&VolumeKey::of_slot(&replica.service, replica.slot, name))?.current;
+            (Some(copy.node) == replica.node).then(|| (name.clone(), copy.id))
+        })
     }
 
     /// Returns the template of the revision that every slot of a service is to run.

@@ -40,4 +40,4 @@ pub use local::LocalVolume;
 pub use ownership::Ownership;
 pub use source::{Activity, BLOCK_BYTES, BlockHash, Content, Piece, Source, Wanted, Watched, Writers};
 pub use space::Shortage;
-pub use store::{Claim, CopyName, Limit, Listed, Owner, Stage, Temporary, VolumeStore};
+pub use store::{Claim, CopyName, Limit, Listed, Owner, Skipped, Stage, Supply, Temporary, VolumeStore};

@@ -28,11 +28,42 @@ const MESSAGE_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct LocalVolume {
     tree: Tree,
+    /// The path of the part that is listed.
+    top: Vec<u8>,
+    is_part: bool,
 }
 
 impl LocalVolume {
     pub fn open(path: &Path) -> Result<LocalVolume, Error> {
-        Ok(LocalVolume { tree: Tree::open(path)? })
+        Ok(LocalVolume { tree: Tree::open(path)?, top: Vec::new(), is_part: false })
+    }
+
+    /// Opens a folder outside of the store, in whose path containers may be able to place links.
+    pub fn open_without_links(path: &Path) -> Result<LocalVolume, Error> {
+        Ok(LocalVolume { tree: Tree::open_without_links(path)?, top: Vec::new(), is_part: false })
+    }
+
+    /// Restricts archives to one file or folder. Their paths stay relative to the volume.
+    pub fn only(self, path: &str) -> Result<LocalVolume, Error> {
+        check_path(path.as_bytes())?;
+        Ok(LocalVolume { top: path.into(), is_part: true, ..self })
+    }
+
+    pub(crate) fn is_part(&self) -> bool {
+        self.is_part
+    }
+
+    /// Describes the entries directly in the listed folder, or the listed file.
+    pub fn top_entries(&self) -> Result<Vec<Entry>, Error> {
+        let shown = self.tree.shown(&self.top);
+        let top = self.tree.find(&self.top)?.ok_or(rustix::io::Errno::NOENT).at("read", &shown)?;
+        let paths = match top.is_directory() {
+            true => top.names().at("list", &shown)?.iter().map(|name| tree::join(&self.top, name)).collect(),
+            false => vec![self.top.clone()],
+        };
+        let describe =
+            |path: &Vec<u8>| self.tree.find(path)?.map_or(Ok(None), |it| self.describe(path, &it, NEVER));
+        paths.iter().filter_map(|path| describe(path).transpose()).collect()
     }
 
     pub(crate) fn tree(&self) -> &Tree {
@@ -138,7 +169,7 @@ impl Source for LocalVolume {
         };
         let mut batch = Vec::new();
         let (mut bytes, mut sent_at) = (0, Instant::now());
-        let vanished = self.tree.walk(|path, handle| {
+        let vanished = self.tree.walk_from(&self.top, |path, handle| {
             let Some(entry) = self.describe(path, handle, settled)? else { return Ok(()) };
             bytes += size_of_message(&entry);
             batch.push(entry);

@@ -5,6 +5,7 @@
 //! ROOT/.new                 a directory that is being created
 //! ROOT/.temporary-N         a copy that exists only while a backup is written
 //! MARKS/shop.db-data.1.ID   the mark of a directory that was created
+//! MARKS/.supplied-…         the files that deploys have copied into it
 //! ```
 //!
 //! Administrators may mount a disk at ROOT. If it is missing after a reboot, an empty directory must not silently
@@ -19,6 +20,7 @@ mod limit;
 mod marks;
 mod name;
 mod stage;
+mod supply;
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
@@ -38,6 +40,7 @@ pub use limit::Limit;
 use marks::{Mark, Marks};
 pub use name::CopyName;
 pub use stage::Stage;
+pub use supply::{Skipped, Supply};
 
 const NEW: &str = ".new";
 

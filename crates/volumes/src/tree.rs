@@ -37,6 +37,14 @@ impl Tree {
         Ok(Tree { root, path: path.to_owned() })
     }
 
+    /// Opens a directory whose path has no symbolic link.
+    pub(crate) fn open_without_links(path: &Path) -> Result<Tree, Error> {
+        let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let root =
+            rustix::fs::openat2(rustix::fs::CWD, path, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS);
+        Ok(Tree { root: root.at("open", path)?, path: path.to_owned() })
+    }
+
     pub(crate) fn root(&self) -> BorrowedFd<'_> {
         self.root.as_fd()
     }
@@ -67,9 +75,22 @@ impl Tree {
     /// Only one directory is open at a time, so the depth of the tree is not limited by open files.
     pub(crate) fn walk(
         &self,
+        visit: impl FnMut(&[u8], &Handle) -> Result<(), Error>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        self.walk_from(b"", visit)
+    }
+
+    /// Like [`Tree::walk`], for one entry and everything below it.
+    pub(crate) fn walk_from(
+        &self,
+        top: &[u8],
         mut visit: impl FnMut(&[u8], &Handle) -> Result<(), Error>,
     ) -> Result<Option<Vec<u8>>, Error> {
-        let mut waiting = vec![Vec::new()];
+        let entry = self.find(top)?.ok_or(Errno::NOENT).at("read", &self.shown(top))?;
+        if !entry.is_directory() {
+            return visit(top, &entry).map(|()| None);
+        }
+        let mut waiting = vec![top.to_vec()];
         let mut vanished = None;
         let mut device = None;
         while let Some(directory) = waiting.pop() {
@@ -119,7 +140,7 @@ impl Handle {
     }
 
     /// Opens the content of a regular file.
-    fn open(&self, access: OFlags) -> Result<OwnedFd, Errno> {
+    pub(crate) fn open(&self, access: OFlags) -> Result<OwnedFd, Errno> {
         rustix::fs::open(self.path(), access | OFlags::CLOEXEC, Mode::empty())
     }
 

@@ -53,7 +53,9 @@ impl Agent {
     /// Adds the host's notes to ready replicas that have no message. Other replicas already have one about their
     /// problem.
     fn add_notes(&self, mut observed: Vec<Observed>) -> Vec<Observed> {
-        for seen in observed.iter_mut().filter(|seen| seen.message.is_none() && seen.ready_since.is_some()) {
+        let has_worked =
+            |seen: &Observed| seen.ready_since.is_some() || seen.phase == model::Phase::Completed;
+        for seen in observed.iter_mut().filter(|seen| seen.message.is_none() && has_worked(seen)) {
             seen.message = self.host.note(seen.replica);
         }
         observed

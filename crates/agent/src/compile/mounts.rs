@@ -42,7 +42,8 @@ pub(super) fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecEr
         let access = if asked_by.container.read_only_rootfs { "ro" } else { "rw" };
         mounts.push(bind(target, file, &["bind", access, "nosuid", "nodev", "noexec"])?);
     }
-    let mut asked: Vec<&Mount> = asked_by.container.mounts.iter().collect();
+    let mut asked: Vec<&Mount> =
+        asked_by.container.mounts.iter().filter(|mount| !asked_by.container.is_supply(mount)).collect();
     // A mount inside another one must come after it, regardless of the order in the manifest.
     asked.sort_by_key(|mount| mount.target().split('/').filter(|part| !part.is_empty()).count());
     for mount in asked {
@@ -66,16 +67,23 @@ pub(super) fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecEr
                 None => continue,
             },
             Mount::Nfs { export, target } => nfs(asked_by, export, target)?,
-            Mount::Values { target, mode, executable, .. } => match asked_by.values.mounts.get(target) {
-                Some(source) => {
-                    // The files are below /run, which many hosts mount with `noexec`.
-                    let has_programs = !executable.is_empty() || mode.is_some_and(|mode| mode & 0o111 != 0);
-                    let mut options = vec!["rbind", "ro", "nosuid", "nodev", "x-mount-points"];
-                    options.extend(has_programs.then_some("exec"));
-                    bind(target, source, &options)?
-                }
+            Mount::Image { target, .. } => match asked_by.values.mounts.get(target) {
+                Some(source) => bind(target, source, &writable(asked_by, true))?,
                 None => continue,
             },
+            Mount::Values { target, mode, executable, access, .. } => {
+                match asked_by.values.mounts.get(target) {
+                    Some(source) => {
+                        // The files are below /run, which many hosts mount with `noexec`.
+                        let mut modes = mode.iter().chain(access.values().map(|it| &it.mode));
+                        let has_programs = !executable.is_empty() || modes.any(|mode| mode & 0o111 != 0);
+                        let mut options = vec!["rbind", "ro", "nosuid", "nodev", "x-mount-points"];
+                        options.extend(has_programs.then_some("exec"));
+                        bind(target, source, &options)?
+                    }
+                    None => continue,
+                }
+            }
         });
     }
     Ok(mounts)

@@ -37,6 +37,7 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         is_stop_first: false,
         restriction: None,
         attempt: None,
+        skips_scripts: false,
     }
 }
 
@@ -104,6 +105,7 @@ fn compiles_a_container_with_all_settings() {
             target: "/cache/data".into(),
             read_only: true,
             create: false,
+            pin: None,
         },
         Mount::Tmpfs { target: "/cache".into(), size: Bytes(1 << 20) },
     ];

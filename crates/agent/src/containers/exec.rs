@@ -73,6 +73,9 @@ pub(crate) async fn start(
         let sandbox = host.sandbox(id.replica).filter(|_| command.has_values);
         let values =
             sandbox.as_ref().and_then(|sandbox| Some(&sandbox.container(&id.container).ok()?.command_values));
+        if let Some(sandbox) = sandbox.as_ref().filter(|_| command.settings.keep_entrypoint) {
+            command.argv = sandbox.with_entrypoint(command.argv);
+        }
         let written = command.argv.clone();
         if let Some(values) = values {
             command.argv =

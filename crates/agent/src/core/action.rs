@@ -64,11 +64,13 @@ pub enum Action {
 }
 
 /// Whether cleaning a replica also removes the data in volumes that its images declare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volumes {
     Removed,
     /// The replica will start again and needs its data.
     Kept,
+    /// The data is copied to the [`Assignment::heirs`] first.
+    HandedOver(Box<Assignment>),
 }
 
 impl Action {
@@ -160,6 +162,9 @@ impl fmt::Display for Action {
             Action::Restrict { replica, restriction: None } => write!(f, "lift the restriction of {replica}"),
             Action::Discard { id } => write!(f, "discard {id}"),
             Action::Clean { replica, volumes: Volumes::Removed, .. } => write!(f, "clean {replica}"),
+            Action::Clean { replica, volumes: Volumes::HandedOver(_), .. } => {
+                write!(f, "clean {replica}, and hand over its volumes")
+            }
             Action::Clean { replica, volumes: Volumes::Kept, .. } => {
                 write!(f, "clean {replica} except volumes")
             }

@@ -144,7 +144,7 @@ impl Replica {
     /// Handles a container of which the runtime has neither a process nor an exit record.
     fn handle_missing(&mut self, now: Timestamp, index: usize, out: &mut Effects) {
         match self.record.containers[index].stage {
-            Stage::Starting if self.is_attempt() => {
+            Stage::Starting if self.starts_once() => {
                 let exit = Exit { cause: ExitCause::Unknown, at: now, ran_for: Millis::ZERO };
                 self.exited(now, index, exit, out);
             }

@@ -71,16 +71,16 @@ pub(super) enum ExitOutcome {
 }
 
 fn exit_outcome(role: Role, when: RestartWhen, success: bool) -> ExitOutcome {
-    match (role, when, success) {
-        (Role::Init, RestartWhen::Always | RestartWhen::OnFailure | RestartWhen::Never, true) => {
-            ExitOutcome::ContainerCompleted
-        }
-        (Role::Init, RestartWhen::Always | RestartWhen::OnFailure, false) => ExitOutcome::Restart,
-        (Role::Sidecar | Role::Main, RestartWhen::Always, true | false) => ExitOutcome::Restart,
-        (Role::Sidecar, RestartWhen::OnFailure | RestartWhen::Never, true) => ExitOutcome::ContainerCompleted,
-        (Role::Main, RestartWhen::OnFailure | RestartWhen::Never, true) => ExitOutcome::ReplicaCompleted,
-        (Role::Sidecar | Role::Main, RestartWhen::OnFailure, false) => ExitOutcome::Restart,
-        (Role::Init | Role::Sidecar | Role::Main, RestartWhen::Never, false) => ExitOutcome::ReplicaFailed,
+    let restarts = match when {
+        RestartWhen::Always => !success || role != Role::Init,
+        RestartWhen::OnFailure => !success,
+        RestartWhen::Never | RestartWhen::Once => false,
+    };
+    match (role, success) {
+        _ if restarts => ExitOutcome::Restart,
+        (Role::Init | Role::Sidecar, true) => ExitOutcome::ContainerCompleted,
+        (Role::Main, true) => ExitOutcome::ReplicaCompleted,
+        (Role::Init | Role::Sidecar | Role::Main, false) => ExitOutcome::ReplicaFailed,
     }
 }
 
@@ -90,6 +90,9 @@ impl Replica {
         let can_start = self.sandbox_is_ready(now, out) && self.other_writer.is_none();
         for index in 0..self.record.containers.len() {
             match self.record.containers[index].stage {
+                Stage::Waiting if self.is_spent_script(index) => {
+                    self.record.containers[index].stage = Stage::Ended
+                }
                 Stage::Waiting if can_start && self.may_start(index) => {
                     if self.live[index].starting.begin(now) {
                         self.start(index, out);
@@ -102,14 +105,28 @@ impl Replica {
         }
     }
 
-    /// Whether all init containers before `index` have ended, and all sidecars before it have started up.
+    /// Whether all init containers before `index` have ended, and all sidecars before it have started up. A script
+    /// waits for all other containers instead.
     fn may_start(&self, index: usize) -> bool {
-        (0..index).all(|earlier| match (self.role(earlier), self.record.containers[earlier].stage) {
-            (Role::Init | Role::Sidecar | Role::Main, Stage::Ended) => true,
-            (Role::Sidecar | Role::Main, Stage::Running { started_up, .. }) => started_up,
-            (Role::Init, Stage::Running { .. }) => false,
-            (_, Stage::Waiting | Stage::Starting | Stage::BackingOff { .. }) => false,
+        let end = if self.is_script(index) { self.record.containers.len() } else { index };
+        (0..end).filter(|earlier| !self.is_script(*earlier)).all(|earlier| {
+            match (self.role(earlier), self.record.containers[earlier].stage) {
+                (Role::Init | Role::Sidecar | Role::Main, Stage::Ended) => true,
+                (Role::Sidecar | Role::Main, Stage::Running { started_up, .. }) => started_up,
+                (Role::Init, Stage::Running { .. }) => false,
+                (_, Stage::Waiting | Stage::Starting | Stage::BackingOff { .. }) => false,
+            }
         })
+    }
+
+    /// Whether a container is a sidecar that runs once for a deploy.
+    fn is_script(&self, index: usize) -> bool {
+        self.spec(index).restart == Some(RestartWhen::Once)
+    }
+
+    fn is_spent_script(&self, index: usize) -> bool {
+        self.is_script(index)
+            && (self.record.assignment.skips_scripts || self.record.containers[index].last_exit.is_some())
     }
 
     fn start_again(&mut self, index: usize, out: &mut Effects) {
@@ -218,8 +235,10 @@ impl Replica {
         let role = self.role(index);
         let outcome = match self.is_attempt() {
             true => self.attempt_outcome(index, exit.cause.is_success()),
+            false if self.is_script(index) => ExitOutcome::ContainerCompleted,
             false => {
-                exit_outcome(role, self.record.assignment.template.restart.when, exit.cause.is_success())
+                let when = self.spec(index).restart.unwrap_or(self.record.assignment.template.restart.when);
+                exit_outcome(role, when, exit.cause.is_success())
             }
         };
         if (role, outcome) != (Role::Init, ExitOutcome::ContainerCompleted) {
@@ -250,7 +269,12 @@ impl Replica {
             ExitOutcome::ReplicaFailed if is_attempt => self.fail(self.attempt_failure(index, &exit.cause)),
             ExitOutcome::ReplicaFailed => {
                 let name = &self.spec(index).name;
-                self.fail(format!("container {name}: {} (restart policy: never)", exit.cause));
+                let policy = if self.starts_once() {
+                    "once; only a deploy or `wharf restart` starts it again"
+                } else {
+                    "never"
+                };
+                self.fail(format!("container {name}: {} (restart policy: {policy})", exit.cause));
             }
         }
     }

@@ -61,11 +61,13 @@ impl Core {
         for assignment in changed {
             touched.insert(assignment.replica);
             match self.replicas.get_mut(&assignment.replica) {
-                // A replica's template never changes. Only its desired state, order and restriction can be new.
+                // A replica's template never changes. Nor do its volumes, except for heirs.
                 Some(replica) => {
                     replica.record.dropped = false;
                     replica.record.set_desired(assignment.desired);
                     replica.record.assignment.is_stop_first = assignment.is_stop_first;
+                    replica.record.assignment.volumes.extend(assignment.volumes);
+                    replica.record.assignment.skips_scripts = assignment.skips_scripts;
                     replica.record.assignment.restriction = assignment.restriction;
                 }
                 None => {

@@ -65,6 +65,11 @@ impl Replica {
         self.rules().is_some()
     }
 
+    /// Whether the replica is never started again: an attempt, or a script.
+    pub(super) fn starts_once(&self) -> bool {
+        self.is_attempt() || self.record.assignment.template.restart.when == RestartWhen::Once
+    }
+
     pub(super) fn is_attached(&self) -> bool {
         self.rules().is_some_and(|rules| rules.is_attached)
     }
@@ -79,14 +84,14 @@ impl Replica {
         matches!(container.stage, Stage::Starting | Stage::Running { .. }) || container.last_exit.is_some()
     }
 
-    /// Ends an attempt that has started and must not continue.
+    /// Ends an attempt or a script that has started and must not continue.
     pub(super) fn interrupt_attempt(&mut self, now: Timestamp) {
-        let is_active = self.is_attempt() && self.record.phase == Phase::Running;
+        let is_active = self.starts_once() && self.record.phase == Phase::Running;
         if !is_active || !(0..=self.main()).any(|index| self.has_started(index)) {
             return;
         }
         if self.record.assignment.desired == Desired::Stopped {
-            self.record.failure = Some("it was stopped".to_owned());
+            self.record.failure = self.is_attempt().then(|| "it was stopped".to_owned());
             return;
         }
         let is_due = |deadline: Option<Timestamp>| deadline.is_some_and(|at| at <= now);

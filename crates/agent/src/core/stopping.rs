@@ -117,7 +117,9 @@ impl Replica {
     /// Returns whether to keep the volumes. Their data is deleted with the replica, and if the agent must leave nothing
     /// behind.
     fn volumes(&self) -> Volumes {
-        match (self.record.assignment.desired, self.permission) {
+        let assignment = &self.record.assignment;
+        match (assignment.desired, self.permission) {
+            _ if assignment.heirs().next().is_some() => Volumes::HandedOver(Box::new(assignment.clone())),
             (Desired::Stopped, _) | (_, RunPermission::ShuttingDown(ShutdownReason::Agent)) => {
                 Volumes::Removed
             }

@@ -50,7 +50,12 @@ impl Core {
         let has_entered = replica.record.phase == Phase::Running;
         let holds_volumes = |other: &&Replica| {
             let is_between_containers = other.record.phase == Phase::Running && !has_entered;
-            is_between_containers || other.has_processes() || self.orphans.has_containers(other.id())
+            let hands_over =
+                other.record.phase != Phase::Removed && other.record.assignment.heirs().next().is_some();
+            hands_over
+                || is_between_containers
+                || other.has_processes()
+                || self.orphans.has_containers(other.id())
         };
         let mut others = self.replicas.values().filter(|other| other.id() != id).filter(holds_volumes);
         let known = others.find_map(|other| {

@@ -5,7 +5,10 @@ use std::{fs, io, path::Path};
 use error_chain::chain;
 use model::ReplicaId;
 
-use super::{Host, HostError, run::has_kept_volumes};
+use super::{
+    Host, HostError,
+    run::{has_kept_volumes, kept_volumes},
+};
 use crate::core::{ContainerId, ShutdownReason, Volumes};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -29,8 +32,16 @@ impl Host {
                 other => other?,
             }
         }
-        if volumes == Volumes::Kept {
+        if volumes != Volumes::Removed {
             self.keep_all_volumes(|of| of.replica == replica)?;
+        }
+        if let Volumes::HandedOver(assignment) = &volumes {
+            for container in assignment.template.containers() {
+                let id = ContainerId { replica, container: container.name.clone(), attempt: 0 };
+                if let Some(kept) = self.images.snapshot(&kept_volumes(&id))? {
+                    self.hand_over(assignment, container, kept.upper)?;
+                }
+            }
         }
         for snapshot in self.images.snapshots()? {
             if is_of(&snapshot, replica) && !(volumes == Volumes::Kept && has_kept_volumes(&snapshot)) {

@@ -70,8 +70,12 @@ pub(super) enum Failure {
     Volumes(#[from] volumes::Error),
     #[error("volume {volume} has no place on this node; this is a fault of the server")]
     NoCopy { volume: String },
+    #[error("volume {volume} stands for a folder of the host; mount the path of that folder instead")]
+    HostFolder { volume: Name },
     #[error("container {container}: cannot prepare the folder /{path} of volume {volume}")]
     Folder { container: Name, volume: Name, path: String, source: io::Error },
+    #[error("container {container} cannot get the files for {target}")]
+    Files { container: Name, target: String, source: io::Error },
 }
 
 impl Failure {
@@ -90,7 +94,7 @@ impl Failure {
             },
             Failure::HostUsers { .. } => ActionError::of_replica(chain(self)),
             Failure::Device(_) => classify(self),
-            Failure::Folder { .. } => classify(self),
+            Failure::Files { .. } | Failure::Folder { .. } => classify(self),
             Failure::Guard(source) => match source {
                 GuardError::WharfFolder { .. } | GuardError::Missing { .. } | GuardError::LeadsOut { .. } => {
                     ActionError::of_replica(chain(self))
@@ -98,9 +102,9 @@ impl Failure {
                 GuardError::Create { .. } => classify(self),
                 GuardError::Unreadable { .. } => node_error(self),
             },
-            Failure::Values(ValueError::Missing { .. }) | Failure::NoCopy { .. } => {
-                ActionError::of_replica(chain(self))
-            }
+            Failure::Values(ValueError::Missing { .. })
+            | Failure::NoCopy { .. }
+            | Failure::HostFolder { .. } => ActionError::of_replica(chain(self)),
             Failure::Users(_)
             | Failure::Address(_)
             | Failure::Network(_)

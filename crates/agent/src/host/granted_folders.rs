@@ -111,7 +111,11 @@ pub(super) fn confine_mounts(spec: &mut Spec, container: &ContainerSpec, restric
 fn sources_and_targets(container: &ContainerSpec) -> impl Iterator<Item = (&Path, &Path)> {
     let mounts = container.mounts.iter().filter_map(|mount| match mount {
         Mount::HostPath { source, target, .. } => Some((source, target)),
-        Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+        Mount::Tmpfs { .. }
+        | Mount::Image { .. }
+        | Mount::Volume { .. }
+        | Mount::Nfs { .. }
+        | Mount::Values { .. } => None,
     });
     let devices = container.host.devices.iter().filter_map(|device| match device {
         Device::Path { source, target, .. } => Some((source, target)),
@@ -167,6 +171,7 @@ mod tests {
             target: target.into(),
             read_only: false,
             create: false,
+            pin: None,
         };
         main.mounts = paths.map(asked).into();
         let compiled = |(source, target): (&str, &str)| {

@@ -24,7 +24,11 @@ impl Host {
         let asked = template.containers().flat_map(|container| {
             container.mounts.iter().filter_map(|mount| match mount {
                 Mount::HostPath { source, create, .. } => Some((&container.name, Path::new(source), *create)),
-                Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+                Mount::Tmpfs { .. }
+                | Mount::Image { .. }
+                | Mount::Volume { .. }
+                | Mount::Nfs { .. }
+                | Mount::Values { .. } => None,
             })
         });
         let mut asked = asked.peekable();

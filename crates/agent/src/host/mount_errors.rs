@@ -23,6 +23,7 @@ pub(super) fn explain(error: &StartError, container: &ContainerSpec) -> Option<S
             (set.kind.as_str(), "mount one of its values with `key`")
         }
         Mount::Values { source: MountedValues::Template(_), .. } => ("template", ""),
+        Mount::Image { .. } => ("mounted image", "mount one of its files with `subPath`"),
         Mount::HostPath { .. } => ("host path", "mount one of its files"),
         Mount::Volume { .. } => ("volume", "mount it at the folder of that file"),
         Mount::Tmpfs { .. } => ("tmpfs", "mount it at the folder of that file"),
@@ -57,6 +58,7 @@ mod tests {
                 owner: None,
                 mode: None,
                 executable: Default::default(),
+                access: Default::default(),
             },
             Mount::Tmpfs { target: "/srv/key".into(), size: Bytes(4096) },
         ];

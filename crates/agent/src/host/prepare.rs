@@ -3,11 +3,13 @@
 use std::{collections::HashMap, net::Ipv4Addr, path::Path, sync::Arc, time::Duration};
 
 use image::{Prepared, User};
-use model::{Assignment, ContainerSpec, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, probe::ProbePort};
+use model::{
+    Assignment, ContainerSpec, ImageRef, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, probe::ProbePort,
+};
 
 use super::{
     Host, Sandbox, Startable, devices, error::Failure, granted_folders, host_network, host_paths, ulimits,
-    users::UserMapping,
+    users::UserMapping, volumes::Moment,
 };
 use crate::{
     compile::{self, entrypoint},
@@ -67,7 +69,8 @@ impl Host {
         self.guard_host_paths(&assignment.template)?;
         let mut images = HashMap::new();
         for container in assignment.template.containers() {
-            let image = self.prepare_image(container)?;
+            let image = self.prepare_image(container, &container.image)?;
+            self.images.check_processor(&image).map_err(|source| unusable_image(container, source))?;
             let user = self.user(container, &image)?;
             images.insert(container.name.clone(), (image, user));
         }
@@ -92,7 +95,9 @@ impl Host {
         self.names.add_caller(address, assignment);
         self.make_log_dir(assignment)?;
         let files = self.write_etc(assignment, address, &users)?;
-        let mut notes = self.create_volumes(assignment, &images)?;
+        self.create_folder_copies(assignment)?;
+        let image_of = |name: &_| images.get(name).map(|(image, user)| (image, (user.uid, user.gid)));
+        let mut notes = self.create_volumes(assignment, Moment::Preparation, image_of)?;
         let shared = Shared { assignment, users: &users, files: &files, network_namespace: &sandbox.netns };
         let mut containers = HashMap::new();
         for container in assignment.template.containers() {
@@ -117,6 +122,7 @@ impl Host {
             users,
             copies,
             notes,
+            volume_notes: Default::default(),
             ports,
         };
         let sandbox = Arc::new(sandbox);
@@ -134,6 +140,8 @@ impl Host {
         notes: &mut Vec<String>,
     ) -> Result<Startable, Failure> {
         let mut values = self.container_values(assignment, container, (&image, &user), users)?;
+        let _mounted_images = self.mounted_images(container, &mut values)?;
+        let sources = values.mounts.clone().into_iter().collect();
         self.container_volumes(assignment, container, &mut values)?;
         let mut spec = compile::compile(&compile::Source {
             assignment,
@@ -163,6 +171,8 @@ impl Host {
             groups,
             ephemeral_storage,
             image,
+            _mounted_images,
+            files: sources,
         })
     }
 
@@ -183,18 +193,19 @@ impl Host {
         }
     }
 
-    fn prepare_image(&self, container: &ContainerSpec) -> Result<Prepared, Failure> {
-        let reference = || container.image.reference.clone();
+    pub(super) fn prepare_image(
+        &self,
+        container: &ContainerSpec,
+        image: &ImageRef,
+    ) -> Result<Prepared, Failure> {
+        let reference = || image.reference.clone();
         let name = || container.name.to_string();
-        let digest = container.image.digest.as_ref();
+        let digest = image.digest.as_ref();
         let digest = digest.ok_or_else(|| Failure::NoDigest { container: name(), reference: reference() })?;
         let not_here = || Failure::NotHere { reference: reference(), digest: digest.to_string() };
-        let prepared = self.images.prepare(digest);
-        prepared.and_then(|image| self.images.check_processor(&image).map(|()| image)).map_err(|source| {
-            match source.cause() {
-                image::Error::NoSuchImage { .. } => not_here(),
-                _ => Failure::Image { container: name(), reference: reference(), source: Box::new(source) },
-            }
+        self.images.prepare(digest).map_err(|source| match source.cause() {
+            image::Error::NoSuchImage { .. } => not_here(),
+            _ => Failure::Image { container: name(), reference: reference(), source: Box::new(source) },
         })
     }
 

@@ -68,7 +68,10 @@ fn record(
         // A container without an attempt has either completed or waits for its start.
         None => {
             let later = attempts[index + 1..].iter().any(Option::is_some);
-            let may_end = index < inits || (index < main && template.restart.when != RestartWhen::Always);
+            let may_end = index < inits
+                || (index < main
+                    && template.sidecars[index - inits].restart.unwrap_or(template.restart.when)
+                        != RestartWhen::Always);
             let stage = if later && may_end { Stage::Ended } else { Stage::Waiting };
             ContainerRecord { stage, ..ContainerRecord::default() }
         }

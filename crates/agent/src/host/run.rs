@@ -8,6 +8,7 @@ use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
 
 use super::{
     Host, Sandbox, Startable, clean::is_of, granted_folders, host_paths, make_dir, mount_errors, runtime_id,
+    volumes::Moment,
 };
 use crate::{
     compile::{SIGTERM, command_line},
@@ -41,12 +42,16 @@ impl Host {
         address: Ipv4Addr,
     ) -> Result<u32, ActionError> {
         let sandbox = self.startable(assignment, address)?;
+        let image_of = |name: &_| sandbox.containers.get(name).map(|it| (&it.image, it.ids()));
+        let notes = self
+            .create_volumes(assignment, Moment::Start, image_of)
+            .map_err(|failure| failure.action_error())?;
         let _copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
         if let Some(restriction) = &assignment.restriction {
             self.restrict(id.replica, Some(restriction))?;
             sandbox.check_users(Some(restriction)).map_err(|failure| failure.action_error())?;
         }
-        self.prepare_mounts(assignment, address, &sandbox)?;
+        self.prepare_mounts(assignment, address, &sandbox, notes)?;
         let startable = sandbox.container(&id.container).map_err(ActionError::of_replica)?;
         let spec = self.spec_for_start(&startable.spec, assignment, &id.container);
         let spec = spec.map_err(|failure| failure.action_error())?;
@@ -119,7 +124,13 @@ impl Host {
         assignment: &Assignment,
         address: Ipv4Addr,
         sandbox: &Sandbox,
+        mut notes: Vec<String>,
     ) -> Result<(), ActionError> {
+        // Only once, because a restart must not bring back the files of an outdated revision.
+        if sandbox.volume_notes.get().is_none() {
+            notes.extend(self.supply_volumes(assignment, sandbox).map_err(|failure| failure.action_error())?);
+            sandbox.volume_notes.get_or_init(|| notes);
+        }
         self.fill_volume_folders(assignment, sandbox).map_err(|failure| failure.action_error())?;
         self.give_volumes(assignment, sandbox).map_err(|failure| failure.action_error())?;
         // Repeated before each start, because a symbolic link may have changed.
@@ -229,7 +240,7 @@ impl Startable {
 }
 
 /// Returns the name of the snapshot that holds a container's volumes between two attempts.
-fn kept_volumes(id: &ContainerId) -> String {
+pub(super) fn kept_volumes(id: &ContainerId) -> String {
     ContainerId { attempt: KEPT_ATTEMPT, ..id.clone() }.to_string()
 }
 
@@ -246,9 +257,19 @@ impl Sandbox {
                  mounts nothing there"
             )
         });
-        let notes = self.users.note().into_iter().chain(volumes).chain(self.notes.iter().cloned());
+        let own = self.volume_notes.get().into_iter().flatten().chain(&self.notes).cloned();
+        let notes = self.users.note().into_iter().chain(volumes).chain(own);
         let notes: Vec<String> = notes.collect();
         Some(notes.join("; ")).filter(|notes| !notes.is_empty())
+    }
+
+    /// Returns the command line of the main container with these arguments, or with its own if there are none.
+    pub(crate) fn with_entrypoint(&self, args: Vec<String>) -> Vec<String> {
+        let mut main = self.template.main.clone();
+        let Some(startable) = self.containers.get(&main.name) else { return args };
+        main.args = Some(args).filter(|args| !args.is_empty()).or(main.args);
+        let (of_image, own) = command_line(&main, &startable.image.config);
+        [of_image, own].concat()
     }
 
     /// Returns the name of the replica for users, such as `web.2`.

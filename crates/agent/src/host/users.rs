@@ -222,7 +222,11 @@ fn host_paths(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     container.mounts.iter().filter_map(|mount| match mount {
         Mount::HostPath { source, .. } => Some(source.as_str()),
         // Volumes are on the file system of the agent's data, which `MappingPolicy::support` tries.
-        Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+        Mount::Tmpfs { .. }
+        | Mount::Image { .. }
+        | Mount::Volume { .. }
+        | Mount::Nfs { .. }
+        | Mount::Values { .. } => None,
     })
 }
 
@@ -264,6 +268,7 @@ mod tests {
             target: "/srv".into(),
             read_only: false,
             create: false,
+            pin: None,
         }];
         let location = ("10.201.0.0/16".parse().unwrap(), [10, 201, 0, 0].into());
         Ok(policy.users(attempt, &assignment(&main), &[], location)?.first_id())

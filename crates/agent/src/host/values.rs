@@ -12,8 +12,8 @@ use std::{
 
 use image::{Prepared, User};
 use model::{
-    Assignment, ContainerSpec, EnvValue, Mount, MountedValues, ReplicaId, TextPart, TextTemplate, ValueRef,
-    ValueSetKind, Values,
+    Assignment, ContainerSpec, EnvValue, FileAccess, Mount, MountedValues, ReplicaId, TextPart, TextTemplate,
+    ValueRef, ValueSetKind, Values,
     value_set::{UNNAMED, folders_of, is_key, url_encoded},
 };
 
@@ -67,19 +67,22 @@ impl Host {
         // Not beside the files of a set, which can have any name.
         let draft = dir.join("draft");
         for (index, mount) in container.mounts.iter().enumerate() {
-            let Mount::Values { target, source, owner, mode, executable } = mount else { continue };
-            let owner = match owner {
-                Some(owner) => &self.resolve_user(container, image, owner)?,
-                None => user,
+            let Mount::Values { target, source, owner, mode, executable, access: exceptions } = mount else {
+                continue;
+            };
+            let first_id = users.first_id().unwrap_or_default();
+            let access_of = |owner: &Option<String>, mode: u16| -> Result<Access, Failure> {
+                let (uid, gid) = match owner {
+                    Some(owner) => self.resolve_user(container, image, owner).map(|it| (it.uid, it.gid))?,
+                    // Such files go to the user when they are copied, so that all services supply the same ones.
+                    None if container.is_supply(mount) => (0, 0),
+                    None => (user.uid, user.gid),
+                };
+                Ok(Access { uid: first_id + uid, gid: first_id + gid, mode: mode.into() })
             };
             let has_secret = source.value_refs().any(|used| used.kind == ValueSetKind::Secret);
             let default_mode = if has_secret { 0o400 } else { 0o444 };
-            let first_id = users.first_id().unwrap_or_default();
-            let access = Access {
-                uid: first_id + owner.uid,
-                gid: first_id + owner.gid,
-                mode: mode.map_or(default_mode, u32::from),
-            };
+            let access = access_of(owner, mode.unwrap_or(default_mode))?;
             let path = dir.join(index.to_string());
             match source {
                 MountedValues::Template(template) => write(&draft, &path, &self.fill(template)?, access)?,
@@ -90,6 +93,11 @@ impl Host {
                     }
                     SetValues::All(all) => write_folder(&draft, &path, &all, executable, access)?,
                 },
+            }
+            for (key, FileAccess { owner, mode }) in
+                exceptions.iter().filter(|(key, _)| *key == "." || is_key(key))
+            {
+                make_dir(&path.join(key), access_of(owner, *mode)?)?;
             }
             values.mounts.insert(target.clone(), path);
         }
@@ -102,8 +110,8 @@ impl Host {
         container: &ContainerSpec,
         image: &Prepared,
     ) -> Result<Vec<User>, Failure> {
-        let owners = container.mounts.iter().filter_map(Mount::owner);
-        owners.map(|owner| self.resolve_user(container, image, owner)).collect()
+        let owners: BTreeSet<&str> = container.mounts.iter().flat_map(Mount::owners).collect();
+        owners.into_iter().map(|owner| self.resolve_user(container, image, owner)).collect()
     }
 
     pub(super) fn values_dir(&self, replica: ReplicaId) -> PathBuf {
@@ -183,8 +191,10 @@ fn write(draft: &Path, path: &Path, content: &[u8], access: Access) -> Result<()
     write().map_err(|source| HostError::Write { path: path.to_owned(), source })
 }
 
+/// Sets the access of a file or folder, and creates a folder if nothing is there.
 fn make_dir(path: &Path, access: Access) -> Result<(), HostError> {
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    let made =
+        if path.exists() { Ok(()) } else { fs::DirBuilder::new().recursive(true).mode(0o700).create(path) };
     let made = made.and_then(|()| give(path, access));
     made.map_err(|source| HostError::Directory { path: path.to_owned(), source })
 }

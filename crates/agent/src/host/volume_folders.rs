@@ -26,7 +26,11 @@ impl Host {
         // Whole volumes come before their folders, and writers before readers.
         mounts.sort_by_key(|(_, mount)| match mount {
             Mount::Volume { sub_path, read_only, .. } => Some((sub_path.as_deref(), *read_only)),
-            Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+            Mount::Tmpfs { .. }
+            | Mount::Image { .. }
+            | Mount::HostPath { .. }
+            | Mount::Nfs { .. }
+            | Mount::Values { .. } => None,
         });
         for (container, mount) in mounts {
             if let Some(startable) = sandbox.containers.get(&container.name).map(Box::as_ref) {
@@ -45,7 +49,8 @@ impl Host {
         let Mount::Volume { name, target, read_only, owner, sub_path, shared, .. } = mount else {
             return Ok(());
         };
-        if sub_path.is_none() && !shared {
+        let is_supplied = container.supply_of(mount).is_some();
+        if sub_path.is_none() && !shared && !is_supplied {
             return Ok(());
         }
         let image = &startable.image;
@@ -58,15 +63,16 @@ impl Host {
             let (of_image, folder) = (image.directory_access(target)?, Path::new(path));
             let first = first_owner(of_image, writer);
             let copy_image = |new: &File| image.copy_directory(target, new);
-            if !shared {
+            if !shared && !is_supplied {
                 return self.volumes.create_folder(&copy, folder, |new| copy_image(new).map(|()| first));
             }
             self.volumes.finish_filling(&copy)?;
             self.volumes.create_folder(&copy, folder, |_| Ok(first_owner(None, (0, 0))))?;
             // Content in a subfolder would keep the writer of the whole volume from filling it.
             let is_reader_of_part = *read_only && sub_path.is_some();
-            let has_content = !is_reader_of_part && image.has_content(target)?;
-            let is_meant_for_owner = has_content || of_image.is_some_and(|found| found.uid == first.uid);
+            let has_content = !is_supplied && !is_reader_of_part && image.has_content(target)?;
+            let is_meant_for_owner =
+                has_content || is_supplied || of_image.is_some_and(|found| found.uid == first.uid);
             let claim = match is_meant_for_owner && !read_only && !has_named_owner {
                 true => Claim::Strong(first),
                 false => Claim::Weak(first),

@@ -1,21 +1,21 @@
 //! The directories of volumes on this host.
 
 use std::{
-    collections::HashMap,
     fs::File,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use error_chain::chain;
-use image::{Prepared, User};
-use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, Name, VolumeKey};
+use image::Prepared;
+use model::{Assignment, Bytes, ContainerSpec, CopyId, Mount, Name, VolumeKey, volume_names::is_anonymous};
 use volumes::{CopyName, Error, Limit, Listed, LocalVolume, Stage, Temporary, Writers};
 
 use super::{
     CopyLock, Host,
     copy_locks::Access,
     error::Failure,
+    host_folders,
     volume_owners::{Origin, first_owner},
 };
 use crate::compile::ContainerValues;
@@ -23,40 +23,73 @@ use crate::compile::ContainerValues;
 /// The longest wait for the other users of a copy. Callers try again later: the stops of a replica wait for its starts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The time at which a volume is created.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    Preparation,
+    /// For anonymous volumes, which the predecessor of the replica may create with its own files until then.
+    Start,
+}
+
 impl Host {
     /// Creates the volumes of a replica that do not exist yet, and sets their size limits. Returns notes for users.
-    /// `images` has the image and the user of each container.
-    pub(super) fn create_volumes(
+    /// `image_of` returns the image and the user of each container.
+    pub(super) fn create_volumes<'a>(
         &self,
         assignment: &Assignment,
-        images: &HashMap<Name, (Prepared, User)>,
+        now: Moment,
+        image_of: impl Fn(&Name) -> Option<(&'a Prepared, (u32, u32))>,
     ) -> Result<Vec<String>, Failure> {
         let mut notes = Vec::new();
         for (name, id) in &assignment.volumes {
             let Some(origin) = Origin::of(&assignment.template, name) else { continue };
-            let (Some((image, _)), Some((_, user))) =
-                (images.get(origin.container), images.get(origin.writer))
+            let (Some((image, _)), Some((_, user))) = (image_of(origin.container), image_of(origin.writer))
             else {
                 continue;
             };
             let key = assignment.volume_key(name);
             // The successor of a moving replica can be prepared before the first pass, and must not make a new volume.
             let is_incoming = self.volume_orders.borrow().incoming.iter().any(|copy| copy.id == *id);
-            if is_incoming {
+            if is_incoming && now == Moment::Preparation {
                 self.create_partial_copy(&key, *id)?;
             }
+            if is_anonymous(name) != (now == Moment::Start) {
+                continue;
+            }
+            let is_supplied = |it: &ContainerSpec| {
+                it.mounts.iter().any(|mount| mount.volume() == Some(name) && it.supply_of(mount).is_some())
+            };
             self.volumes.create_with(&copy_name(&key, *id)?, |new| {
                 // Replicas are prepared in any order, so the first one that starts fills a shared volume.
-                if assignment.template.shares(name) {
+                if assignment.template.shares(name) || assignment.template.containers().any(is_supplied) {
                     return Ok(first_owner(None, (0, 0)));
                 }
-                let Some(target) = origin.target else { return Ok(first_owner(None, (user.uid, user.gid))) };
+                let Some(target) = origin.target else { return Ok(first_owner(None, user)) };
                 image.copy_directory(target, &File::open(new)?)?;
-                Ok(first_owner(image.directory_access(target)?, (user.uid, user.gid)))
+                Ok(first_owner(image.directory_access(target)?, user))
             })?;
             notes.extend(self.limit_volume(&key, *id, assignment.template.volume_size(name))?);
         }
         Ok(notes)
+    }
+
+    /// Creates the [`Assignment::heirs`] of a container from its files. `changes` is the upper layer with its `VOLUME` paths.
+    pub(super) fn hand_over(
+        &self,
+        assignment: &Assignment,
+        container: &ContainerSpec,
+        changes: PathBuf,
+    ) -> Result<(), Failure> {
+        let mut files = self.prepare_image(container, &container.image)?;
+        files.layers.insert(0, changes);
+        for mount in container.image_volumes(&assignment.service.name, &files.config.volumes) {
+            let Some(name) = assignment.heirs().find(|heir| Some(*heir) == mount.volume()) else { continue };
+            self.volumes.create_with(&self.copy_of(assignment, name)?, |new| {
+                files.copy_directory(mount.target(), &File::open(new)?)?;
+                Ok(first_owner(files.directory_access(mount.target())?, (0, 0)))
+            })?;
+        }
+        Ok(())
     }
 
     /// Adds the directories of a container's volumes to its mounts.
@@ -114,16 +147,16 @@ impl Host {
         self.lock_copy(key, id, Access::Exclusive)
     }
 
-    /// Returns the directory of a complete copy, which is not deleted while the lock is held.
+    /// Opens a complete copy, which is not deleted while the lock is held.
     pub(crate) fn lock_for_reading(
         &self,
         key: &VolumeKey,
         id: CopyId,
-    ) -> Result<(PathBuf, CopyLock<'_>), Error> {
+    ) -> Result<(LocalVolume, CopyLock<'_>), Error> {
         let (name, lock) = (copy_name(key, id)?, self.lock_copy(key, id, Access::Read)?);
         let path = self.volumes.path(&name);
         match self.volumes.exists(&name)? && self.volumes.stage(&name)? != Stage::Partial {
-            true => Ok((path, lock)),
+            true => Ok((host_folders::open(&path, id)?, lock)),
             false => Err(Error::Missing { path }),
         }
     }
@@ -162,7 +195,7 @@ impl Host {
     /// Deletes a copy, and waits until its space is free. Returns `false` while a replica or a reader uses it.
     pub(crate) fn remove_copy(&self, id: CopyId) -> Result<bool, Error> {
         let Some(_lock) = self.copy_locks.lock(id, Access::Delete, Duration::ZERO) else { return Ok(false) };
-        if self.uses_copy(id) {
+        if !id.is_host_folder() && self.uses_copy(id) {
             return Ok(false);
         }
         let end = format!(".{id}");
@@ -187,6 +220,11 @@ impl Host {
     /// Returns the running containers that mount a copy. The runtime also knows those without a [`super::Sandbox`]:
     /// orphans, and adopted ones whose specs could not be loaded.
     pub(super) fn containers_with(&self, id: CopyId) -> Result<Vec<runtime::ContainerId>, runtime::Error> {
+        if let Some(folder) = self.folder_of(id) {
+            return self
+                .runtime
+                .running_with(|source| source.canonicalize().is_ok_and(|it| it.starts_with(&folder)));
+        }
         let end = format!(".{id}");
         let is_copy =
             |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().ends_with(&end));
@@ -201,11 +239,11 @@ impl Host {
         id: CopyId,
         writers: Writers,
     ) -> Result<(LocalVolume, CopyLock<'_>), Error> {
-        let (path, lock) = self.lock_for_reading(key, id)?;
+        let (source, lock) = self.lock_for_reading(key, id)?;
         if writers == Writers::Stopped && (self.runs_with_copy(id) || lock.has_seen_start()) {
-            return Err(Error::StillRunning { path });
+            return Err(Error::StillRunning { path: self.volumes.path(&copy_name(key, id)?) });
         }
-        Ok((LocalVolume::open(&path)?, lock))
+        Ok((source, lock))
     }
 }
 

@@ -95,6 +95,7 @@ fn records(endpoints: &ServiceEndpoints) -> ServiceRecords {
         with_ipv6: endpoints.with_ipv6.iter().copied().chain(virtual_ipv6).collect(),
         ports: endpoints.listed.ports.iter().map(port).collect(),
         aliases: endpoints.listed.aliases.clone(),
+        networks: endpoints.listed.networks.clone(),
     }
 }
 

@@ -42,10 +42,10 @@ impl Fetcher {
         assignment: &Assignment,
     ) -> Result<bool, ActionError> {
         let mut any = false;
-        for container in assignment.template.containers() {
-            let Some(digest) = container.image.digest.clone() else { continue };
-            let registry = container.image.from_registry.then(|| InRegistry {
-                reference: container.image.reference.clone(),
+        for image in assignment.template.images() {
+            let Some(digest) = image.digest.clone() else { continue };
+            let registry = image.from_registry.then(|| InRegistry {
+                reference: image.reference.clone(),
                 login: Login::OfNamespace(assignment.service.namespace.clone()),
             });
             any |= self.fetch(host, &WantedImage { digest, purpose: Purpose::Run, registry }).await?;

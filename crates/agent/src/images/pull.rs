@@ -7,14 +7,13 @@
 //! starts (`agent/replica_workers.rs`), so that a slow registry does not delay containers whose images are on the node.
 
 use std::{
-    collections::BTreeSet,
     io::{self, Read},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use image::{Hasher, Keep, Origin};
-use model::{Digest, Name, Platform};
+use model::{Digest, Name};
 use proto::v1::{self, agents_client::AgentsClient};
 use reference::Reference;
 use registry::{Blob, Client, Credentials};
@@ -61,20 +60,21 @@ pub(crate) async fn pull(
     pulled
 }
 
-/// Returns the platforms of an image in a registry.
-pub(crate) async fn platforms(
+/// Reads the documents of an image in its registry.
+pub(crate) async fn inspect<T: Send + 'static>(
     host: &Host,
     reference: &str,
     digest: &Digest,
     login: Option<Credentials>,
-) -> Result<BTreeSet<Platform>, PullFailure> {
+    read: fn(&image::Store, &Digest, &dyn Origin) -> Result<T, image::PullError>,
+) -> Result<T, PullFailure> {
     let (parsed, client) = (host.puller.parse(reference)?, host.puller.client()?);
     let look = |credentials| {
         let repository = parsed.repository().unwrap_or_default().to_owned();
         let remote =
             RegistryImage { client: client.clone(), repository, credentials, runtime: Handle::current() };
         let (store, digest) = (host.images.clone(), digest.clone());
-        async move { Ok(spawn_blocking(move || store.platforms(&digest, &remote)).await??) }
+        async move { Ok(spawn_blocking(move || read(&store, &digest, &remote)).await??) }
     };
     let silent = |_| PullFailure::Silent { domain: parsed.registry().unwrap_or_default().to_owned() };
     timeout(RESOLVE_TIMEOUT, host.puller.with_logins(&parsed, login, look)).await.map_err(silent)?

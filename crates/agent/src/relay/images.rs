@@ -216,7 +216,7 @@ pub(super) async fn resolve(
     let login = request.login.map(credentials);
     let (digest, platforms) = match request.reference.parse() {
         Ok(Reference::Exact { digest, .. }) if request.with_platforms => {
-            let platforms = pull::platforms(host, &request.reference, &digest, login).await;
+            let platforms = pull::inspect(host, &request.reference, &digest, login, Store::platforms).await;
             (Some(digest), platforms.map_err(|error| failed(&error))?)
         }
         _ => {
@@ -229,6 +229,34 @@ pub(super) async fn resolve(
         platforms: platforms.iter().map(ToString::to_string).collect(),
     };
     Ok(stream.send(Frame::ResolvedImage(resolved)).await?)
+}
+
+/// Sends the paths that an image declares as volumes.
+pub(super) async fn list_volumes(
+    host: &Host,
+    request: v1::open::ListImageVolumes,
+    stream: &RelayStream,
+) -> Result<(), StreamError> {
+    let v1::ImageRef { reference, digest, from_registry, .. } = request.image.unwrap_or_default();
+    let digest: Digest = digest.unwrap_or_default().parse().map_err(|error| failed(&error))?;
+    let (store, wanted) = (host.images.clone(), digest.clone());
+    let paths =
+        match spawn_blocking(move || store.stored_volumes(&wanted)).await.map_err(|error| failed(&error))? {
+            Some(paths) => paths,
+            None if from_registry => {
+                let fetched = pull::inspect(
+                    host,
+                    &reference,
+                    &digest,
+                    request.login.map(credentials),
+                    Store::fetch_volumes,
+                );
+                fetched.await.map_err(|error| failed(&error))?
+            }
+            None => return Err(StreamError::Failed("no ready node has the image".to_owned())),
+        };
+    let paths = paths.into_iter().map(|path| (path, String::new())).collect();
+    Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths })).await?)
 }
 
 async fn answer(host: &Host, stream: &mut RelayStream, images: &[Image]) -> Result<(), StreamError> {

@@ -16,10 +16,13 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     task::spawn_blocking,
 };
-use volumes::{Error, Stage};
+use volumes::{Compression, Entry, Error, Kind, Stage, Writers};
 
 use super::{RelayStream, StreamError};
-use crate::{host::Host, images::chunks::Chunks};
+use crate::{
+    host::{Host, host_folders},
+    images::chunks::Chunks,
+};
 
 use backup::Backup;
 
@@ -56,12 +59,59 @@ pub(super) async fn read(
     let output = FrameWriter { frames: stream.sender(), wanted: wanted.clone(), runtime: Handle::current() };
     let written = spawn("volume-backup", move || {
         let backup = Backup { host: &host, key: &key, id, is_cancelled: &|| wanted.has_changed().is_err() };
-        backup.write(output).map_err(|error| chain(&error))
+        match &request.part {
+            Some(part) => write_part(&backup, part, output).map_err(|error| chain(&*error)),
+            None => backup.write(output).map_err(|error| chain(&error)),
+        }
     })?;
     tokio::select! {
         written = written => written,
         () = async { while stream.receive().await.is_ok() {} } => Err(StreamError::Closed),
     }
+}
+
+/// Writes the archive or the list of one file or folder.
+fn write_part(
+    of: &Backup<'_>,
+    part: &v1::VolumePart,
+    mut output: impl Write,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let (volume, _lock) = of.host.lock_for_reading(of.key, of.id)?;
+    let volume = volume.only(&part.path)?;
+    if !part.only_list {
+        return Ok(volumes::write_archive(&volume, Writers::Running, Compression::None, output)?);
+    }
+    let file = |Entry { path, kind, attributes, version, .. }| v1::volume_files::File {
+        path: format!("{}{}", String::from_utf8_lossy(&path), if kind == Kind::Directory { "/" } else { "" }),
+        size_bytes: version.size,
+        uid: attributes.uid,
+        gid: attributes.gid,
+        mode: attributes.mode,
+        modified_at_unix_s: attributes.mtime.seconds,
+    };
+    let list = v1::VolumeFiles { files: volume.top_entries()?.into_iter().map(file).collect() };
+    Ok(prost::Message::encode_to_vec(&list).chunks(64 << 10).try_for_each(|chunk| output.write_all(chunk))?)
+}
+
+/// Sends those paths of the host that have content.
+pub(super) async fn survey(
+    request: v1::open::SurveyFolders,
+    stream: &RelayStream,
+) -> Result<(), StreamError> {
+    let frames = stream.sender();
+    // A path on an NFS server can block for ever.
+    spawn("folder-survey", move || {
+        let mut found = v1::relay_frame::Paths::default();
+        for path in request.paths {
+            let content =
+                host_folders::content_at(path.as_ref()).map_err(|error| format!("{path}: {error}"))?;
+            found.paths.extend(content.map(|content| (path, content)));
+        }
+        frames
+            .blocking_send(v1::RelayFrame { frame: Some(Frame::Paths(found)) })
+            .map_err(|error| error.to_string())
+    })?
+    .await
 }
 
 /// Sends everything that is written as frames.

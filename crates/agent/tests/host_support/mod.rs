@@ -256,6 +256,7 @@ impl TestHost {
             target: "/mnt".to_owned(),
             read_only: true,
             create: false,
+            pin: None,
         }];
         self.assignment("reaching", replica, Desired::Running, container, vec![])
     }
@@ -322,6 +323,7 @@ impl TestHost {
             is_stop_first: false,
             restriction: None,
             attempt: None,
+            skips_scripts: false,
         }
     }
 

@@ -109,6 +109,9 @@ pub struct ManifestFiles {
     /// Let services of a Compose project start without volumes or files that they have now
     #[arg(long)]
     pub change_mounts: bool,
+    /// Let a Compose project use the services and volumes that seem to be those of another one
+    #[arg(long)]
+    pub take_over: bool,
     /// always: look up the tags of all images again, also with `imagePolicy: keep`, the default in Compose files
     #[arg(long, value_name = "WHEN", default_value = "policy")]
     pub pull: Pull,

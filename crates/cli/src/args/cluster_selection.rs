@@ -202,6 +202,7 @@ mod tests {
             socket: value(sources.socket).into(),
             context: sources.context.map(|source| value(Some(source)).to_owned()),
             quiet: false,
+            operands: Default::default(),
             sources,
         };
         let current = has("current context").then(|| "current".to_owned());

@@ -2,10 +2,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Args as ClapArgs, Subcommand, ValueEnum};
+use clap::{ArgAction, Args as ClapArgs, Subcommand, ValueEnum};
 
 use super::{
     Cp, Exec, Logs, OutputFormat, Ps, Restart, Scale, Variables, completion,
+    container::{Variable, read_variable},
     target::{Target, read_service},
     value::read_duration,
 };
@@ -99,6 +100,9 @@ pub struct Up {
     /// Let services of a Compose project start without volumes or files that they have now
     #[arg(long)]
     pub change_mounts: bool,
+    /// Let a Compose project use the services and volumes that seem to be those of another one
+    #[arg(long)]
+    pub take_over: bool,
     /// always: look up the tags of all images again, also with `imagePolicy: keep`, the default in Compose files
     #[arg(long, value_name = "WHEN", default_value = "policy")]
     pub pull: Pull,
@@ -114,9 +118,12 @@ pub struct Up {
 pub struct Down {
     #[command(flatten)]
     pub project: ProjectFiles,
-    /// Also delete the project's named volumes with their data. External volumes and those of data folders are kept
+    /// Also delete the project's named and anonymous volumes with their data. External volumes and those of data folders are kept
     #[arg(short, long)]
     pub volumes: bool,
+    /// Also delete the services that the project no longer contains
+    #[arg(long)]
+    pub remove_orphans: bool,
     /// Stop waiting after this time (exit code 5); the deletion continues
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = read_duration)]
     pub timeout: Duration,
@@ -145,12 +152,50 @@ pub enum ComposeVerb {
     Logs(Logs),
     /// Run a command in a running container
     Exec(Exec),
+    /// Run a command in a new container of a service, with its volumes
+    Run(ComposeRun),
     /// Copy files between a replica and this host
     Cp(Cp),
     /// Replace all replicas of services
     Restart(Restart),
     /// Set the number of replicas of a service
     Scale(Scale),
+}
+
+#[derive(Clone, Debug, ClapArgs)]
+#[command(
+    after_help = "Missing dependencies are deployed first. A service that runs provides its deployed image and settings."
+)]
+pub struct ComposeRun {
+    #[arg(skip)]
+    pub project: ProjectFiles,
+    /// Allocate no terminal, which is otherwise done if this command has one
+    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
+    pub no_tty: bool,
+    /// Set an environment variable. Without a value, the value in the environment of wharf is used
+    #[arg(short, long, value_name = "NAME[=VALUE]", value_parser = read_variable)]
+    pub env: Vec<Variable>,
+    /// User, optionally with a group
+    #[arg(short, long)]
+    pub user: Option<String>,
+    /// Working directory of the command
+    #[arg(short, long, value_name = "DIR")]
+    pub workdir: Option<String>,
+    /// Run this instead of the entrypoint
+    #[arg(long, value_name = "PROGRAM")]
+    pub entrypoint: Option<String>,
+    /// Deploy no dependencies
+    #[arg(long)]
+    pub no_deps: bool,
+    /// Accepted for users of Compose: the container is always removed, and has the standard input
+    #[arg(long = "rm", short = 'i', short_alias = 't', aliases = ["interactive", "tty"], hide = true, action = ArgAction::Count)]
+    pub implied: u8,
+    /// Service or job of the project
+    #[arg(value_parser = read_service, add = completion::services())]
+    pub service: Target,
+    /// Arguments of the entrypoint (default: the command of the service)
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    pub command: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -141,7 +141,7 @@ pub struct Variable {
     pub value: Option<String>,
 }
 
-fn read_variable(text: &str) -> Result<Variable, String> {
+pub(super) fn read_variable(text: &str) -> Result<Variable, String> {
     let (name, value) = match text.split_once('=') {
         Some((name, value)) => (name, Some(value.to_owned())),
         None => (text, None),

@@ -21,6 +21,7 @@ mod kind;
 mod node;
 mod notify;
 mod oidc;
+mod operands;
 mod proxy;
 mod rebalance;
 mod recovery;
@@ -52,7 +53,7 @@ pub use self::{
     },
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
     cluster_selection::{CLUSTER_VARIABLE, SelectedCluster, TOKEN_VARIABLE},
-    compose::{Compose, ComposeOptions, ComposeVerb, Convert, Down, ProjectFiles, Pull, Up},
+    compose::{Compose, ComposeOptions, ComposeRun, ComposeVerb, Convert, Down, ProjectFiles, Pull, Up},
     container::{Cp, Exec, ForwardedPort, Logs, PortForward, Run, Variable},
     daemon::{Agent, Dev, Registries, Server},
     edit::{Condition, Edit, Set, Wait},
@@ -139,6 +140,8 @@ pub struct Global {
     pub quiet: bool,
     #[arg(skip)]
     pub sources: OptionSources,
+    #[arg(skip)]
+    pub operands: operands::Operands,
 }
 
 impl Global {
@@ -221,9 +224,11 @@ impl Args {
     }
 
     fn read_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Args, clap::Error> {
-        let matches = without_empty_variables(Args::command()).try_get_matches_from(line)?;
+        let mut command = without_empty_variables(Args::command());
+        let matches = command.try_get_matches_from_mut(line)?;
         let mut args = Args::from_arg_matches(&matches)?;
         args.global.complete(&matches);
+        args.global.operands = operands::Operands::of(&command, &matches);
         if let Verb::Logs(logs) | Verb::Compose(Compose { verb: ComposeVerb::Logs(logs), .. }) =
             &mut args.verb
         {
@@ -259,6 +264,8 @@ pub enum Verb {
     Down(Down),
     /// Run a command for a Compose project, in its namespace
     Compose(Compose),
+    #[command(skip)]
+    ComposeRun(ComposeRun),
     /// List services, jobs, runs, replicas, routes, nodes, revisions, configs or secrets
     Get(Get),
     /// List the problems of the cluster and of all namespaces, or of the one in -n

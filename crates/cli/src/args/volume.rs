@@ -26,6 +26,33 @@ pub enum Volume {
         #[command(flatten)]
         format: OutputFormat,
     },
+    /// List the files in a folder of a volume
+    Files {
+        /// Name, such as db-data, db-data.2 or shop/db-data
+        #[arg(add = completion::volumes())]
+        name: Target,
+        /// Path in the volume
+        #[arg(default_value = ".")]
+        path: String,
+        #[command(flatten)]
+        list: ListOptions,
+    },
+    /// Copy a file or folder out of a volume; no replica has to run
+    Cp {
+        /// Name, such as db-data, db-data.2 or shop/db-data
+        #[arg(add = completion::volumes())]
+        name: Target,
+        /// Path in the volume, or . for all its files
+        path: String,
+        /// Local folder that gets the copy
+        folder: PathBuf,
+    },
+    /// Copy a pinned folder of a host into a volume, which its services then use instead
+    Convert {
+        /// Name, such as shop/host--srv--db
+        #[arg(add = completion::volumes())]
+        name: Target,
+    },
     /// Move the data to another node while the service runs
     #[command(
         after_help = "The node copies the data while the replica runs. The replica is stopped only for the last changes, and \

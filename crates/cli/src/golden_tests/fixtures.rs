@@ -65,6 +65,7 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
         virtual_address: Some([10, 114, 52, 105].into()),
         runs: Default::default(),
         maintenance: None,
+        scripts: None,
     }
 }
 

@@ -8,9 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use compose::{FileError, FileKind, Files, Metadata};
+use compose::{FileError, FileKind, Files, LocalFiles, Metadata};
 
-use super::read_limited;
+use super::{
+    file_archive::{self, Times},
+    read_limited,
+};
 
 #[derive(Default)]
 pub(super) struct Disk {
@@ -38,7 +41,17 @@ impl Files for Disk {
             (_, true) => FileKind::Folder,
             (false, false) => FileKind::Other,
         };
-        Ok(Metadata { kind, mode: found.permissions().mode() & 0o7777, size: found.len() })
+        Ok(Metadata {
+            kind,
+            mode: found.permissions().mode() & 0o7777,
+            owner: file_archive::owner(&found),
+            size: found.len(),
+        })
+    }
+
+    fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError> {
+        let (digest, _) = file_archive::write(files, Times::Omitted, io::sink()).map_err(file_error)?;
+        Ok(digest.hex()[..32].to_owned())
     }
 
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError> {

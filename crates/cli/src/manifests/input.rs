@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use client::query;
-use compose::{Build, Translation};
+use compose::{Build, LocalFiles, Translation};
 use manifest::{Errors, Manifests, Problem};
 use model::{
-    Declaration, ImagePolicy, Name, ObjectKey, Route, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind,
+    Declaration, ImagePolicy, Name, ObjectKey, Route, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
+    ValueSetKey, ValueSetKind,
 };
 
 use super::same_images;
 use crate::{
-    args::{Images, Pull, target::Target},
+    args::{Global, Images, Pull, target::Target},
     exit::Failure,
 };
 
@@ -25,15 +26,33 @@ pub struct Input {
     pub namespace: Name,
     /// `--change-mounts`.
     pub may_change_mounts: bool,
+    /// `--take-over`.
+    pub may_take_over: bool,
+    /// The value of `WHARF_NAMESPACE` without `-n`. It does not select the namespace of a project.
+    pub ignored_namespace: Option<Name>,
 }
 
 impl Input {
-    pub(super) fn new(mut manifests: Manifests, projects: Vec<Translation>, namespace: Name) -> Input {
+    pub(super) fn new(
+        global: &Global,
+        mut manifests: Manifests,
+        projects: Vec<Translation>,
+        namespace: Name,
+    ) -> Input {
         for project in projects.iter().rev() {
             manifests.objects.splice(0..0, project.objects.iter().cloned());
             manifests.warnings.splice(0..0, project.warnings.iter().cloned());
         }
-        Input { manifests, projects, namespace, may_change_mounts: false }
+        let ignored_namespace =
+            global.chosen_namespace().filter(|_| global.named_namespace().is_none()).cloned();
+        Input {
+            manifests,
+            projects,
+            namespace,
+            may_change_mounts: false,
+            may_take_over: false,
+            ignored_namespace,
+        }
     }
 
     /// Iterates over the images to build, each with the namespace to which it is pushed.
@@ -41,6 +60,34 @@ impl Input {
         self.projects
             .iter()
             .flat_map(|project| project.builds.iter().map(|build| (&project.namespace, build)))
+    }
+
+    /// Returns the local files that services get as images, by their references.
+    pub fn file_images(&self) -> Vec<(&String, &LocalFiles)> {
+        let used = self.images();
+        self.projects
+            .iter()
+            .flat_map(|project| &project.file_images)
+            .filter(|(image, _)| used.contains(*image))
+            .collect()
+    }
+
+    /// Iterates over the selected services of projects, each with its project.
+    pub fn translated_mut(&mut self) -> impl Iterator<Item = (&Translation, &mut ServiceDeclaration)> {
+        let services = self.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut);
+        services
+            .filter_map(|service| Some((self.projects.iter().find(|it| it.declares(&service.key))?, service)))
+    }
+
+    /// Removes these services, and the configs and secrets that they use.
+    pub fn leave_out(&mut self, services: &[&Service]) {
+        let before = self.images();
+        let sets =
+            services.iter().flat_map(|it| needs(&it.key, &it.spec)).filter(|key| key.as_service().is_none());
+        let keys: BTreeSet<ObjectKey> =
+            sets.chain(services.iter().map(|it| ObjectKey::Service(it.key.clone()))).collect();
+        self.manifests.objects.retain(|object| !keys.contains(&object.key()));
+        self.skip_unused_builds(&before);
     }
 
     pub fn obstacles(&self) -> Vec<Problem> {
@@ -136,8 +183,8 @@ impl Input {
     }
 
     fn images(&self) -> BTreeSet<String> {
-        let containers = self.manifests.services().flat_map(|service| service.spec.template.containers());
-        containers.map(|container| container.image.reference.clone()).collect()
+        let images = self.manifests.services().flat_map(|service| service.spec.template.images());
+        images.map(|image| image.reference.clone()).collect()
     }
 
     /// Removes the builds of those images in `before` that neither a container nor a later build needs any more.

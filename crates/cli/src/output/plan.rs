@@ -93,7 +93,9 @@ fn new_revision(spec: &ServiceSpec, revision: u64) -> String {
 /// Describes an apply that changes the rollout of a service, although the manifest equals what runs.
 fn without_changed_fields(name: &str, spec: &ServiceSpec, result: &v1::ApplyResult) -> String {
     let revision = result.revision;
-    if result.running.is_empty() || result.paused_revision == Some(revision) {
+    if result.running.is_empty() && result.rollout {
+        format!("{name} is unchanged, and {} as revision {revision}\n", "will run again".yellow())
+    } else if result.running.is_empty() || result.paused_revision == Some(revision) {
         let (failed, retried) = (if spec.is_job() { "run" } else { "rollout" }, "will be retried".yellow());
         format!("{name} is unchanged: the failed {failed} of revision {revision} {retried}\n")
     } else if result.running.iter().any(|runs| runs.number == revision) {

@@ -2,12 +2,15 @@
 
 mod application;
 mod architecture;
+pub mod deployed;
 mod deployment;
 mod earlier_volumes;
 mod hidden_domains;
 mod inventory;
 pub mod local_data;
 mod moved_routes;
+mod older_servers;
+pub mod origin;
 mod plan;
 mod projects;
 mod prune;
@@ -34,9 +37,10 @@ use crate::{
     wait::WaitTarget,
 };
 pub use application::{ANNOTATION, Ownership};
+pub use deployed::Deployed;
 pub use deployment::Deployment;
 use plan::{Plan, Planned};
-pub use projects::{deploy, preview, start};
+pub use projects::{deploy, orphan_warning, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     let ownership = Ownership::from(&args.manifests);
@@ -88,7 +92,12 @@ async fn plan(
     let mut has_other_replicas = false;
     for planned in &mut plan.0 {
         if let Planned::Service(declared, result) = planned {
-            check_fields(&declared.spec, result)?;
+            // Newer servers add mounts and limits, and drop nothing up to their level.
+            if let Err(failure) = check_fields(&declared.spec, result)
+                && server_level(client).await? < declared.spec.needs().max(model::FeatureLevel::KEPT_FILES)
+            {
+                return Err(failure);
+            }
             has_other_replicas |= keep_replicas(declared, result);
         }
     }
@@ -118,7 +127,13 @@ async fn check_allowance(client: &mut Client, declarations: &[Declaration]) -> R
         return Ok(());
     }
     require_level(client, model::FeatureLevel::RESTRICTED_NAMESPACES, "`grants`, `limits` and `previews`")
-        .await
+        .await?;
+    let is_newer = |one: &Declaration| matches!(one, Declaration::Namespace(it) if it.allowance.needs() > model::FeatureLevel::RESTRICTED_NAMESPACES);
+    if declarations.iter().any(is_newer) {
+        require_level(client, model::FeatureLevel::DEFAULT_RESOURCES, "`defaults` and `grants.networks`")
+            .await?;
+    }
+    Ok(())
 }
 
 /// Returns an error if the server or its leader is too old to understand a feature.

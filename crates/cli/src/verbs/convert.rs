@@ -79,12 +79,20 @@ fn notes(input: &Input) -> Vec<String> {
             "manifests build no images; build that of {service} as {image}, and use `wharf image push -n {namespace} {image}`"
         ));
     }
+    for (image, files) in input.file_images() {
+        notes.push(format!(
+            "the output lacks the files of {}; `wharf up` pushes them as {image}",
+            local_data::shown(&files.path)
+        ));
+    }
     for project in &input.projects {
         let folders = project.data_folders.iter().map(|folder| (folder, local_data::shown(&folder.path)));
         let all: Vec<String> = folders.clone().map(|(_, shown)| shown).collect();
         if !all.is_empty() {
             let all = all.join(", ");
-            notes.push(format!("these folders become volumes, and exchange no files with this host: {all}"));
+            notes.push(format!(
+                "these paths become volumes, and what containers write there does not reach this host: {all}"
+            ));
         }
         notes.extend(folders.filter(|(folder, _)| folder.has_content).map(|(folder, shown)| {
             let command = local_data::import_command(project, &folder.volume, &shown);

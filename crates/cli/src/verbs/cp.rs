@@ -3,7 +3,7 @@
 //! The agent packs and unpacks it inside the container. Each request also has a command with the same effect, which
 //! older agents run instead.
 
-mod archive;
+pub(super) mod archive;
 
 use std::{
     collections::BTreeSet,
@@ -114,6 +114,11 @@ impl Container {
             Mode::Global => slots_of(&found.replicas),
             Mode::Job(_) => slots_of(&found.attempts),
         };
+        let mut mounts = found.service.spec.template.main.mounts.iter();
+        if let Some(volume) = mounts.find_map(|it| it.volume()).filter(|_| slots.is_empty()) {
+            let help = format!("`wharf volume cp {}/{volume} PATH FOLDER` reads its volume", key.namespace);
+            return Err(Failure::new(format!("{key} has no running replica")).help(help));
+        }
         let first = slots.first().copied().unwrap_or(1);
         if target.slot.is_none() && slots.len() > 1 {
             let failure = Failure::new(format!(

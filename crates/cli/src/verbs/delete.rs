@@ -26,6 +26,7 @@ use crate::{
     lookup::{self, Named},
     manifests::{self, subfolders},
     output::{plan::noun, say},
+    verbs::apply,
     wait::{self, WaitTarget},
 };
 
@@ -34,8 +35,12 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
         return whole_namespaces::run(global, &args).await;
     }
     let files = subfolders::expand(args.files.clone(), args.subfolders)?;
-    let manifests = manifests::read_for_deletion(global, &files, &args.variables)?;
-    delete(global, args, manifests).await
+    let input = manifests::read_for_deletion(global, &files, &args.variables)?;
+    for project in &input.projects {
+        let deployed = apply::Deployed::read(&mut connect(global).await?, &input.projects).await?;
+        apply::warn_of(&apply::origin::check(project, &input, &deployed)?);
+    }
+    delete(global, args, input.manifests).await
 }
 
 /// Deletes the objects that the arguments name, and those of the manifests.

@@ -58,7 +58,7 @@ async fn command(client: &mut Client, global: &Global, args: args::Exec) -> Resu
         ..exec_stream::start(&key, args.target.selector())
     };
     let env = environment(&args.env)?;
-    let settings = v1::ExecSettings { user: args.user, env, working_dir: args.workdir, file_operation: None };
+    let settings = v1::ExecSettings { user: args.user, env, working_dir: args.workdir, ..Default::default() };
     connect_streams(client, key, start, settings).await
 }
 

@@ -3,6 +3,7 @@
 pub mod build;
 mod builder;
 mod exported;
+mod files;
 mod platforms;
 mod push;
 mod running;

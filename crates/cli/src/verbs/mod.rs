@@ -60,12 +60,18 @@ use crate::{
     args::{self, Global, Kind, KindName, Output, SelectedObjects, Verb},
     connect::{connect, connect_for},
     exit::{Code, Failure},
-    output::{format, print},
+    output::{be_quiet, format, print},
 };
 
 /// Runs a command, except for the daemons. Commands that read manifests connect after reading them, so that errors in
 /// files are reported without a server.
 pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
+    if matches!(verb, Verb::Run(_) | Verb::ComposeRun(_)) {
+        // The output belongs to the command.
+        be_quiet();
+    }
+    let in_folder = project::folder::options(global, &verb).await;
+    let global = in_folder.as_ref().unwrap_or(global);
     let code = match verb {
         Verb::Dev(args) => dev::run(global, args).await?,
         Verb::Apply(args) => apply::run(global, args).await?,
@@ -86,7 +92,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
             status::run(&mut connect(global).await?, global.named_namespace(), &format.output).await?
         }
         Verb::Ui(args) => ui::run(global, args).await?,
-        Verb::Ps(args) => ps(global, args.objects).await?,
+        Verb::Ps(args) => list(global, Kind::Replicas, args.objects).await?,
         Verb::Top(args) => top::run(&mut connect(global).await?, global, args).await?,
         Verb::Describe(args) => {
             describe::run(&mut connect_for(global, args.stale.consistency()).await?, global, args).await?
@@ -103,13 +109,10 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Delete(args) => delete::run(global, args).await?,
         Verb::Rm(args) => delete::run(global, args.into()).await?,
         Verb::Scale(args) => scale::run(global, args).await?,
-        Verb::Logs(args) => {
-            let client = &mut connect(global).await?;
-            let global = project::of_folder(client, global, &args.targets).await;
-            logs::run(client, &global, args).await?
-        }
+        Verb::Logs(args) => logs::run(&mut connect(global).await?, global, args).await?,
         Verb::Exec(args) => return exec::run(global, args).await,
         Verb::Run(args) => return run::run(global, args).await,
+        Verb::ComposeRun(args) => return project::run::run(global, args).await,
         Verb::Job(verb) => job::run(&mut connect(global).await?, global, verb).await?,
         Verb::Cp(args) => cp::run(&mut connect(global).await?, global, args).await?,
         Verb::PortForward(args) => port_forward::run(&mut connect(global).await?, global, args).await?,
@@ -163,14 +166,4 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
 
 async fn list(global: &Global, kind: Kind, objects: SelectedObjects) -> Result<Code, Failure> {
     get::run(&mut connect_for(global, objects.stale.consistency()).await?, global, kind, objects).await
-}
-
-async fn ps(global: &Global, objects: SelectedObjects) -> Result<Code, Failure> {
-    let client = &mut connect_for(global, objects.stale.consistency()).await?;
-    let targets: Vec<_> = objects.names.iter().filter_map(|name| name.parse().ok()).collect();
-    let global = match objects.all_namespaces {
-        true => global.clone(),
-        false => project::of_folder(client, global, &targets).await,
-    };
-    get::run(client, &global, Kind::Replicas, objects).await
 }

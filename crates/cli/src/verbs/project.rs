@@ -1,25 +1,23 @@
-//! The commands for a whole Compose project: `up`, `down` and `compose`, and the namespace of other commands in its
-//! folder.
+//! The commands for a whole Compose project: `up`, `down` and `compose`.
 
-use std::{path::Path, time::Instant};
+pub mod folder;
+pub mod run;
 
-use client::{
-    Client,
-    query::{self, StatusQuery},
-    volumes,
-};
+use std::time::Instant;
+
+use client::volumes;
 use compose::Translation;
-use model::{Declaration, Name, Service, ServiceKey};
+use model::{Declaration, Name, Service, ServiceDeclaration};
 
 use crate::{
-    args::{self, ComposeVerb, Global, ProjectFiles, Verb, Waiting, target::Target},
+    args::{self, ComposeVerb, Global, Verb, Waiting},
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, projects},
     output::{eprint, say},
     signals::Signals,
     verbs::{
-        apply::{self, Ownership},
+        apply::{self, Deployed, Ownership, deployed::is_anonymous_of, origin},
         delete, logs, volume,
     },
 };
@@ -33,6 +31,7 @@ pub async fn up(global: &Global, mut args: args::Up) -> Result<Code, Failure> {
     }
     input.pull(args.pull);
     input.may_change_mounts = args.change_mounts;
+    input.may_take_over = args.take_over;
     if args.no_build {
         input.skip_builds();
     }
@@ -58,11 +57,21 @@ pub async fn up(global: &Global, mut args: args::Up) -> Result<Code, Failure> {
 }
 
 pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {
-    let input = manifests::read_project(global, &args.project)?;
+    let mut input = manifests::read_project(global, &args.project)?;
     let client = &mut connect(global).await?;
-    let mut own = Vec::new();
-    for project in input.projects.iter().filter(|_| args.volumes) {
-        own.extend(own_volumes(client, project).await?);
+    let (deployed, mut own) = (Deployed::read(client, &input.projects).await?, Vec::new());
+    for project in &input.projects {
+        apply::warn_of(&origin::check(project, &input, &deployed)?);
+        own.extend(own_volumes(project, &deployed).into_iter().filter(|_| args.volumes));
+        for Service { key, spec, .. } in deployed.orphans(project) {
+            match args.remove_orphans {
+                true => input
+                    .manifests
+                    .objects
+                    .push(Declaration::Service(ServiceDeclaration::new(key.clone(), spec.clone()))),
+                false => apply::warn_of(&[apply::orphan_warning(key)]),
+            }
+        }
     }
     let code = delete::delete(global, args::Delete::of_existing(args.timeout), input.manifests).await?;
     if code != Code::Done {
@@ -84,25 +93,23 @@ pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {
 ///
 /// Projects in one namespace can have volumes and services with the same names. So in a namespace that is not named
 /// after the project, a volume counts only if the project's services mount it, and their application has no others.
-async fn own_volumes(client: &mut Client, project: &Translation) -> Result<Vec<Name>, Failure> {
+fn own_volumes(project: &Translation, deployed: &Deployed) -> Vec<Name> {
     let named = project.named_volumes.iter().filter(|named| !named.is_external);
     let mut names: Vec<Name> = named.map(|named| named.volume.clone()).collect();
+    let existing = deployed.volumes_in(&project.namespace).map(|found| &found.volume.key.name);
+    names.extend(existing.filter(|name| is_anonymous_of(project, name)).cloned());
     if project.owns_namespace {
-        return Ok(names);
+        return names;
     }
-    let status = query::status(client, StatusQuery::namespace(&project.namespace)).await?;
-    let is_declared = |service: &Service| {
-        project.inactive.contains(&service.key.name)
-            || project.objects.iter().filter_map(Declaration::as_service).any(|own| own.key == service.key)
-    };
+    let services = deployed.services.iter().map(|found| found.service.clone());
     let (declared, others): (Vec<Service>, Vec<Service>) =
-        status.services.into_iter().map(|found| found.service).partition(is_declared);
+        services.partition(|it| project.knows(it.key.name.as_str()));
     let application = |service: &Service| service.annotations.get(apply::ANNOTATION).cloned();
     let is_alone = |service: &&Service| others.iter().all(|other| application(other) != application(service));
     names.retain(|name| {
         declared.iter().filter(is_alone).any(|own| own.spec.template.volumes().contains(name))
     });
-    Ok(names)
+    names
 }
 
 /// Returns the command that `wharf compose` stands for, with its global options.
@@ -118,6 +125,7 @@ pub fn resolve(global: &Global, args: args::Compose) -> Result<(Global, Verb), F
             Verb::Ps(args)
         }
         ComposeVerb::Logs(args) => Verb::Logs(args),
+        ComposeVerb::Run(args) => Verb::ComposeRun(args::ComposeRun { project: project.clone(), ..args }),
         ComposeVerb::Exec(args) => Verb::Exec(args),
         ComposeVerb::Cp(args) => Verb::Cp(args),
         ComposeVerb::Restart(args) => Verb::Restart(args),
@@ -129,34 +137,9 @@ pub fn resolve(global: &Global, args: args::Compose) -> Result<(Global, Verb), F
     | Verb::Convert(args::Convert { project: own, .. }) = &mut verb
     {
         own.follow(project);
-    } else if global.named_namespace().is_none() {
+    } else if global.named_namespace().is_none() && !matches!(verb, Verb::ComposeRun(_)) {
         global.namespace = projects::namespace_of(&project)?;
         global.sources.namespace = Some(args::OptionSource::CommandLine);
     }
     Ok((global, verb))
-}
-
-/// Returns the options with the namespace of the Compose project in the current folder, if that project is deployed.
-///
-/// The options remain if they name a namespace, or if one of `targets` exists in the default namespace.
-pub async fn of_folder(client: &mut Client, global: &Global, targets: &[Target]) -> Global {
-    let is_open = global.chosen_namespace().is_none()
-        && targets.iter().all(|target| target.namespace.is_none())
-        && !projects::usual_files(Path::new(".")).is_empty();
-    let namespace = is_open.then(|| projects::namespace_of(&ProjectFiles::default()).ok()).flatten();
-    let Some(namespace) = namespace.filter(|namespace| *namespace != global.namespace) else {
-        return global.clone();
-    };
-    let named: Vec<ServiceKey> = targets.iter().map(|target| target.key(&global.namespace)).collect();
-    let exists_in_default = !named.is_empty() && finds_any(client, StatusQuery::named(&named)).await;
-    if exists_in_default || !finds_any(client, StatusQuery::namespace(&namespace)).await {
-        return global.clone();
-    }
-    eprint(&format!("namespace {namespace}, of the Compose project in this folder\n"));
-    global.in_namespace(namespace)
-}
-
-/// Namespaces that the access token cannot read count as empty.
-async fn finds_any(client: &mut Client, query: StatusQuery) -> bool {
-    query::status(client, query).await.is_ok_and(|answer| !answer.services.is_empty())
 }

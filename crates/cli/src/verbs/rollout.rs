@@ -87,7 +87,6 @@ async fn noun(client: &mut Client, key: &ServiceKey) -> &'static str {
 
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {
     let (named, mut targets) = (args.services.targets()?, Vec::new());
-    let global = &super::project::of_folder(client, global, &named).await;
     for target in named {
         let service = lookup::key(client, global, &target).await;
         let request = v1::RestartRequest { service: Some(v1::ServiceKey::from(&service)) };

@@ -13,7 +13,10 @@ use client::{
     Client, exec_stream,
     query::{self, StatusQuery},
 };
-use model::{Declaration, Halt, Mode, RunCause, RunNumber, ServiceKey, Trigger};
+use model::{
+    Declaration, Halt, Mode, Mount, Name, RunCause, RunNumber, Service, ServiceKey, Trigger,
+    volume_names::is_anonymous,
+};
 use proto::v1::{self, replica_selector::Replica};
 use serde_json::json;
 use tokio::time::timeout;
@@ -24,7 +27,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure, OrFail as _},
     lookup,
-    output::{be_quiet, report},
+    output::report,
     signals::Signals,
 };
 
@@ -39,15 +42,43 @@ enum Created {
     Run(ServiceKey, u64),
 }
 
+/// A command with the container in which it runs.
+pub(super) struct Attached<'a> {
+    pub source: Source<'a>,
+    pub command: Vec<String>,
+    pub settings: v1::ExecSettings,
+    pub tty: bool,
+    pub stdin: bool,
+}
+
+pub(super) enum Source<'a> {
+    Service(ServiceKey),
+    /// The image and the limits of the command line, in a namespace.
+    Image(&'a args::Run, &'a Name),
+}
+
 pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> {
-    // The output belongs to the command.
-    be_quiet();
     let client = &mut connect(global).await.map_err(exec::not_run)?;
+    exec::check_terminal(args.tty).map_err(exec::not_run)?;
+    let settings =
+        v1::ExecSettings { env: exec::environment(&args.env).map_err(exec::not_run)?, ..Default::default() };
+    let source = match &args.from {
+        Some(target) => Source::Service(lookup::key(client, global, target).await),
+        None => Source::Image(&args, &global.namespace),
+    };
+    attach(
+        client,
+        Attached { source, command: args.command(), settings, tty: args.tty, stdin: args.interactive },
+    )
+    .await
+}
+
+pub(super) async fn attach(client: &mut Client, wanted: Attached<'_>) -> Result<ExitCode, Failure> {
     let mut interrupt = Signals::ctrl_c()?;
     let terminated = termination::listen()?;
     let mut created = Created::Nothing;
     let ended = tokio::select! {
-        ended = run_attached(client, global, &args, &mut created) => ended.map_err(exec::not_run),
+        ended = run_attached(client, wanted, &mut created) => ended.map_err(exec::not_run),
         () = interrupt.next() => Ok(Code::Interrupted.into()),
         code = terminated => Ok(code),
     };
@@ -58,24 +89,22 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
 
 async fn run_attached(
     client: &mut Client,
-    global: &Global,
-    args: &args::Run,
+    wanted: Attached<'_>,
     created: &mut Created,
 ) -> Result<ExitCode, Failure> {
-    exec::check_terminal(args.tty)?;
-    let settings = v1::ExecSettings { env: exec::environment(&args.env)?, ..Default::default() };
+    let Attached { source, command, settings, tty, stdin } = wanted;
     let random = super::job::random_key()?;
-    let (key, run) = match &args.from {
-        Some(target) => {
-            let global = &super::project::of_folder(client, global, std::slice::from_ref(target)).await;
-            let key = lookup::key(client, global, target).await;
+    let (key, run) = match &source {
+        Source::Service(key) => {
+            let key = key.clone();
             *created = Created::Run(key.clone(), random);
             let run = start_run(client, &key, random).await?;
+            warn_of_own_volumes(&query::service(client, &key).await?.service);
             (key, run)
         }
-        None => {
+        Source::Image(args, namespace) => {
             let name = format!("run-{:012x}", random >> 16).parse().or_fail("the job has no valid name")?;
-            let key = ServiceKey { namespace: global.namespace.clone(), name };
+            let key = ServiceKey { namespace: (*namespace).clone(), name };
             let job = temporary_job(&key, args)?;
             *created = Created::Job(key.clone());
             declare(client, &job).await?;
@@ -84,9 +113,9 @@ async fn run_attached(
     };
     let replica = start::wait(client, &key, run).await?;
     let start = v1::ExecStart {
-        command: args.command(),
-        tty: args.tty,
-        stdin: args.interactive,
+        command,
+        tty,
+        stdin,
         attach: true,
         ..exec_stream::start(&key, Some(v1::ReplicaSelector { replica: Some(Replica::Id(replica.0)) }))
     };
@@ -96,11 +125,25 @@ async fn run_attached(
         *created = Created::Nothing;
     }
     if code != ExitCode::SUCCESS
-        && let Ok(Some(reason)) = timeout(CLEANUP_TIMEOUT, stop_reason(client, &key, run, args)).await
+        && let Ok(Some(reason)) = timeout(CLEANUP_TIMEOUT, stop_reason(client, &key, run, &source)).await
     {
         report(&format!("the command was stopped: {reason}\n"));
     }
     Ok(code)
+}
+
+/// Names the volumes that a run lacks. As under Docker, it is no surprise for anonymous ones.
+fn warn_of_own_volumes(Service { key, spec, .. }: &Service) {
+    for mount in &spec.template.main.mounts {
+        if let Mount::Volume { name, target, shared: false, .. } = mount
+            && !is_anonymous(name)
+        {
+            apply::warn_of(&[format!(
+                "the command runs without the volume {name}, and its files in {target} are lost; mount it with \
+                 `shared: true` in {key}, or read it with `wharf volume cp`"
+            )]);
+        }
+    }
 }
 
 /// Returns the reason why the cluster has stopped the run, if it has.
@@ -108,14 +151,14 @@ async fn stop_reason(
     client: &mut Client,
     key: &ServiceKey,
     run: RunNumber,
-    args: &args::Run,
+    source: &Source<'_>,
 ) -> Option<String> {
     let answer = query::status(client, StatusQuery::named([key])).await.ok()?;
     match answer.service(key).filter(|found| found.service.deleting_since.is_none()) {
         Some(found) => (found.service.runs.get(run)?.halt == Some(Halt::Cancelled))
             .then(|| format!("run {run} of {key} was cancelled")),
         // The cluster deletes a temporary job after any end of its command.
-        None => args.from.is_some().then(|| format!("{key} was deleted")),
+        None => matches!(source, Source::Service(_)).then(|| format!("{key} was deleted")),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod archive;
 mod copies;
+mod files;
 mod import;
 mod moves;
 mod preparation;
@@ -33,8 +34,13 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             show_details(&key, &listing, &format.output)?;
         }
         Volume::Move { name, node, wait } => {
-            let key = find(client, global, &name).await?.volume.key;
-            return moves::start(client, &key, node, wait).await;
+            let found = find(client, global, &name).await?;
+            let key = &found.volume.key;
+            // That request would convert it.
+            if found.volume.current.id.is_host_folder() && node.as_ref() == Some(&found.node) {
+                return Err(Failure::new(format!("{key} is a folder of that node already")));
+            }
+            return moves::start(client, key, node, wait).await;
         }
         Volume::Backup { name, file, live: _, after } => {
             archive::check_output(&file)?;
@@ -52,6 +58,18 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
             let key = restored_key(client, global, &name).await?;
             let present = if replace { import::Present::Replace } else { import::Present::Refuse };
             import::run(client, &key, &folder, node, present).await?;
+        }
+        Volume::Files { name, path, list: options } => {
+            let key = find(client, global, &name).await?.volume.key;
+            files::list(client, &key, &path, &options).await?;
+        }
+        Volume::Cp { name, path, folder } => {
+            let key = find(client, global, &name).await?.volume.key;
+            files::copy(client, &key, &path, &folder).await?;
+        }
+        Volume::Convert { name } => {
+            let found = find(client, global, &name).await?;
+            return moves::convert(client, found).await;
         }
         Volume::Cancel { name } => {
             let key = find(client, global, &name).await?.volume.key;

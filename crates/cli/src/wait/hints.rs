@@ -58,6 +58,7 @@ mod tests {
             owner,
             mode: None,
             executable: [].into(),
+            access: Default::default(),
         });
         of(&[printable(line)], &ReplicaTemplate::new(main)).unwrap_or_default()
     }

@@ -186,8 +186,10 @@ pub async fn follow(
 fn warnings(answer: &ClusterStatus) -> String {
     let mut messages = BTreeSet::new();
     for service in &answer.services {
-        let observed = service.replicas.iter().filter_map(|view| view.observed.as_ref());
-        let ready = observed.filter(|observed| observed.ready_since.is_some());
+        let observed =
+            service.replicas.iter().chain(&service.attempts).filter_map(|view| view.observed.as_ref());
+        let ready =
+            observed.filter(|seen| seen.ready_since.is_some() || seen.phase == model::Phase::Completed);
         let notes = ready.filter_map(|observed| observed.message.as_deref());
         messages.extend(notes.map(|text| (&service.service.key, text)));
         let left_out = service.waiting_on.iter().filter(|waiting| waiting.is_skipped_node());

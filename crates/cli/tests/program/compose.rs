@@ -141,7 +141,7 @@ fn the_output_of_convert_declares_the_same_objects() {
     for expected in [b"#!/bin/sh\n\ttrue\r\n".as_slice(), b"\x89PNG\0\xff", b"opensesame"] {
         assert!(values.contains(&expected), "{expected:?} is not in {}", yaml.stdout);
     }
-    assert!(yaml.stdout.contains("executable: [bin/run.sh]"), "{}", yaml.stdout);
+    assert!(yaml.stdout.contains("mode: \"0755\""), "{}", yaml.stdout);
     let services = declared.iter().filter_map(model::Declaration::as_service);
     assert_eq!(services.map(|service| service.keep_replicas).collect::<Vec<_>>(), [false, true]);
 

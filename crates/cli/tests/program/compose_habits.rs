@@ -45,6 +45,7 @@ fn volume(volume: &str, created_at: u64) -> v1::VolumeStatus {
         kept: Vec::new(),
         size: None,
         created_at: model::Timestamp(created_at),
+        origin: None,
     };
     v1::VolumeStatus { volume: Some((&volume).into()), ..Default::default() }
 }
@@ -61,7 +62,7 @@ fn after_down_no_service_starts_without_the_volume_of_its_folder() {
         ("./data/db:/db", &["dir--data"], 1, "a new and empty one"),
         ("./data/db:/db", &["dir--data--db", "dir--data"], 1, "an older one"),
         ("./data:/all", &["dir--data--db", "dir--data"], 0, "if the former is obsolete"),
-        ("./config:/config", &["dir--config"], 1, "would get read-only files"),
+        ("./config:/config:ro", &["dir--config"], 1, "would get read-only files"),
         ("./data/db:/db", &["anon--db--db"], 1, "shop/anon--db--db.1 may have"),
     ] {
         let file = format!("services: {{db: {{image: 'app:1', volumes: [{mounts}]}}}}");

@@ -470,6 +470,7 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
         virtual_address: None,
         runs: Default::default(),
         maintenance: None,
+        scripts: None,
     };
     let ready = if is_over { 2 } else { 0 };
     v1::ServiceStatus {

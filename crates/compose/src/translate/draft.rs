@@ -35,7 +35,9 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn get(&self, path: &str) -> &Json {
-        path.split('.').fold(&self.json, |json, key| &json[key])
+        path.split('.').fold(&self.json, |json, key| {
+            key.parse::<usize>().ok().and_then(|index| json.get(index)).unwrap_or(&json[key])
+        })
     }
 
     /// Returns the items of the list at a path, or none if it is absent.

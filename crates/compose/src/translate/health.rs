@@ -17,7 +17,7 @@ const RETRIES: u64 = 3;
 const EAGER_PAUSE_MS: u64 = 5_000;
 /// The limits of probes in manifests.
 const SPAN_MS: (u64, u64) = (10, 3_600_000);
-const MAX_FAILURES: u64 = 1_000;
+pub(super) const MAX_FAILURES: u64 = 1_000;
 
 /// Adds the probes. Returns the time after which Docker would call a container unhealthy that never passes the check.
 pub(super) fn translate<'a>(

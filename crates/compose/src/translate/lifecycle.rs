@@ -7,10 +7,10 @@ use serde_json::Value as Json;
 
 use model::{Node, Platform};
 
-use super::Context;
 use super::draft::Draft;
 use super::field::Field;
 use super::workloads::{Mode, Workload};
+use super::{Context, health};
 
 /// `minReady` of services with and without a health check. Each level of `depends_on` can add it to an apply, so it
 /// is only long enough to notice a program that crashes while it starts.
@@ -63,21 +63,15 @@ fn restart<'a>(workload: &Workload<'a>, is_stack: bool, spec: &mut Draft<'a>) {
     let limit =
         service.get("deploy.restart_policy.max_attempts").and_then(|field| Some((field, field.integer()?)));
     let limit = limit.or(attempts.map(|count| (field, count))).filter(|(_, count)| *count > 0);
-    let policy = match condition {
-        "always" | "unless-stopped" | "any" => "always",
-        "on-failure" | "" => "on-failure",
-        "no" | "none" | "false" => "never",
-        _ => {
-            return field.refuse(
-                format!("`{word}` is no restart policy"),
-                "write `always`, `on-failure` or `\"no\"`",
-            );
-        }
+    let Some(policy) = policy(condition) else {
+        return field
+            .refuse(format!("`{word}` is no restart policy"), "write `always`, `on-failure` or `\"no\"`");
     };
     if workload.mode == Mode::Job {
         // The values of `.env` are secrets, and a migration has to run for a new database.
         if ["x-wharf.schedule", "x-wharf.trigger"].iter().all(|path| service.get(path).is_none()) {
             spec.set("followSecrets", true, service);
+            spec.set("followDependencies", true, service);
         }
         let most = i64::from(JobSpec::MAX_RETRIES);
         if stated.is_some() && policy != "never" {
@@ -99,6 +93,64 @@ fn restart<'a>(workload: &Workload<'a>, is_stack: bool, spec: &mut Draft<'a>) {
     if let Some((field, window)) = span("deploy.restart_policy.window") {
         spec.set("restart.backoff.resetAfter", format!("{window}ms"), field);
     }
+}
+
+fn policy(condition: &str) -> Option<&'static str> {
+    match condition {
+        "always" | "unless-stopped" | "any" => Some("always"),
+        "on-failure" | "" => Some("on-failure"),
+        "no" | "none" | "false" => Some("never"),
+        _ => None,
+    }
+}
+
+pub(super) fn stated_policy(service: Field<'_>) -> Option<&'static str> {
+    policy(service.text_at("restart").unwrap_or_default().split(':').next()?)
+}
+
+/// Gives a sidecar its own restart policy. A script that waits for the health of the main container gets a startup
+/// probe there, which is what sidecars can wait for.
+pub(super) fn restart_sidecar<'a>(
+    workload: &Workload<'a>,
+    service: Field<'a>,
+    sidecar: &mut Draft<'a>,
+    main: &mut Draft<'a>,
+) {
+    let own = stated_policy(service)
+        .filter(|_| service.key != workload.owner.key && sidecar.get("restart").is_null());
+    match own {
+        Some("never") => sidecar.set("restart", "once", service),
+        Some(policy) if own != stated_policy(workload.owner) => {
+            return sidecar.set("restart", policy, service);
+        }
+        Some(_) | None => return,
+    }
+    let awaits_health = service
+        .map("depends_on")
+        .any(|it| it.key == workload.owner.key && it.text_at("condition") == Some("service_healthy"));
+    let mut probe = main.get("health.readiness").clone();
+    if awaits_health && probe.is_object() && main.get("health.startup").is_null() {
+        probe["failures"] = health::MAX_FAILURES.into();
+        main.set("health.startup", probe, service);
+    }
+}
+
+/// Lets only deploys start a program without restarts, unless it is evidently a server.
+pub(super) fn treat_as_script<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>) {
+    if workload.mode == Mode::Replicated
+        && spec.get("restart.policy") == "never"
+        && !has_callers(workload, spec)
+        && !spec.get("health").is_object()
+    {
+        spec.set("restart.policy", "once", workload.owner);
+    }
+}
+
+/// Whether the file names ports or routes of a workload.
+fn has_callers(workload: &Workload<'_>, spec: &Draft<'_>) -> bool {
+    ["ports", "routes"]
+        .iter()
+        .any(|key| !spec.list(key).is_empty() || workload.owner.get(&format!("x-wharf.{key}")).is_some())
 }
 
 /// Translates the entries of `depends_on`. A job is always awaited to its end, because that is what it is for.
@@ -252,6 +304,14 @@ fn order<'a>(workload: &Workload<'a>, spec: &Draft<'a>) -> Option<&'a str> {
     let is_single_writer = !workload.has_several_replicas() && any(|mount| mount["nfs"]["readOnly"] == false);
     let uses_host = any(|mount| mount["hostPath"]["readOnly"] == false)
         || spec.list("devices").iter().any(|device| device["path"].is_string());
+    // Such a program may be a scheduler or a script, which must not run twice. Nobody waits for it meanwhile.
+    let is_singleton = (workload.owner.get("container_name").is_some()
+        || spec.get("restart.policy") == "never")
+        && !has_callers(workload, spec);
+    // Only the start of an old replica brings back the files that a failed deploy has copied into a volume.
+    let is_files = |mount: &Json| mount["volume"].is_null() && mount["config"] != "empty";
+    let is_supplied =
+        mounts.windows(2).any(|pair| is_files(pair[0]) && pair[0]["target"] == pair[1]["target"]);
     match workload.owner.word("deploy.update_config.order") {
         Some((field, "start-first")) if is_exclusive => {
             field.warn(
@@ -261,7 +321,9 @@ fn order<'a>(workload: &Workload<'a>, spec: &Draft<'a>) -> Option<&'a str> {
             Some("stop-first")
         }
         Some((_, stated)) => Some(stated),
-        None if is_exclusive || is_single_writer || uses_host => Some("stop-first"),
+        None if is_singleton || is_supplied || is_exclusive || is_single_writer || uses_host => {
+            Some("stop-first")
+        }
         None => None,
     }
 }

@@ -2,16 +2,20 @@
 
 mod definitions;
 
-use std::path::Path;
+use std::collections::BTreeSet;
 
-use model::{Name, ValueSetKind};
+use model::{
+    Name, ValueSetKind,
+    value_set::{UNNAMED, folders_of},
+};
 use serde_json::{Value as Json, json};
 
 use super::draft::Draft;
 use super::field::Field;
-use super::storage::{self, Mount, Source, Storage};
-use super::value_sets::{Content, ContentError, ValueSets};
+use super::storage::{self, Mount, Shipment, Source, Storage};
+use super::value_sets::{Content, ValueSets};
 use super::{Context, container, names, quantities};
+use crate::{FileKind, LocalFiles, Metadata};
 pub(super) use definitions::defined_name;
 
 pub(super) fn translate<'a>(
@@ -22,6 +26,7 @@ pub(super) fn translate<'a>(
     container: &mut Draft<'a>,
 ) {
     for mount in storage.mounts_of(service.key) {
+        files(context, sets, mount).into_iter().for_each(|json| container.add("mounts", json, mount.field));
         let mut json = match &mount.source {
             Source::Volume { name, sub_path } => {
                 let mut json = json!({ "volume": name.as_str(), "readOnly": mount.is_read_only, "shared": storage.is_shared(name) });
@@ -29,10 +34,7 @@ pub(super) fn translate<'a>(
                 storage.size(name, mount.field).into_iter().for_each(|bytes| json["size"] = bytes.into());
                 json
             }
-            Source::Files { path, kind } => {
-                let Some(json) = files(context, sets, mount, path, *kind) else { continue };
-                json
-            }
+            Source::Files(_) => continue,
             Source::Other(field, value) => {
                 let mut json = json!({ *field: value });
                 // `volumes_from` can make a mount read-only.
@@ -83,44 +85,72 @@ fn tmpfs(field: Field<'_>, text: &str) -> Json {
     json!({ "target": container::absolute(target), "tmpfs": storage::tmpfs(size) })
 }
 
-/// Declares the config or secret for a bind mount, and returns the mount without its target.
-fn files(
-    context: &Context<'_>,
-    sets: &mut ValueSets,
-    mount: &Mount<'_>,
-    path: &Path,
-    kind: Option<ValueSetKind>,
-) -> Option<Json> {
-    let shown = names::relative(path, &context.project.directory);
-    let help = format!(
-        "add `x-wharf: {{ as: {{ {}: hostPath }} }}` to the service to use this path on the nodes; or put it into the image, or into a folder that is a volume",
-        mount.target
-    );
-    let content = match Content::read(context.files, path, &shown) {
-        Ok(content) => content,
-        Err(ContentError::NotFound) => Content::default(),
-        Err(error) => {
-            mount.field.refuse(format!("`{shown}` cannot become a config: {error}"), help);
-            return None;
+/// Returns the mount with the local files of a bind mount, and declares their config or secret.
+fn files(context: &Context<'_>, sets: &mut ValueSets, mount: &Mount<'_>) -> Option<Json> {
+    let content = match mount.files.as_deref()? {
+        Shipment::Values(content) => content,
+        Shipment::Image { reference, .. } => {
+            return Some(json!({ "target": mount.target, "image": reference, "subPath": LocalFiles::TOP }));
         }
     };
-    let kind = kind.unwrap_or(if content.is_sensitive { ValueSetKind::Secret } else { ValueSetKind::Config });
+    let shown = names::relative(mount.path.as_ref()?, &context.project.directory);
+    let usual = if content.is_sensitive { ValueSetKind::Secret } else { ValueSetKind::Config };
+    let (kind, expects_files) = match &mount.source {
+        Source::Files(chosen) => (chosen.unwrap_or(usual), true),
+        Source::Volume { name, .. } => (usual, name.as_str().starts_with("file--")),
+        Source::Other(..) => return None,
+    };
+    if content.metadata.is_empty() && expects_files {
+        let message = format!("`{shown}` is missing, so a new service gets an empty folder in its place");
+        mount.field.warn(message, "add it, or remove its mount");
+    }
     let name = match content.values.is_empty() {
-        // A set of its own shows the caller that a mount would lose its files.
         true => sets.name(kind, "nothing", "empty"),
         false => sets.name(kind, &shown, &names::of_path(&shown)),
     };
-    // Programs refuse private keys that others can read. Public files must stay readable after a change of the user.
-    let is_private = content.is_private() || (!content.values.is_empty() && mount.target.contains("/.ssh"));
-    if content.has_private_file && !is_private {
-        mount.field.warn(
-            format!("all users of the container can read the private files in `{shown}`, because it also has public ones"),
-            "if the program refuses such a key, mount that file by itself",
-        );
-    }
-    let json = values_mount(kind, &name, &content, if is_private { 0o400 } else { 0o444 });
-    sets.declare(kind, &name, Some(content.values), mount.field, &help);
+    sets.declare(kind, &name, Some(content.values.clone()), mount.field, "");
+    let mut json = json!({ "target": mount.target, kind.as_str(): name.as_str() });
+    add_access(content, &mut json);
     Some(json)
+}
+
+/// Gives a mount the owner and the mode of its first file, and lists the entries that differ.
+fn add_access(content: &Content, mount: &mut Json) {
+    let usual = content.metadata.values().find(|it| it.kind == FileKind::File);
+    let describe = |of: &Metadata, json: &mut Json| {
+        json["mode"] = format!("0{:03o}", of.mode & 0o777).into();
+        owner(of).into_iter().for_each(|owner| json["owner"] = owner.into());
+    };
+    usual.into_iter().for_each(|usual| describe(usual, mount));
+    let with_files: BTreeSet<&str> =
+        content.values.keys().flat_map(|key| folders_of(key)).chain([UNNAMED]).collect();
+    for (key, found) in &content.metadata {
+        let implied_mode = match found.kind {
+            FileKind::Folder => with_files.contains(key.as_str()).then_some(0o755),
+            FileKind::File | FileKind::Other => usual.map(|it| it.mode),
+        };
+        if (owner(found), Some(found.mode)) != (usual.and_then(owner), implied_mode) {
+            describe(found, &mut mount["access"][if key == UNNAMED { "." } else { key }]);
+        }
+    }
+}
+
+/// Returns `None` for the files of root, which go to the user of the container.
+fn owner(Metadata { owner: (uid, gid), .. }: &Metadata) -> Option<String> {
+    ((*uid, *gid) != (0, 0)).then(|| format!("{uid}:{gid}"))
+}
+
+/// Shares the volumes of a workload's single replica, so that `scale` and `run` get the same data.
+pub(super) fn share_with_later_replicas<'a>(storage: &Storage<'a>, origin: Field<'a>, spec: &mut Draft<'a>) {
+    let others = ["sidecars", "initContainers"]
+        .map(|list| (0..spec.list(list).len()).map(move |at| format!("{list}.{at}.mounts")));
+    for list in others.into_iter().flatten().chain(["mounts".to_owned()]) {
+        for (index, mount) in spec.list(&list).to_vec().iter().enumerate() {
+            if mount["volume"].as_str().is_some_and(|name| storage.is_common(name)) {
+                spec.set(&format!("{list}.{index}.shared"), true, origin);
+            }
+        }
+    }
 }
 
 fn values_mount(kind: ValueSetKind, name: &Name, content: &Content, mut mode: u32) -> Json {

@@ -3,6 +3,7 @@
 use std::path::{Component, Path};
 
 use model::Name;
+pub(super) use model::volume_names::{hash, label};
 
 /// Returns the name of a service in wharf, such as `my-db` for `my_db`. `None` if it has no letter or digit.
 ///
@@ -14,16 +15,6 @@ pub fn service_name(name: &str) -> Option<Name> {
 /// Returns the namespace of a project. `None` if its name has no letter or digit.
 pub fn namespace_name(project_name: &str) -> Option<Name> {
     service_name(project_name)
-}
-
-/// Converts any text to a name. Long ones end with a hash, so that they stay distinct.
-pub(super) fn label(text: &str) -> Option<Name> {
-    let words = text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    let mut label = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
-    if label.len() > Name::MAX_LEN {
-        label = format!("{}-{:08x}", &label[..Name::MAX_LEN - 9], hash(text));
-    }
-    Name::new(&label).ok()
 }
 
 /// Returns the name for a text that begins with a word, or else the name `unnamed`.
@@ -60,11 +51,6 @@ pub(super) fn of_path(relative: &str) -> String {
         "." => "project".to_owned(),
         _ => relative.replace("..", "up"),
     }
-}
-
-/// FNV-1a. Names and ports depend on it, so it must never change.
-pub(super) fn hash(text: &str) -> u32 {
-    text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
 #[cfg(test)]

@@ -12,10 +12,10 @@ use manifest::is_host_name;
 use model::Name;
 use serde_json::{Value as Json, json};
 
-use super::Context;
 use super::draft::Draft;
 use super::field::Field;
 use super::workloads::{Workload, Workloads};
+use super::{Context, names};
 
 /// As in resolv.conf(5).
 const MAX_NAME_SERVERS: usize = 3;
@@ -96,11 +96,6 @@ fn warn_about_differences(network: Field<'_>) {
             "wharf restricts only who reaches a service; use the firewall of your network",
         );
     }
-    if let Some(field) = network.flag("external") {
-        let message = format!("`{}` connects only the services of this project", network.key);
-        let help = "other projects reach a service as `NAME.NAMESPACE` if its `x-wharf.allowFrom` lists them";
-        field.warn_at_key(message, help);
-    }
     if let Some((field, driver)) =
         network.word("driver").filter(|(_, driver)| !matches!(*driver, "bridge" | "overlay"))
     {
@@ -122,6 +117,13 @@ pub(super) fn settings<'a>(context: &Context<'a>, workload: &Workload<'a>, spec:
             "wharf restricts only who reaches a service",
         ),
         _ => {}
+    }
+    for network in
+        context.root.map("networks").filter(|it| context.networks.of_workload(workload).contains(it.key))
+    {
+        let name = network.text_at("name").or(network.flag("external").map(|_| network.key));
+        name.into_iter()
+            .for_each(|name| spec.add("networks", names::label_or_unnamed(name).as_str(), network));
     }
     for member in workload.members() {
         for (field, server) in member.words("dns") {

@@ -88,9 +88,18 @@ impl<'a> Assembler<'a> {
         if workload.mode != Mode::Job {
             // Under Docker, health has no effect on traffic. The check may also be one of the image.
             spec.set("serveUnready", true, owner);
-            lifecycle::update(workload, start_limit_ms, &mut spec);
+
             self.aliases.translate(context, workload, &mut spec);
             self.traefik.translate(context, workload, &mut self.sets, &mut spec);
+            lifecycle::update(workload, start_limit_ms, &mut spec);
+        }
+        lifecycle::treat_as_script(workload, &mut spec);
+        // Stages and overlapping runs need two replicas in a slot, and scheduled jobs have no model under Docker.
+        if ["update.canary", "update.blueGreen", "update.strategy", "overlap", "schedule", "trigger"]
+            .iter()
+            .all(|key| owner.get(&format!("x-wharf.{key}")).is_none())
+        {
+            spec.set("imageVolumes", "keep", owner);
         }
         extension::merge(owner, &mut spec);
         if spec.list("dependsOn").is_empty() {
@@ -98,6 +107,9 @@ impl<'a> Assembler<'a> {
         }
         routes::complete(workload, &mut spec);
         lifecycle::warn_about_gap(workload, &spec);
+        if !context.is_stack && !workload.needs_several_nodes() {
+            mounts::share_with_later_replicas(&self.storage, owner, &mut spec);
+        }
         networks::allow_callers(context, workload, &mut spec);
         spec
     }
@@ -115,7 +127,8 @@ impl<'a> Assembler<'a> {
             container
         };
         for service in sidecars {
-            let member = self.member(workload, service);
+            let mut member = self.member(workload, service);
+            lifecycle::restart_sidecar(workload, service, &mut member.container, &mut spec);
             start_limit_ms = start_limit_ms.max(member.start_limit_ms);
             all_steps.push(member.steps);
             spec.push("sidecars", named(service.key, member.container));
@@ -165,12 +178,13 @@ impl<'a> Assembler<'a> {
 fn start_order<'a>(workload: &Workload<'a>) -> (Field<'a>, Vec<Field<'a>>) {
     let owner = workload.owner;
     let mut sidecars: Vec<Field<'a>> = workload.members().collect();
-    let main = sidecars.remove(if changes_network(owner) { workload.attached.len() } else { 0 });
+    let last = sidecars.iter().rposition(|member| lifecycle::stated_policy(*member) != Some("never"));
+    let main = sidecars.remove(last.filter(|_| changes_network(owner)).unwrap_or(0));
     for member in &workload.attached {
         let role = if member.key == main.key { "the main container" } else { "a sidecar" };
         member.get("network_mode").unwrap_or(*member).warn(
             format!("`{}` is {role} of the service `{}`", member.key, workload.name),
-            format!("both are replaced together, with the `restart`, `stop_grace_period`, `pull_policy` and `deploy` of `{}`", owner.key),
+            format!("both are replaced together, with the `stop_grace_period`, `pull_policy` and `deploy` of `{}`", owner.key),
         );
     }
     (main, sidecars)

@@ -11,25 +11,29 @@ mod binds;
 mod volumes;
 
 mod folders;
-mod guess;
+mod pins;
 mod relatives;
+mod shipment;
 mod volume_names;
 
 mod sharing;
-mod summary;
+
 mod volumes_from;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
+    rc::Rc,
 };
 
 use model::{Name, ValueSetKind};
 use serde_json::Value as Json;
 
 use super::field::Field;
-use super::{Context, DataFolder, Guess, NamedVolume, container};
+use super::{Context, DataFolder, LocalSource, NamedVolume, container};
+use crate::LocalFiles;
 pub use relatives::{Relatives, is_folder_volume};
+pub(super) use shipment::Shipment;
 pub(super) use volumes::tmpfs;
 
 /// An entry of `volumes`, with the state of the decision about its source.
@@ -38,8 +42,10 @@ pub(super) struct Mount<'a, S = Source> {
     pub(super) field: Field<'a>,
     pub(super) target: String,
     pub(super) is_read_only: bool,
-    /// `None` if the file alone decides what is mounted.
-    guess: Option<Guess>,
+    /// The file or folder of this machine that it stands for.
+    pub(super) path: Option<PathBuf>,
+    /// Its content, unless deploys do not send that.
+    pub(super) files: Option<Rc<Shipment>>,
     /// Whether `x-wharf.as` names its kind.
     is_chosen: bool,
     pub(super) source: S,
@@ -50,8 +56,16 @@ type Entry<'a> = Mount<'a, ()>;
 
 impl<'a, S> Mount<'a, S> {
     fn with<T>(&self, source: T) -> Mount<'a, T> {
-        let Mount { field, is_read_only, guess, is_chosen, .. } = *self;
-        Mount { field, target: self.target.clone(), is_read_only, guess, is_chosen, source }
+        let Mount { field, is_read_only, is_chosen, .. } = *self;
+        Mount {
+            field,
+            target: self.target.clone(),
+            is_read_only,
+            path: self.path.clone(),
+            files: self.files.clone(),
+            is_chosen,
+            source,
+        }
     }
 }
 
@@ -61,11 +75,8 @@ pub(super) enum Source {
         name: Name,
         sub_path: Option<String>,
     },
-    /// A file or folder of the project, which becomes a config or a secret. `None`: its content decides.
-    Files {
-        path: PathBuf,
-        kind: Option<ValueSetKind>,
-    },
+    /// Only [`Mount::files`], with the kind of their values. `None`: their content decides.
+    Files(Option<ValueSetKind>),
     /// The field of a mount in a manifest, with its value.
     Other(&'static str, Json),
 }
@@ -73,10 +84,15 @@ pub(super) enum Source {
 /// The source of a mount, as far as it follows from that mount alone.
 enum Wanted {
     Source(Source),
-    /// A folder that becomes a volume, or a part of one.
-    Data(PathBuf),
-    /// A folder that becomes a config, unless it overlaps with one that has data.
-    Configuration(PathBuf),
+    Local(Local),
+}
+
+/// A file or folder of the project.
+struct Local {
+    path: PathBuf,
+    is_file: bool,
+    /// `false` if the file asks for a volume that deploys leave alone.
+    is_sent: bool,
 }
 
 #[derive(Default)]
@@ -132,11 +148,13 @@ impl<'a> Storage<'a> {
             wanted.extend(mounts.map(|mount| (service.key, mount)));
             binds::check_choices(service);
         }
+        folders::protect_spread(context, &mut wanted);
         folders::resolve(&mut storage, context, &wanted);
-        summary::warn(&storage, context);
+
         let inherited = all_services(context)
             .map(|service| (service.key, volumes_from::with_inherited(&storage, context, service)));
         storage.mounts = inherited.collect();
+        pins::release(&mut storage, context);
         storage.shared = sharing::shared_volumes(&storage, context);
         storage
     }
@@ -147,6 +165,15 @@ impl<'a> Storage<'a> {
 
     pub(super) fn is_shared(&self, volume: &Name) -> bool {
         self.shared.contains(volume)
+    }
+
+    /// Whether further replicas and runs of its only user get the data of a volume, as under Compose.
+    pub(super) fn is_common(&self, volume: &str) -> bool {
+        match self.volumes.get(volume) {
+            Some(Volume::Named { definition, .. }) => definition.get("x-wharf.shared").is_none(),
+            Some(Volume::Folder { .. }) => true,
+            Some(Volume::Anonymous { .. }) | None => false,
+        }
     }
 
     /// Returns the size limit that a mount states for its volume, or else the volume's definition.
@@ -176,7 +203,10 @@ impl<'a> Storage<'a> {
                 Some(Volume::Folder { path, .. }) => data_folders.push(DataFolder {
                     path: path.clone(),
                     volume,
-                    has_content: guess::has_content(context.files, path),
+                    has_content: shipment::has_content(context.files, path)
+                        && !self
+                            .active_mounts(context)
+                            .any(|it| it.path.as_ref() == Some(path) && it.files.is_some()),
                 }),
                 None => {}
             }
@@ -184,15 +214,29 @@ impl<'a> Storage<'a> {
         (data_folders, named)
     }
 
-    /// Returns the mounts that depend on the local files, by their workloads and targets.
-    pub(super) fn guesses(&self, context: &Context<'a>) -> BTreeMap<(Name, String), Guess> {
-        let mut guesses = BTreeMap::new();
+    /// Returns the mounts of local files, by their workloads and targets.
+    pub(super) fn sources(&self, context: &Context<'a>) -> BTreeMap<(Name, String), LocalSource> {
+        let mut sources = BTreeMap::new();
         for workload in &context.workloads.all {
             for mount in workload.members().flat_map(|member| self.mounts_of(member.key)) {
-                guesses.extend(mount.guess.map(|it| ((workload.name.clone(), mount.target.clone()), it)));
+                let Some(path) = mount.path.clone() else { continue };
+                let is_blank = mount.files.as_ref().is_some_and(|files| files.is_blank());
+                sources.insert(
+                    (workload.name.clone(), mount.target.clone()),
+                    LocalSource { path, is_blank, is_chosen: mount.is_chosen },
+                );
             }
         }
-        guesses
+        sources
+    }
+
+    /// Returns the files that travel as images, by their references.
+    pub(super) fn images(&self, context: &Context<'a>) -> BTreeMap<String, LocalFiles> {
+        let image = |mount: &Mount<'a>| match mount.files.as_deref()? {
+            Shipment::Image { reference, files } => Some((reference.clone(), files.clone())),
+            Shipment::Values(_) => None,
+        };
+        self.active_mounts(context).filter_map(image).collect()
     }
 
     fn active_mounts(&self, context: &Context<'a>) -> impl Iterator<Item = &Mount<'a>> {
@@ -210,7 +254,8 @@ impl<'a> Storage<'a> {
             return None;
         };
         let is_read_only = field.flag("read_only").is_some();
-        let entry = Entry { field, target, is_read_only, guess: None, is_chosen: false, source: () };
+        let entry =
+            Entry { field, target, is_read_only, path: None, files: None, is_chosen: false, source: () };
         match field.text_at("type") {
             Some("bind") => binds::read(context, service, &entry),
             Some("volume") | None => Some(entry.with(volumes::read(self, context, service, &entry)?)),

@@ -3,12 +3,16 @@
 use std::{collections::BTreeMap, fmt, path::PathBuf};
 
 use manifest::{Place, Problem};
-use model::{Declaration, Name};
+use model::{Declaration, Name, ServiceDeclaration, ServiceKey};
 
 use super::Relatives;
+use crate::LocalFiles;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Translation {
+    /// The name of the project under Docker.
+    pub name: String,
+    pub directory: PathBuf,
     pub namespace: Name,
     /// Configs and secrets first, then services and jobs in the order of the files.
     pub objects: Vec<Declaration>,
@@ -22,8 +26,10 @@ pub struct Translation {
     pub data_folders: Vec<DataFolder>,
     /// The volumes that are named or anonymous volumes under Docker, and not folders.
     pub named_volumes: Vec<NamedVolume>,
-    /// The mounts that can differ between two checkouts of the same file, by their services and targets.
-    pub guesses: BTreeMap<(Name, String), Guess>,
+    /// The mounts of local files, by their services and targets.
+    pub sources: BTreeMap<(Name, String), LocalSource>,
+    /// The files to push as images before the objects are applied, by their references.
+    pub file_images: BTreeMap<String, LocalFiles>,
     /// The volumes that may have the data of the mounts of folders, by their services and targets.
     pub relatives: BTreeMap<(Name, String), Relatives>,
     /// The services whose profiles are not active.
@@ -32,13 +38,29 @@ pub struct Translation {
     pub owns_namespace: bool,
 }
 
-/// The reason why a bind mount is a volume or a config, if the file does not state it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Guess {
-    /// The names and the content of a folder.
-    Content,
-    /// The source does not exist.
-    Missing,
+impl Translation {
+    pub fn services(&self) -> impl Iterator<Item = &ServiceDeclaration> {
+        self.objects.iter().filter_map(Declaration::as_service)
+    }
+
+    pub fn declares(&self, service: &ServiceKey) -> bool {
+        self.services().any(|own| own.key == *service)
+    }
+
+    /// Whether its files have a service with this name, in any profile.
+    pub fn knows(&self, service: &str) -> bool {
+        self.services().map(|own| &own.key.name).chain(&self.inactive).any(|name| name.as_str() == service)
+    }
+}
+
+/// The source of a mount on this machine, which can differ between two checkouts of the same project.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalSource {
+    pub path: PathBuf,
+    /// Whether it is missing, or has only folders and their placeholders.
+    pub is_blank: bool,
+    /// Whether `x-wharf.as` names the kind of the mount.
+    pub is_chosen: bool,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -80,13 +102,13 @@ pub enum Dockerfile {
     Inline(String),
 }
 
-/// A folder that a volume takes the place of.
+/// A file or folder that a volume takes the place of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataFolder {
     /// The absolute path of the folder that corresponds to the whole volume.
     pub path: PathBuf,
     pub volume: Name,
-    /// Whether it has files, which a user has to copy into the volume.
+    /// Whether it has files that deploys do not send, and that a user has to copy into the volume.
     pub has_content: bool,
 }
 

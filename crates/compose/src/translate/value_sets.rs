@@ -12,7 +12,7 @@ use model::{
 
 use super::field::Field;
 use super::{credentials, names};
-use crate::{FileError, FileKind, Files};
+use crate::{FileError, FileKind, Files, LocalFiles, Metadata};
 
 pub(super) struct ValueSets {
     namespace: Name,
@@ -70,10 +70,12 @@ pub(super) struct Content {
     pub(super) is_sensitive: bool,
     /// Whether a file is readable for everybody.
     has_public_file: bool,
-    /// Whether a file is readable only for its owner.
-    pub(super) has_private_file: bool,
+    /// The files and folders by their keys.
+    pub(super) metadata: BTreeMap<String, Metadata>,
+    /// The folders whose content is left out.
+    excluded: Vec<std::path::PathBuf>,
     /// The length of all keys and values.
-    bytes: usize,
+    pub(super) bytes: usize,
     entries: usize,
 }
 
@@ -95,15 +97,21 @@ impl Content {
     /// Also ends cycles of links.
     const MAX_ENTRIES: usize = 5_000;
     const MAX_DEPTH: usize = 32;
-    /// Files by which PostgreSQL, MySQL, MariaDB and MongoDB mark their folders.
-    const DATABASE_FILES: [&str; 4] = ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger"];
 
     /// Reads a file or folder. `shown` is its path in the project.
     pub(super) fn read(files: &dyn Files, path: &Path, shown: &str) -> Result<Content, ContentError> {
+        Content::read_part(files, &LocalFiles { path: path.to_owned(), excluded: Vec::new() }, shown)
+    }
+
+    pub(super) fn read_part(
+        files: &dyn Files,
+        LocalFiles { path, excluded }: &LocalFiles,
+        shown: &str,
+    ) -> Result<Content, ContentError> {
         if files.metadata(path) == Err(FileError::NotFound) {
             return Err(ContentError::NotFound);
         }
-        let mut content = Content::default();
+        let mut content = Content { excluded: excluded.clone(), ..Content::default() };
         content.add(files, path, shown, UNNAMED)?;
         Ok(content)
     }
@@ -134,6 +142,7 @@ impl Content {
             return Err(ContentError::TooLarge);
         }
         let metadata = files.metadata(path).map_err(failed)?;
+        self.metadata.insert(key.to_owned(), metadata);
         match metadata.kind {
             FileKind::Other => return Err(ContentError::Special(shown)),
             FileKind::File => {
@@ -142,16 +151,17 @@ impl Content {
                 let is_public = metadata.mode & 0o004 != 0;
                 self.bytes += key.len() + bytes.len();
                 self.has_public_file |= is_public;
-                self.has_private_file |= metadata.mode & 0o044 == 0;
+
                 self.is_sensitive |= !is_public || credentials::is_sensitive_file(&shown, &bytes);
                 if metadata.mode & 0o100 != 0 {
                     self.executable.insert(key.to_owned());
                 }
                 self.values.insert(key.to_owned(), bytes.into());
             }
+            FileKind::Folder if self.excluded.iter().any(|it| it == path) => {}
             FileKind::Folder => {
                 let entries = files.list(path).map_err(failed)?;
-                if entries.iter().any(|name| Content::DATABASE_FILES.contains(&name.as_str())) {
+                if entries.iter().any(|name| LocalFiles::DATABASE_FILES.contains(&name.as_str())) {
                     return Err(ContentError::Database);
                 }
                 for name in entries.iter().filter(|name| *name != ".git") {

@@ -37,6 +37,22 @@ impl<'a> Workload<'a> {
         self.mode != Mode::Global && self.replicas.is_some_and(|(_, count)| count > 1)
     }
 
+    /// Whether the file asks for replicas that cannot be on one node.
+    pub(super) fn needs_several_nodes(&self) -> bool {
+        let per_node = self.owner.get("deploy.placement.max_replicas_per_node").and_then(Field::integer);
+        let is_apart = per_node == Some(1)
+            || self.owner.get("x-wharf.placement.onePer").is_some()
+            || self.network_mode() == Some("host");
+        self.mode == Mode::Global || is_apart && self.has_several_replicas()
+    }
+
+    /// Returns the rules that select its nodes, for comparisons.
+    pub(super) fn node_rules(&self) -> Option<serde_json::Value> {
+        let rules =
+            self.owner.get("x-wharf.placement.nodes").or(self.owner.get("deploy.placement.constraints"))?;
+        Some(rules.node.to_json())
+    }
+
     pub(super) fn network_mode(&self) -> Option<&'a str> {
         self.owner.text_at("network_mode")
     }

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use compose::{FileError, FileKind, Files, Metadata, Request};
+use compose::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
 
 /// The working directory of all tests.
 pub const FOLDER: &str = "/project";
@@ -49,17 +49,28 @@ impl Files for Memory {
     fn metadata(&self, path: &Path) -> Result<Metadata, FileError> {
         match self.files.get(path) {
             Some((content, mode)) => {
-                Ok(Metadata { kind: FileKind::File, mode: *mode, size: content.len() as u64 })
+                Ok(Metadata { kind: FileKind::File, mode: *mode, size: content.len() as u64, owner: (0, 0) })
             }
             None if self.folders.contains(path) => {
-                Ok(Metadata { kind: FileKind::Folder, mode: 0o755, size: 0 })
+                Ok(Metadata { kind: FileKind::Folder, mode: 0o755, size: 0, owner: (0, 0) })
             }
             None => Err(FileError::NotFound),
         }
     }
 
+    fn fingerprint(&self, wanted: &LocalFiles) -> Result<String, FileError> {
+        let is_sent = |path: &Path| {
+            path.starts_with(&wanted.path) && !wanted.excluded.iter().any(|it| path.starts_with(it))
+        };
+        let sizes =
+            self.files.iter().filter(|(path, _)| is_sent(path)).map(|(_, (content, _))| content.len());
+        Ok(format!("{:032x}", sizes.sum::<usize>()))
+    }
+
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError> {
-        self.metadata(folder)?;
+        if self.metadata(folder)?.kind != FileKind::Folder {
+            return Err(FileError::Other("Not a directory".to_owned()));
+        }
         let entries = self.files.keys().chain(&self.folders).filter(|path| path.parent() == Some(folder));
         let names = entries.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()));
         Ok(names.collect::<BTreeSet<_>>().into_iter().collect())

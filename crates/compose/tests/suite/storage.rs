@@ -15,7 +15,10 @@ fn mounts(translation: &Translation) -> Vec<String> {
             format!("{name}{sub_path}{}", if *shared { " shared" } else { "" })
         }
         Mount::Values { mode, .. } => format!("files {:o}", mode.unwrap_or(0o444)),
-        Mount::HostPath { source, .. } => source.clone(),
+        Mount::HostPath { source, pin, .. } => {
+            format!("{source}{}", if pin.is_some() { " pinned" } else { "" })
+        }
+        Mount::Image { .. } => "image".to_owned(),
         Mount::Tmpfs { .. } | Mount::Nfs { .. } => "other".to_owned(),
     };
     service.spec.template.containers().flat_map(|container| &container.mounts).map(describe).collect()
@@ -23,29 +26,31 @@ fn mounts(translation: &Translation) -> Vec<String> {
 
 fn files() -> Memory {
     Memory::of(&[("conf/a.yml", "a: 1"), ("config/app.db", ""), ("db/seed.sql", ""), ("keys/a.crt", "")])
+        .with("postgres/PG_VERSION", b"17", 0o600)
         .with("keys/a.key", b"key", 0o600)
         .with("large/blob", &vec![0; 2 << 20], 0o644)
 }
 
 #[test]
-fn mounts_become_configs_or_volumes_by_their_names_and_content() {
+fn mounts_become_configs_or_volumes_whatever_their_names() {
     for (mount, expected, warning) in [
-        ("./conf:/app/conf", "files 444", "programs cannot write to: `./conf`"),
-        ("./conf:/app/conf:ro", "files 444", ""),
-        ("./db:/seed:ro", "files 444", ""),
-        ("./db:/seed", "dir--db", ""),
-        ("./config:/config", "dir--config", ""),
-        ("./missing:/etc/app", "dir--missing", ""),
-        ("./large:/large:ro", "dir--large", ""),
-        ("./app.db:/app.db", "files 444", "missing path: `./app.db`"),
-        ("./conf/a.yml:/a.yml", "files 444", "single files are read-only"),
-        ("./keys:/keys:ro", "files 444", "can read the private files"),
+        ("./conf:/app/conf", "files 644, dir--conf shared", ""),
+        ("./conf:/app/conf:ro", "files 644", ""),
+        ("./db:/var/lib/data:ro", "files 644", ""),
+        ("./missing:/etc/app", "files 444, dir--missing shared", ""),
+        ("./large:/large:ro", "image", ""),
+        ("./large:/large", "image, dir--large shared", ""),
+        ("./large/blob:/blob", "image, file--large--blob/blob shared", ""),
+        ("./app.db:/app.db:ro", "files 444", "`./app.db` is missing"),
+        ("./postgres:/data", "dir--postgres shared", "deploys do not send `./postgres`"),
+        ("./keys/a.key:/key:ro", "files 600", ""),
+        ("/srv/db:/db", "/srv/db pinned", ""),
         ("/data", "anon--a--data", ""),
         ("/tmp:/tmp", "/tmp", ""),
     ] {
         let text = format!("services: {{a: {{image: a, restart: always, volumes: ['{mount}']}}}}");
         let translation = translate(&files(), &text).unwrap();
-        assert_eq!(mounts(&translation), [expected], "{mount}");
+        assert_eq!(mounts(&translation).join(", "), expected, "{mount}");
         let warnings: String = translation.warnings.iter().map(|it| it.message.as_str()).collect();
         assert!(
             warnings.contains(warning) && warnings.is_empty() == warning.is_empty(),
@@ -62,7 +67,11 @@ fn a_profile_changes_no_volume_of_another_service() {
 volumes: {v: }";
     for env in ["", "COMPOSE_PROFILES=b"] {
         let translation = translate(&files().with(".env", env.as_bytes(), 0o644), text).unwrap();
-        assert_eq!(mounts(&translation), ["dir--data/db shared", "dir--conf shared", "v shared"], "{env}");
+        assert_eq!(
+            mounts(&translation),
+            ["files 444", "dir--data/db shared", "files 644", "dir--conf shared", "v shared"],
+            "{env}"
+        );
     }
 }
 
@@ -93,5 +102,22 @@ volumes:
   relative: {driver: local, driver_opts: {o: bind, device: ./other}}
 secrets: {key: {file: keys/a.key}}";
     let translation = translate(&files(), text).unwrap();
-    assert_eq!(mounts(&translation), ["v", "/project/store", "dir--other", "files 400"]);
+    assert_eq!(
+        mounts(&translation),
+        ["v shared", "/project/store pinned", "files 444", "dir--other shared", "files 400"]
+    );
+}
+
+#[test]
+fn services_that_need_different_nodes_are_not_tied_together() {
+    let on = |node: &str| format!("placement: {{constraints: [node.hostname == {node}]}}");
+    for (a, b) in [("mode: global".to_owned(), String::new()), (on("one"), on("two"))] {
+        let common = "image: a, restart: always, volumes: ['./conf/a.yml:/a.yml', '/srv/logs:/logs']";
+        let text =
+            format!("services: {{a: {{{common}, deploy: {{{a}}}}}, b: {{{common}, deploy: {{{b}}}}}}}");
+        let translation = translate(&files(), &text).unwrap();
+        assert_eq!(mounts(&translation), ["files 644", "/srv/logs"], "{a}");
+        let warnings: String = translation.warnings.iter().map(|it| it.message.as_str()).collect();
+        assert!(warnings.contains("is read-only") && warnings.contains("of its own node"), "{warnings}");
+    }
 }

@@ -14,6 +14,12 @@ pub enum RequestError {
     NotLeader { leader: Option<u64> },
     #[error("{}", list(.0))]
     Rejected(Vec<Rejected>),
+    /// Independent refusals of one request.
+    #[error("{}", list(.0))]
+    Several(Vec<RequestError>),
+    /// The server asks the nodes about these, and repeats the apply with its [`model::NodeFacts`].
+    #[error("the images or volumes have changed during the request; try again")]
+    NeedsFacts { images: Vec<(ServiceKey, model::ImageRef)>, folders: Vec<String> },
     #[error("{}", list(.0))]
     Images(Vec<ImageError>),
     #[error("{}", list(.0))]
@@ -105,8 +111,10 @@ pub enum RequestError {
 
 impl RequestError {
     /// Removes the names of objects in namespaces that the caller may not read.
-    pub fn hide_names(&mut self, may_read: impl Fn(&Name) -> bool) {
-        if let RequestError::Rejected(all) = self {
+    pub fn hide_names(&mut self, may_read: impl Fn(&Name) -> bool + Copy) {
+        if let RequestError::Several(all) = self {
+            all.iter_mut().for_each(|one| one.hide_names(may_read));
+        } else if let RequestError::Rejected(all) = self {
             for rejected in all {
                 if let Rejected::PortTaken { by, .. } = rejected {
                     by.take_if(|by| !may_read(&by.namespace));
@@ -128,6 +136,7 @@ impl RequestError {
         match self {
             RequestError::Rejected(_)
             | RequestError::Images(_)
+            | RequestError::Several(_)
             | RequestError::Values(_)
             | RequestError::Dependency(_)
             | RequestError::Limits(_)
@@ -144,6 +153,7 @@ impl RequestError {
             RequestError::NotLeader { .. }
             | RequestError::NoReadyNodes { .. }
             | RequestError::NodeNotReported { .. }
+            | RequestError::NeedsFacts { .. }
             | RequestError::NotEnforced { .. }
             | RequestError::LeadershipLost
             | RequestError::ServiceTooLarge { .. }
@@ -164,6 +174,42 @@ pub enum VolumeError {
          data, and `wharf volume rm` deletes it once the node is drained"
     )]
     Global(ServiceKey),
+    #[error(
+        "{0} is a folder of its host, which wharf does not move; `wharf volume convert {0}` copies it into a volume \
+         that can. If all nodes have the same files there, mount it with `pin: false`, or as `sharedPath` in Compose"
+    )]
+    HostFolder(VolumeKey),
+    #[error(
+        "services mount a path that overlaps with that of {0}, and would no longer see its files; copy the outer folder \
+         with `wharf volume import`, and mount that volume in all of them"
+    )]
+    FolderOverlaps(VolumeKey),
+    #[error(
+        "service {service} writes to {path}, which has content on the nodes {nodes}: rename it on those without the \
+         right data. If all nodes have the same files there, write `pin: false` in a manifest, or \
+         `x-wharf: {{ as: {{ TARGET: sharedPath }} }}` in a Compose file"
+    )]
+    FolderAmbiguous { path: String, service: ServiceKey, nodes: String },
+    #[error(
+        "service {service} has data in {path} on node {node}, but needs a folder on node {other} too, or its path \
+         overlaps with one there: stop the services, and move the files to one of these nodes"
+    )]
+    FoldersApart { path: String, service: ServiceKey, node: Name, other: Name },
+    #[error(
+        "the data of service {service} in {path} may be on node {node}, which does not answer or has an older agent: \
+         start or upgrade it, or select another node in the placement of the service"
+    )]
+    FolderUnchecked { path: String, service: ServiceKey, node: Name },
+    #[error(
+        "service {service} has files in a VOLUME of its image on node {node}, which is not ready or has an older agent: \
+         start or upgrade it, or write `imageVolumes: discard` to lose them"
+    )]
+    CannotInherit { service: ServiceKey, node: Name },
+    #[error(
+        "that revision of service {service} would start without the data in {path}; deploy the earlier version of its \
+         file instead"
+    )]
+    HiddenByUndo { service: ServiceKey, path: String },
     #[error(
         "service {service} is about to stop using volume {volume}, or may use it again; try again when its rollout or \
          deletion has ended, or delete it or scale it to 0"

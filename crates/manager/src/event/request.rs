@@ -193,6 +193,8 @@ pub struct AppliedService {
     /// The rules of the namespace after the request, if they apply to the service.
     pub namespace_rules: Option<Vec<AllowRule>>,
     pub value_warnings: Vec<ValueWarning>,
+    /// Sentences about its data and its networks.
+    pub warnings: Vec<String>,
     /// The replicas that will find no node. Only dry runs compute them.
     pub unfit: Vec<Unfit>,
 }

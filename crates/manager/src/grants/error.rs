@@ -26,6 +26,10 @@ pub enum GrantError {
          choose another host, or ask an admin to set `domains` for namespace {}", .service.namespace
     )]
     Host { service: ServiceKey, host: HostName },
+    #[error(
+        "{0} is a folder of a host, which the role ci may read only while a service within the grants mounts it"
+    )]
+    HostFolder(model::VolumeKey),
 }
 
 /// A service that needs more than the grants of its namespace.

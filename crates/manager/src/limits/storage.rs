@@ -34,13 +34,16 @@ pub(super) fn volumes<'a>(
     workloads: impl Iterator<Item = Workload<'a>>,
 ) -> VolumeUse {
     let mut by_name: BTreeMap<&Name, Named<'_>> = BTreeMap::new();
-    for volume in state.volumes().of_namespace(namespace) {
+    for volume in state.volumes().of_namespace(namespace).filter(|it| !it.current.id.is_host_folder()) {
         by_name.entry(&volume.key.name).or_default().stored.push(volume);
     }
     for Workload { service, slots, replicas, templates } in workloads {
         for (template, name) in
             templates.iter().flat_map(|one| one.volumes().into_iter().map(|name| (*one, name)))
         {
+            if template.host_folders().any(|folder| folder.volume == name) {
+                continue;
+            }
             let (named, size) = (by_name.entry(name).or_default(), template.volume_size(name));
             let is_shared = template.shares(name);
             named.slots = named.slots.max(if is_shared { replicas.min(1) } else { slots });

@@ -13,7 +13,8 @@ use std::{
 
 use consensus::Index;
 use model::{
-    Assignment, Desired, Dispatch, NodeId, Replica, ReplicaId, Restriction, Service, Timestamp, UpdateOrder,
+    Assignment, Desired, Dispatch, NodeId, Replica, ReplicaId, RestartWhen, Restriction, RolloutPhase,
+    Service, Timestamp, UpdateOrder,
 };
 use store::State;
 
@@ -128,17 +129,28 @@ fn assignment(
     restrictions: &Restrictions,
 ) -> Option<Assignment> {
     let replica = state.replica(id)?;
+    let mut volumes = replica.volumes.clone();
+    volumes.extend(state.heirs_of(replica).filter(|_| desired == Desired::Stopped));
+    let template = state.template_of(replica)?.with_copies(&replica.volumes);
+    let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
     Some(Assignment {
+        skips_scripts: has_script && !is_being_deployed(state, replica),
         replica: id,
         service: replica.service.clone(),
         slot: replica.slot,
         revision: replica.revision,
         desired,
-        template: state.with_common_sizes(&replica.service, state.template_of(replica)?),
-        volumes: replica.volumes.clone(),
+        template: state.with_common_sizes(&replica.service, template),
+        volumes,
         attempt: state.attempt_rules(replica),
         is_stop_first: is_stop_first(state, replica),
         restriction: restrictions.get(&id).cloned(),
+    })
+}
+
+fn is_being_deployed(state: &State, replica: &Replica) -> bool {
+    state.service(&replica.service).is_some_and(|service| {
+        service.rollout.phase == RolloutPhase::Progressing && service.rollout.to == replica.revision
     })
 }
 

@@ -6,7 +6,7 @@ use model::{
     CopyId, Desired, FeatureLevel, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
     TransferPurpose, VolumeCopy, VolumeKey,
 };
-use store::{Command, GroupUser, Rejected, VolumeChange, VolumeGroup};
+use store::{Command, GroupUser, Rejected, State, VolumeChange, VolumeGroup};
 
 use super::{explain_conflict, transfers::paused_writer};
 use crate::{Codec, Manager, RequestError, RequestId, VolumeError, VolumeRequest};
@@ -101,8 +101,12 @@ impl<C: Codec> Manager<C> {
         if let Some(paused) = paused_writer(copies, &group.volumes) {
             return Err(VolumeError::Paused(paused.clone()));
         }
+        let folder = state.volumes().get(volume).map(|it| it.current).filter(|it| it.id.is_host_folder());
+        // The move of a host folder to its own node converts it.
+        let is_in_place =
+            purpose == TransferPurpose::Snapshot || folder.is_some_and(|it| Some(it.node) == to);
         let included =
-            group.volumes.iter().filter(|key| purpose != TransferPurpose::Snapshot || *key == volume);
+            if is_in_place { alone(state, volume)? } else { movable(state, &group, to)? }.into_iter();
         let sources: BTreeMap<VolumeKey, VolumeCopy> =
             included.filter_map(|key| Some((key.clone(), state.volumes().get(key)?.current))).collect();
         for (source, copy) in &sources {
@@ -114,10 +118,10 @@ impl<C: Codec> Manager<C> {
             }
         }
         let present: BTreeSet<NodeId> = sources.values().map(|copy| copy.node).collect();
-        let to = match (purpose, to) {
-            (TransferPurpose::Snapshot, _) => self.node_of_snapshot(&present)?,
-            (_, Some(to)) => self.check_target(&group, to, &present)?,
-            (_, None) => {
+        let to = match (is_in_place, to) {
+            (true, _) => self.node_of_snapshot(&present)?,
+            (false, Some(to)) => self.check_target(&group, to, &present)?,
+            (false, None) => {
                 // After a failure, another node may have more space.
                 let failed = state.volumes().transfer_of(volume).filter(|last| last.has_failed());
                 // Volumes on different nodes come together on one of them.
@@ -229,5 +233,30 @@ impl<C: Codec> Manager<C> {
         let kept = known.into_iter().flat_map(|known| &known.kept).map(|kept| kept.copy);
         let unknown = copies.unknown(&volume).into_iter().map(|unknown| unknown.copy);
         unknown.chain(kept).find(|copy| copy.id == id).ok_or(VolumeError::NoCopy { volume, copy: id })
+    }
+}
+
+/// Returns the volumes that a move of a group copies. Host folders stay, so the others can only join them.
+fn movable<'g>(
+    state: &State,
+    group: &'g VolumeGroup<'_>,
+    to: Option<NodeId>,
+) -> Result<Vec<&'g VolumeKey>, VolumeError> {
+    let folder = |key| state.volumes().get(key).map(|it| it.current).filter(|it| it.id.is_host_folder());
+    match group.volumes.iter().find(|key| folder(key).is_some_and(|copy| Some(copy.node) != to)) {
+        Some(fixed) => Err(VolumeError::HostFolder(fixed.clone())),
+        None => Ok(group.volumes.iter().filter(|key| folder(key).is_none()).collect()),
+    }
+}
+
+/// Returns only this volume, unless it is a host folder whose files are also those of another one.
+fn alone<'k>(state: &State, volume: &'k VolumeKey) -> Result<Vec<&'k VolumeKey>, VolumeError> {
+    let templates = state.mounting_services(volume).filter_map(|service| state.target_template(service));
+    let own = templates.flat_map(|it| it.host_folders()).filter(|it| *it.volume == volume.name);
+    let node = |key: &VolumeKey| state.volumes().get(key).map(|it| it.current.node);
+    let mut others = own.flat_map(|folder| state.overlapping_folders(folder)).filter(|other| other != volume);
+    match others.any(|other| node(&other) == node(volume)) {
+        true => Err(VolumeError::FolderOverlaps(volume.clone())),
+        false => Ok(vec![volume]),
     }
 }

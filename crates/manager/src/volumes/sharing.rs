@@ -40,6 +40,10 @@ fn shared_mounts<'a>(
     let containers = state.service(key).into_iter().flat_map(|service| service.spec.template.containers());
     containers.flat_map(|container| &container.mounts).filter_map(|mount| match mount {
         Mount::Volume { name, shared, owner, .. } => shared.then_some((name, owner.as_deref())),
-        Mount::Tmpfs { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+        Mount::Tmpfs { .. }
+        | Mount::Image { .. }
+        | Mount::HostPath { .. }
+        | Mount::Nfs { .. }
+        | Mount::Values { .. } => None,
     })
 }

@@ -187,6 +187,7 @@ impl Printer {
         match step {
             Step::Stage(Some(stage)) => format!("stage {} with {}%", stage.index + 1, stage.traffic),
             Step::Stage(None) => "end of stages".to_owned(),
+            Step::Scripts(runs) => format!("scripts {:?}", runs.slots.values()),
             Step::Maintenance(text) => format!("maintenance {}", if text.is_some() { "on" } else { "off" }),
             Step::Create { id, slot, revision, desired } => {
                 self.name(*id, format!("{service}.{slot}@{revision}"));

@@ -40,6 +40,7 @@ pub(super) fn job(spec: &ServiceSpec, job: &JobSpec, violations: &mut Vec<Violat
         timeout: _,
         overlap,
         follow_secrets,
+        follow_dependencies,
     } = *job;
     if parallelism > completions {
         let message =
@@ -54,9 +55,11 @@ pub(super) fn job(spec: &ServiceSpec, job: &JobSpec, violations: &mut Vec<Violat
         violations
             .push(Violation::new(Path::of("spec.retryUnknown"), message, help).involving("spec.retries"));
     }
-    if follow_secrets && *trigger != Trigger::Change {
-        let message = "`followSecrets` has no effect, because changes do not start this job";
-        violations.push(Violation::new(Path::of("spec.followSecrets"), message, "remove the line"));
+    for (follows, field) in [(follow_secrets, "followSecrets"), (follow_dependencies, "followDependencies")] {
+        if follows && *trigger != Trigger::Change {
+            let message = format!("`{field}` has no effect, because changes do not start this job");
+            violations.push(Violation::new(Path::of("spec").at(field), message, "remove the line"));
+        }
     }
     if let (Overlap::Allow, Some(volume)) = (overlap, spec.template.own_volumes().next()) {
         let message = format!("runs cannot overlap, because only one can use the volume `{volume}`");

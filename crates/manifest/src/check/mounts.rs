@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use model::{ContainerSpec, Device, Mode, Mount, Name, ServiceSpec};
+use model::{ContainerSpec, Device, ImageVolumes, Mode, Mount, Name, Overlap, ServiceSpec, Strategy};
 
 use super::{Violation, containers, repeated};
 use crate::path::Path;
 
 pub(super) fn targets(path: &Path, container: &ContainerSpec, violations: &mut Vec<Violation>) {
     let at = |i: usize| path.at("mounts").at(i).at("target");
-    let targets = container.mounts.iter().enumerate().map(|(i, mount)| (at(i), normalized(mount.target())));
-    let message = |target: &String| format!("two mounts have the target `{target}`");
+    let target =
+        |(i, mount): (usize, &Mount)| (at(i), (normalized(mount.target()), container.is_supply(mount)));
+    let targets = container.mounts.iter().enumerate().map(target);
+    let message = |(target, _): &(String, bool)| format!("two mounts have the target `{target}`");
     repeated(targets, message, "only the second would be seen; remove one", violations);
     for (i, mount) in container.mounts.iter().enumerate() {
         let target = normalized(mount.target());
@@ -43,10 +45,35 @@ fn normalized(path: &str) -> String {
 }
 
 pub(super) fn volumes(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
+    let must_overlap = spec.update.strategy != Strategy::Rolling
+        || spec.mode.as_job().is_some_and(|job| job.overlap == Overlap::Allow);
+    if spec.image_volumes == ImageVolumes::Keep && must_overlap {
+        let message =
+            "`imageVolumes: keep` allows one replica per slot, but stages and overlapping runs need two";
+        let help = "remove it, and mount shared volumes at the paths with data";
+        violations.push(Violation::new(
+            Path::default().at("spec").at("imageVolumes"),
+            message.to_owned(),
+            help,
+        ));
+    }
     let mut owners: BTreeMap<&Name, (Path, &String)> = BTreeMap::new();
     let mut sharing: BTreeMap<&Name, (Path, bool)> = BTreeMap::new();
     for (path, container) in containers(spec) {
         for (i, mount) in container.mounts.iter().enumerate() {
+            if let Mount::HostPath { source, pin: Some(_), .. } = mount
+                && let Some(rule) =
+                    separating_rule(spec).or((spec.mode == Mode::Global).then_some("`mode: global`"))
+            {
+                let message =
+                    format!("`{source}` is pinned to one node, but {rule} keeps the replicas apart");
+                let at = path.at("mounts").at(i).at("hostPath").at("pin");
+                violations.push(Violation::new(
+                    at,
+                    message,
+                    "write `pin: false` to use the path of each node",
+                ));
+            }
             let Mount::Volume { name, owner, shared, .. } = mount else { continue };
             let at = |field: &str| path.at("mounts").at(i).at(field);
             if let Some(other) =

@@ -7,7 +7,7 @@ use super::nfs::{NFS_PATH, SERVER};
 use super::placement::PURPOSE;
 use crate::leaf::path::HOST_PATH;
 use crate::leaf::system::is_cdi_name;
-use crate::leaf::word::ADDED_CAPABILITY;
+use crate::leaf::word::{ADDED_CAPABILITY, NAME};
 use crate::leaf::{BOOLEAN, Int, Invalid, Leaf, text};
 use crate::shape::record::{Fields, Record, lens};
 use crate::shape::{List, Set};
@@ -42,6 +42,12 @@ pub(super) fn grants() -> Record<Grants> {
             "The purposes that `placement.reserved` may name. `\"*\"` allows all.",
             set(PURPOSE),
             lens!(reserved_nodes),
+        )
+        .field(
+            "networks",
+            "The `networks` that services may join.",
+            Set(List { item: NAME, min: 0, max: MAX_ITEMS }),
+            lens!(networks),
         )
         .field("hostNetwork", "Whether replicas may have `hostNetwork`.", BOOLEAN, lens!(host_network))
         .field("hostPid", "Whether containers may have `hostPid`.", BOOLEAN, lens!(host_pid))

@@ -125,6 +125,12 @@ pub(super) fn runs() -> Fields<WrittenRuns> {
             BOOLEAN,
             lens!(rest.follow_secrets),
         )
+        .field(
+            "followDependencies",
+            "Whether an apply that replaces a service in `dependsOn` starts a run, like any other change.",
+            BOOLEAN,
+            lens!(rest.follow_dependencies),
+        )
         .optional(
             "timeout",
             "An attempt that runs for this long is stopped, and has failed. No limit by default.",

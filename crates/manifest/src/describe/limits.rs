@@ -1,10 +1,10 @@
-//! The limits of a namespace.
+//! The limits of a namespace, and its default resources.
 
-use model::{Bytes, NamespaceLimits};
+use model::{Bytes, DefaultResources, NamespaceLimits};
 
 use crate::leaf::{
     Int,
-    amount::{Memory, RESERVED_CPU},
+    amount::{CPU, Memory, RESERVED_CPU},
 };
 use crate::shape::record::{Fields, Record, lens};
 
@@ -55,4 +55,18 @@ pub(super) fn limits() -> Record<NamespaceLimits> {
     let about = "The most that a namespace may use. A request that would exceed a limit is refused. Without a field, \
                  there is no such limit.";
     Record::new("NamespaceLimits", about, NamespaceLimits::default(), fields)
+}
+
+pub(super) fn defaults() -> Record<DefaultResources> {
+    let memory = Memory { min: Bytes(4 << 20), max: Bytes(1 << 40) };
+    let fields = Fields::<DefaultResources>::new()
+        .optional("cpu", "For containers without `resources.cpu`.", CPU, lens!(cpu))
+        .optional(
+            "memory",
+            "For containers with `unlimited` memory, as in Compose files.",
+            memory,
+            lens!(memory),
+        )
+        .optional("volumeSize", "For volumes without `size`.", super::mount::VOLUME_SIZE, lens!(volume_size));
+    Record::new("DefaultResources", "The default limits in a namespace.", DefaultResources::default(), fields)
 }

@@ -1,22 +1,24 @@
 //! The fields of mounts: the `target` in the container, and its source: a file system in memory, a path of the node, a
-//! volume, a directory of an NFS server, or values of configs and secrets.
+//! volume, a directory of an NFS server, an image, or values of configs and secrets.
 //!
 //! Host paths are read-only by default, so that write access is always explicit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use model::{Bytes, Mount, MountedValues, Name, NfsExport};
+use model::{
+    Bytes, FileAccess, ImageRef, Mount, MountedValues, Name, NfsExport, value_set::is_key, volume_names,
+};
 
 use super::nfs;
 use super::value::{self, KEY, MODE, WrittenValue};
 use crate::leaf::BOOLEAN;
 use crate::leaf::amount::Memory;
 use crate::leaf::path::{HOST_PATH, PATH, SUB_PATH};
-use crate::leaf::word::{NAME, USER};
+use crate::leaf::word::{IMAGE, NAME, USER};
 use crate::shape::checked::Checked;
 use crate::shape::or_word::OrWord;
 use crate::shape::record::{Fields, Lens, Record, lens};
-use crate::shape::{List, Set, Via};
+use crate::shape::{List, Set, Table, Via};
 
 /// A mount as written in a manifest, where each kind of mount has its own field.
 #[derive(Clone, Debug, Default)]
@@ -34,6 +36,8 @@ pub(crate) struct Written {
     owner: Option<String>,
     mode: Option<u16>,
     executable: BTreeSet<String>,
+    access: BTreeMap<String, FileAccess>,
+    image: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -46,11 +50,12 @@ struct HostPath {
     path: String,
     read_only: bool,
     create: bool,
+    pin: bool,
 }
 
 pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
     let fields = Fields::<Written>::new()
-        .required("target", "An absolute path in the container.", PATH, lens!(target))
+        .required("target", "An absolute path in the container. A config, secret or image with the target of a volume is [copied into it](../deploy/volumes.md#files-of-a-deploy).", PATH, lens!(target))
         .optional("tmpfs", "An empty file system in memory.", tmpfs(), lens!(tmpfs))
         .optional(
             "hostPath",
@@ -65,6 +70,7 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
             nfs::export(),
             lens!(nfs),
         )
+        .optional("image", "An image whose files are mounted read-only. The mounted ones must be in one layer.", IMAGE, lens!(image))
         .include(value::fields(), lens!(values))
         .optional(
             "owner",
@@ -84,9 +90,16 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
             "The keys whose files can be executed by everybody who can read them.",
             Set(List { item: KEY, min: 0, max: 4_096 }),
             lens!(executable),
+        )
+        .field(
+            "access",
+            "The files and folders with another owner or mode, by their paths in the mount. `.` is its top. A path that is no key is a folder.",
+            access(),
+            lens!(access),
         );
     let shape = Record::new("Mount", "A mount in addition to the image's files.", Written::default(), fields);
-    let shape = shape.exactly_one_of(&["tmpfs", "hostPath", "volume", "nfs", "config", "secret", "template"]);
+    let shape = shape
+        .exactly_one_of(&["tmpfs", "hostPath", "volume", "nfs", "image", "config", "secret", "template"]);
     Via {
         shape: Checked { shape, check: fault },
         into: Written::into_mount,
@@ -112,7 +125,7 @@ fn volume() -> Fields<Written> {
         .optional("readOnly", "Whether the container can only read the volume. By default `false`.", BOOLEAN, lens!(read_only))
         .optional(
             "subPath",
-            "A folder in the volume that is mounted instead of all of it. It is created if it is missing.",
+            "A path in the volume or image that is mounted instead of all of it. In a volume, a missing one is created as a folder.",
             SUB_PATH,
             lens!(sub_path),
         )
@@ -125,7 +138,7 @@ fn volume() -> Fields<Written> {
         )
 }
 
-const VOLUME_SIZE: Memory = Memory { min: Bytes(1 << 20), max: Bytes(1 << 60) };
+pub(super) const VOLUME_SIZE: Memory = Memory { min: Bytes(1 << 20), max: Bytes(1 << 60) };
 
 /// Returns an error if a field is given that only volumes or only files with values have.
 fn fault(written: &Written) -> Option<(String, &'static str)> {
@@ -150,7 +163,7 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
         {
             return Some(("has `subPath`, which only volumes have".to_owned(), "write `key` for one value"));
         }
-        Written { sub_path: Some(_), .. } => Some("subPath"),
+        Written { sub_path: Some(_), image: None, .. } => Some("subPath"),
         Written { shared: Some(_), .. } => Some("shared"),
         Written { size: Some(_), .. } => Some("size"),
         Written { read_only: Some(_), .. } => Some("readOnly"),
@@ -160,6 +173,12 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
         return Some((format!("has `{field}`, which only volumes have"), "remove it, or name a `volume`"));
     }
     let WrittenValue { config, secret, key, .. } = &written.values;
+    if !written.access.is_empty() && (config.is_none() && secret.is_none() || key.is_some()) {
+        return Some((
+            "has `access`, which only folders with values have".to_owned(),
+            "write `owner` and `mode` for a single file",
+        ));
+    }
     let is_mounted =
         |name: &String| (config.is_some() || secret.is_some()) && key.as_ref().is_none_or(|key| key == name);
     if !written.executable.iter().all(is_mounted) {
@@ -169,6 +188,7 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
     let has_files = written.tmpfs.is_none()
         && written.host_path.is_none()
         && written.volume.is_none()
+        && written.image.is_none()
         && written.nfs.is_none();
     match written {
         Written { owner: Some(_), volume: None, .. } if !has_files => {
@@ -187,9 +207,9 @@ impl Written {
             Mount::Tmpfs { size, .. } => {
                 Written { target, tmpfs: Some(Tmpfs { size }), ..Written::default() }
             }
-            Mount::HostPath { source: path, read_only, create, target: _ } => Written {
+            Mount::HostPath { source: path, read_only, create, pin, target: _ } => Written {
                 target,
-                host_path: Some(HostPath { path, read_only, create }),
+                host_path: Some(HostPath { path, read_only, create, pin: pin.is_some() }),
                 ..Written::default()
             },
             Mount::Volume { name, read_only, size, owner, sub_path, shared, target: _ } => Written {
@@ -203,20 +223,26 @@ impl Written {
                 ..Written::default()
             },
             Mount::Nfs { export, .. } => Written { target, nfs: Some(export), ..Written::default() },
-            Mount::Values { source, owner, mode, executable, target: _ } => {
+            Mount::Image { image, sub_path, target: _ } => {
+                Written { target, image: Some(image.reference), sub_path, ..Written::default() }
+            }
+            Mount::Values { source, owner, mode, executable, access, target: _ } => {
                 let values = match source {
                     MountedValues::Set(set) => WrittenValue::of_set(&set),
                     MountedValues::Template(template) => {
                         WrittenValue { template: Some(template), ..WrittenValue::default() }
                     }
                 };
-                Written { target, values, owner, mode, executable, ..Written::default() }
+                Written { target, values, owner, mode, executable, access, ..Written::default() }
             }
         }
     }
 
     fn into_mount(self) -> Option<Mount> {
-        let Written { target, size, sub_path, owner, mode, executable, .. } = self;
+        let Written { target, size, sub_path, owner, mode, executable, access, .. } = self;
+        if let Some(image) = self.image {
+            return Some(Mount::Image { image: ImageRef::named(image), sub_path, target });
+        }
         if let Some(name) = self.volume {
             let (read_only, shared) = (self.read_only.unwrap_or(false), self.shared.unwrap_or(false));
             return Some(Mount::Volume { name, target, read_only, size, owner, sub_path, shared });
@@ -226,13 +252,31 @@ impl Written {
         }
         match (self.tmpfs, self.host_path) {
             (Some(Tmpfs { size }), _) => Some(Mount::Tmpfs { target, size }),
-            (None, Some(HostPath { path, read_only, create })) => {
-                Some(Mount::HostPath { source: path, target, read_only, create })
+            (None, Some(HostPath { path, read_only, create, pin })) => {
+                let pin = pin.then(|| volume_names::of_host_path(&path));
+                Some(Mount::HostPath { source: path, target, read_only, create, pin })
             }
             (None, None) => {
-                Some(Mount::Values { target, source: self.values.source()?, owner, mode, executable })
+                Some(Mount::Values { target, source: self.values.source()?, owner, mode, executable, access })
             }
         }
+    }
+}
+
+fn access() -> Table<Record<FileAccess>> {
+    let fields = Fields::<FileAccess>::new()
+        .optional("owner", "By default the user of the container.", USER, lens!(owner))
+        .required("mode", "The permissions.", MODE, lens!(mode));
+    Table {
+        key_what: "a relative path, or `.`",
+        key_pattern: "^[^/]",
+        key_is_good: |path| path == "." || is_key(path),
+        value: Record::new(
+            "FileAccess",
+            "The owner and the mode of a file or folder.",
+            FileAccess::default(),
+            fields,
+        ),
     }
 }
 
@@ -259,7 +303,13 @@ fn host_path() -> Record<HostPath> {
             "Whether the node creates a directory if the path is missing. Otherwise the container cannot start there.",
             BOOLEAN,
             lens!(create),
+        )
+        .field(
+            "pin",
+            "Whether the path is [data on one node](../deploy/volumes.md#folders-of-hosts), to which it ties the replicas. Write `false` if all nodes have the same files there.",
+            BOOLEAN,
+            lens!(pin),
         );
-    let base = HostPath { path: String::new(), read_only: true, create: false };
+    let base = HostPath { path: String::new(), read_only: true, create: false, pin: false };
     Record::new("HostPath", "A file or directory of the node.", base, fields)
 }

@@ -62,6 +62,12 @@ fn make_document() -> Record<NamespaceDocument> {
         super::limits::limits(),
         lens!(allowance.limits),
     );
+    let spec = spec.field(
+        "defaults",
+        "The limits that an apply gives to containers and volumes without their own. They reserve nothing.",
+        super::limits::defaults(),
+        lens!(allowance.defaults),
+    );
     let spec = spec.optional(
         "previews",
         "Gives these settings to each new namespace `NAME-*` that has no manifest. The hosts of such a preview must be `PREVIEW.DOMAIN` or below it.",

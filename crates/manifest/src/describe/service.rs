@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use model::{ImagePolicy, Mode, PlacementRules, ServiceSpec, SessionAffinity};
+use model::{ImagePolicy, ImageVolumes, Mode, PlacementRules, ServiceSpec, SessionAffinity};
 
 use super::{allow_from, job, placement, route, template};
 use crate::leaf::system::ALIAS;
@@ -119,6 +119,20 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
              manifest names another image than before.",
             OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
             lens!(image_policy),
+        )
+        .field(
+            "imageVolumes",
+            "`keep`: an apply adds [a volume](../deploy/volumes.md#volumes-of-images) for each path that an image declares with \
+             `VOLUME`. `discard`: these files are lost with their replica.",
+            OneOf(&[("discard", ImageVolumes::Discard), ("keep", ImageVolumes::Keep)]),
+            lens!(image_volumes),
+        )
+        .field(
+            "networks",
+            "Services of any namespace with [a common network](../deploy/network.md#networks-between-namespaces) may connect to \
+             each other, and find each other by name.",
+            List { item: NAME, min: 0, max: 64 },
+            lens!(networks),
         )
         .optional(
             "allowFrom",

@@ -201,16 +201,18 @@ fn lifecycle(about_restart: &'static str, restart: Record<RestartPolicy>) -> Fie
 const ON_PARTITION: OneOf<OnPartition> =
     OneOf(&[("continue", OnPartition::Continue), ("stop", OnPartition::Stop)]);
 
+pub(super) const WHEN: OneOf<RestartWhen> = OneOf(&[
+    ("always", RestartWhen::Always),
+    ("on-failure", RestartWhen::OnFailure),
+    ("never", RestartWhen::Never),
+    ("once", RestartWhen::Once),
+]);
+
 fn restart() -> Record<RestartPolicy> {
-    const WHEN: OneOf<RestartWhen> = OneOf(&[
-        ("always", RestartWhen::Always),
-        ("on-failure", RestartWhen::OnFailure),
-        ("never", RestartWhen::Never),
-    ]);
     let fields = Fields::<RestartPolicy>::new()
         .field(
             "policy",
-            "`always`, `on-failure` (after an exit code other than 0, or a signal) or `never`.",
+            "`always`, `on-failure` (after an exit code other than 0, or a signal) or `never`. `once` is for [scripts](../deploy/jobs.md#scripts), which only a deploy starts.",
             WHEN,
             lens!(when),
         )

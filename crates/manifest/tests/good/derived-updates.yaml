@@ -5,7 +5,7 @@ metadata: { name: writes-to-the-host }
 spec:
   image: web:1
   mounts:
-    - { target: /data, hostPath: { path: /srv/data, readOnly: false } }
+    - { target: /data, hostPath: { path: /srv/data, readOnly: false, pin: false } }
 ---
 apiVersion: wharf/v1
 kind: Service
@@ -13,7 +13,7 @@ metadata: { name: writes-and-overlaps-on-purpose }
 spec:
   image: web:1
   mounts:
-    - { target: /data, hostPath: { path: /srv/data, readOnly: false } }
+    - { target: /data, hostPath: { path: /srv/data, readOnly: false, pin: false } }
   update: { order: start-first }
 ---
 apiVersion: wharf/v1

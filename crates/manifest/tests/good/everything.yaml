@@ -41,7 +41,7 @@ spec:
     - { target: /tmp, tmpfs: { size: 16Mi } }
     - { target: /run, tmpfs: {} }
     - { target: /etc/shop, hostPath: { path: /srv/shop/etc } }
-    - { target: /data, hostPath: { path: /srv/shop/data, readOnly: false } }
+    - { target: /data, hostPath: { path: /srv/shop/data, readOnly: false, pin: true } }
   readOnlyRootfs: true
   capabilities: { add: [CAP_NET_RAW, sys_ptrace], drop: [SETUID, setgid] }
   init: false

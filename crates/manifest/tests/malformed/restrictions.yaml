@@ -17,7 +17,6 @@ spec:
     - { target: /a, hostPath: { path: /a }, readOnly: true }
     - { target: /b, volume: b, read_only: true }
   restart: on-failure:3
-  networks: [back]
   cpu_quota: 25000
   allowFrom:
 ---

@@ -160,6 +160,8 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 routes: Vec::new(),
                 template: template.clone(),
                 aliases: ["my_db", "db.internal"].map(str::to_owned)[..replicas as usize % 3].to_vec(),
+                image_volumes: Default::default(),
+                networks: depends_on.iter().take(2).cloned().collect(),
             })
         })
         .boxed()
@@ -404,6 +406,7 @@ fn container(name: Name, ports: Vec<Port>, probed: bool) -> BoxedStrategy<Contai
                 shm_size,
                 terminal,
                 host,
+                restart: None,
             }
         })
         .boxed()
@@ -497,7 +500,8 @@ fn mounts() -> BoxedStrategy<Vec<Mount>> {
             source,
             target: String::new(),
             read_only,
-            create
+            create,
+            pin: None
         }),
         (name(), any::<bool>(), option::of((1u64 << 20)..(1 << 60)), any::<bool>(), option::of(KEY))
             .prop_map(|(name, read_only, size, is_owned, sub_path)| {
@@ -522,9 +526,16 @@ fn mounts() -> BoxedStrategy<Vec<Mount>> {
         (source, owner, option::of(0u16..=0o777), btree_set(KEY, 0..3)).prop_map(
             |(source, owner, mode, mut executable)| {
                 executable.retain(|_| matches!(source, MountedValues::Set(ValueRef { key: None, .. })));
-                Mount::Values { target: String::new(), source, owner, mode, executable }
+                let own = model::FileAccess { owner: owner.clone(), mode: 0o640 };
+                let access = executable.iter().map(|key| (key.clone(), own.clone())).collect();
+                Mount::Values { target: String::new(), source, owner, mode, executable, access }
             }
         ),
+        option::of(KEY).prop_map(|sub_path| Mount::Image {
+            image: ImageRef::named("files:1"),
+            sub_path,
+            target: String::new()
+        }),
     ];
     (targets, vec(kind, 3))
         .prop_map(|(targets, mut mounts)| {
@@ -534,6 +545,7 @@ fn mounts() -> BoxedStrategy<Vec<Mount>> {
                 | Mount::HostPath { target, .. }
                 | Mount::Volume { target, .. }
                 | Mount::Nfs { target, .. }
+                | Mount::Image { target, .. }
                 | Mount::Values { target, .. }) = mount;
                 wanted.clone_into(target);
             }

@@ -61,6 +61,7 @@ impl ServiceSpec {
             depends_on: _, // Here and in `placement`, names are those of the own namespace.
             depends_on_start: _,
             image_policy: _,
+            image_volumes: _,
             allow_from,
             on_drain: _, // The deadline of a drain overrides it.
             session_affinity: _,
@@ -68,7 +69,8 @@ impl ServiceSpec {
             prefer_local: _,
             serve_unready: _,
             routes,
-            aliases: _, // Only the own namespace sees them.
+            aliases: _,  // Only the own namespace sees them.
+            networks: _, // A service joins only those in `Grants::networks`.
             template,
         } = self;
         let PlacementRules {
@@ -102,6 +104,7 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
         timeout: _,
         overlap: _,
         follow_secrets: _,
+        follow_dependencies: _,
     })) = mode;
     let UpdatePolicy {
         max_surge: _,

@@ -41,7 +41,11 @@ pub fn find<'z>(zone: &'z Zone, caller: Ipv4Addr, labels: &[&str]) -> Subject<'z
         _ => (labels, false),
     };
     let (port, host) = split_port(relative);
-    let named = find_services(zone, namespace, host, is_in_domain);
+    let mut named = find_services(zone, namespace, host, is_in_domain);
+    if named.is_empty() && find_host(zone, namespace, host).is_none() {
+        let short = host.strip_suffix(&[namespace]).filter(|_| is_in_domain).unwrap_or(host);
+        named = zone.on_networks_of(caller, &short.join("."));
+    }
     match (named.as_slice(), &port) {
         ([], _) => {}
         (services, PortPrefix::None) => return by_name(zone, caller, services),
@@ -81,7 +85,7 @@ fn find_services<'z>(zone: &'z Zone, namespace: &str, host: &[&str], is_in_domai
 
 /// Returns the meaning of a name that these services have.
 fn by_name<'z>(zone: &Zone, caller: Ipv4Addr, services: &[Service<'z>]) -> Subject<'z> {
-    if let Some(own) = services.iter().find(|service| starts_alone(zone, caller, service)) {
+    if let Some(own) = services.iter().find(|service| is_alone(zone, caller, service)) {
         return addresses([(own, caller)].into_iter());
     }
     if let [service] = services {
@@ -97,16 +101,13 @@ fn by_name<'z>(zone: &Zone, caller: Ipv4Addr, services: &[Service<'z>]) -> Subje
     }))
 }
 
-/// Whether the caller is a replica of the service that is not ready, and no other slot has a ready one. The name then
+/// Whether the caller is a replica of the service and no other slot has a ready one. The name then
 /// leads to the caller, as under Docker: programs listen on it, and health checks call it.
-fn starts_alone(zone: &Zone, address: Ipv4Addr, service: &Service<'_>) -> bool {
+fn is_alone(zone: &Zone, address: Ipv4Addr, service: &Service<'_>) -> bool {
     zone.caller(address).is_some_and(|caller| {
         let is_own = (&caller.service.namespace, &caller.service.name) == (service.namespace, service.name);
-        let mut slots = service.records.slots.iter();
-        is_own
-            && caller
-                .slot
-                .is_some_and(|own| slots.all(|(slot, ready)| *slot == own && !ready.contains(&address)))
+        let mut slots = service.records.slots.keys();
+        is_own && caller.slot.is_some_and(|own| slots.all(|slot| *slot == own))
     })
 }
 

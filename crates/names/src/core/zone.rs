@@ -47,6 +47,7 @@ pub struct ServiceRecords {
     pub ports: BTreeSet<ServicePort>,
     /// Further names, in lower case.
     pub aliases: Vec<String>,
+    pub networks: Vec<Name>,
 }
 
 /// A named port of a service, for SRV records.
@@ -134,6 +135,20 @@ impl Zone {
     pub fn with_alias(&self, namespace: &str, alias: &str) -> Vec<Service<'_>> {
         let names = self.aliases.get(namespace).and_then(|aliases| aliases.get(alias));
         names.into_iter().flatten().filter_map(|name| self.service(namespace, name.as_str())).collect()
+    }
+
+    /// Returns the services of all namespaces that have a name or alias, and a network in common with a caller.
+    pub fn on_networks_of(&self, caller: Ipv4Addr, name: &str) -> Vec<Service<'_>> {
+        let own = self
+            .caller(caller)
+            .and_then(|it| self.service(it.service.namespace.as_str(), it.service.name.as_str()));
+        let Some(own) = own.map(|own| &own.records.networks).filter(|own| !own.is_empty()) else {
+            return Vec::new();
+        };
+        let namespaces = self.namespaces.keys().map(Name::as_str);
+        let named =
+            namespaces.flat_map(|it| self.service(it, name).into_iter().chain(self.with_alias(it, name)));
+        named.filter(|other| other.records.networks.iter().any(|network| own.contains(network))).collect()
     }
 
     pub fn has_namespace(&self, namespace: &str) -> bool {

@@ -51,6 +51,11 @@ pub struct ServiceSpec {
     /// Whether connections go to replicas that are not ready while none is.
     #[prost(bool, tag = "19")]
     pub serve_unready: bool,
+    #[prost(enumeration = "ImageVolumes", tag = "20")]
+    pub image_volumes: i32,
+    /// Services of any namespace with a common network may connect to each other.
+    #[prost(string, repeated, tag = "21")]
+    pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -91,6 +96,9 @@ pub struct JobSpec {
     /// Whether a new value in a secret counts as a change.
     #[prost(bool, tag = "11")]
     pub follow_secrets: bool,
+    /// Whether an apply that replaces a service in `depends_on` starts a run.
+    #[prost(bool, tag = "12")]
+    pub follow_dependencies: bool,
     #[prost(oneof = "job_spec::Trigger", tags = "1, 2, 3, 4")]
     pub trigger: ::core::option::Option<job_spec::Trigger>,
 }
@@ -423,6 +431,9 @@ pub struct ContainerSpec {
     /// Absent: none.
     #[prost(message, optional, tag = "23")]
     pub host: ::core::option::Option<HostAccess>,
+    /// The restart policy of a sidecar. Absent: that of the replica.
+    #[prost(enumeration = "RestartWhen", optional, tag = "24")]
+    pub restart: ::core::option::Option<i32>,
 }
 /// A limit of setrlimit(2). An absent value means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -558,7 +569,7 @@ pub struct Reservation {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Mount {
-    #[prost(oneof = "mount::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "mount::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<mount::Kind>,
 }
 /// Nested message and enum types in `Mount`.
@@ -575,6 +586,8 @@ pub mod mount {
         Volume(super::MountedVolume),
         #[prost(message, tag = "5")]
         Nfs(super::NfsExport),
+        #[prost(message, tag = "6")]
+        Image(super::MountedImage),
     }
 }
 /// A directory that outlives the replica.
@@ -634,6 +647,12 @@ pub struct MountedValues {
     /// The keys whose files are executable, sorted.
     #[prost(string, repeated, tag = "6")]
     pub executable: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The files and folders with other owners or permissions, by their paths. `.` is the mounted folder.
+    #[prost(btree_map = "string, message", tag = "7")]
+    pub access: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        FileAccess,
+    >,
     #[prost(oneof = "mounted_values::Source", tags = "2, 3")]
     pub source: ::core::option::Option<mounted_values::Source>,
 }
@@ -648,6 +667,26 @@ pub mod mounted_values {
         #[prost(message, tag = "3")]
         Template(super::TextTemplate),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FileAccess {
+    /// Absent: the user of the container.
+    #[prost(string, optional, tag = "1")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "2")]
+    pub mode: u32,
+}
+/// A read-only file or folder of an image.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MountedImage {
+    #[prost(message, optional, tag = "1")]
+    pub image: ::core::option::Option<ImageRef>,
+    /// A relative path in the image. Absent: all its files.
+    #[prost(string, optional, tag = "2")]
+    pub sub_path: ::core::option::Option<::prost::alloc::string::String>,
+    /// An absolute path in the container.
+    #[prost(string, tag = "3")]
+    pub target: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Tmpfs {
@@ -670,6 +709,9 @@ pub struct HostPath {
     /// Creates a directory if the path is missing.
     #[prost(bool, tag = "4")]
     pub create: bool,
+    /// Whether the path is data on one node, for which a shared volume stands.
+    #[prost(bool, tag = "5")]
+    pub pin: bool,
 }
 /// Linux capabilities in upper case, without `CAP_`, sorted and without duplicates.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1104,6 +1146,8 @@ pub enum RestartWhen {
     Always = 1,
     OnFailure = 2,
     Never = 3,
+    /// Only a deploy starts the program again.
+    Once = 4,
 }
 impl RestartWhen {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1116,6 +1160,7 @@ impl RestartWhen {
             Self::Always => "RESTART_WHEN_ALWAYS",
             Self::OnFailure => "RESTART_WHEN_ON_FAILURE",
             Self::Never => "RESTART_WHEN_NEVER",
+            Self::Once => "RESTART_WHEN_ONCE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1125,6 +1170,7 @@ impl RestartWhen {
             "RESTART_WHEN_ALWAYS" => Some(Self::Always),
             "RESTART_WHEN_ON_FAILURE" => Some(Self::OnFailure),
             "RESTART_WHEN_NEVER" => Some(Self::Never),
+            "RESTART_WHEN_ONCE" => Some(Self::Once),
             _ => None,
         }
     }
@@ -1154,6 +1200,34 @@ impl ValueSetKind {
             "VALUE_SET_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "VALUE_SET_KIND_CONFIG" => Some(Self::Config),
             "VALUE_SET_KIND_SECRET" => Some(Self::Secret),
+            _ => None,
+        }
+    }
+}
+/// The fate of the files in the paths that images declare as volumes, when a replica is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ImageVolumes {
+    Discard = 0,
+    /// An apply adds the mount of a volume for each path.
+    Keep = 1,
+}
+impl ImageVolumes {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Discard => "IMAGE_VOLUMES_DISCARD",
+            Self::Keep => "IMAGE_VOLUMES_KEEP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "IMAGE_VOLUMES_DISCARD" => Some(Self::Discard),
+            "IMAGE_VOLUMES_KEEP" => Some(Self::Keep),
             _ => None,
         }
     }
@@ -1258,6 +1332,8 @@ pub struct Service {
     /// Present in maintenance mode: the text of the page, which may be empty.
     #[prost(string, optional, tag = "13")]
     pub maintenance: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "14")]
+    pub scripts: ::core::option::Option<ScriptRuns>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Runs {
@@ -2306,6 +2382,17 @@ pub struct StageProgress {
     #[prost(uint64, optional, tag = "4")]
     pub since_unix_ms: ::core::option::Option<u64>,
 }
+/// The slots of a service whose scripts have run for one deploy.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScriptRuns {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// Whether the script of each slot has succeeded.
+    #[prost(btree_map = "uint32, bool", tag = "3")]
+    pub slots: ::prost::alloc::collections::BTreeMap<u32, bool>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Halt {
@@ -2574,6 +2661,8 @@ pub struct Allowance {
     pub limits: ::core::option::Option<NamespaceLimits>,
     #[prost(message, optional, tag = "3")]
     pub previews: ::core::option::Option<Previews>,
+    #[prost(message, optional, tag = "4")]
+    pub defaults: ::core::option::Option<DefaultResources>,
 }
 /// The access to hosts that the role ci has in a namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2601,6 +2690,8 @@ pub struct Grants {
     pub privileged: bool,
     #[prost(bool, tag = "10")]
     pub link_local: bool,
+    #[prost(string, repeated, tag = "11")]
+    pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Grants`.
 pub mod grants {
@@ -2655,6 +2746,16 @@ pub struct Preview {
     #[prost(uint64, tag = "3")]
     pub renewed_at_unix_ms: u64,
 }
+/// The limits of containers and volumes without their own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DefaultResources {
+    #[prost(uint64, optional, tag = "1")]
+    pub cpu_millicores: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub memory_bytes: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub volume_size_bytes: ::core::option::Option<u64>,
+}
 /// The volume of one slot. All slots of a service use the same name.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeKey {
@@ -2693,6 +2794,9 @@ pub struct Volume {
     /// The largest size limit with which a replica has mounted it. Absent if none is known.
     #[prost(uint64, optional, tag = "6")]
     pub size_bytes: ::core::option::Option<u64>,
+    /// The annotation `wharf/origin` of a service that has used it.
+    #[prost(string, optional, tag = "7")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `Volume`.
 pub mod volume {
@@ -3183,6 +3287,9 @@ pub struct BackupVolumeRequest {
     /// Has no effect: every backup has the files of one moment.
     #[prost(bool, tag = "2")]
     pub live: bool,
+    /// Absent: the whole volume, at one moment.
+    #[prost(message, optional, tag = "3")]
+    pub part: ::core::option::Option<VolumePart>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupVolumeResponse {
@@ -3218,6 +3325,40 @@ pub mod restore_volume_request {
 pub struct RestoreVolumeResponse {
     #[prost(string, tag = "1")]
     pub node_name: ::prost::alloc::string::String,
+}
+/// A file or folder of a volume. Its archive is not compressed, and programs are not frozen for it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumePart {
+    /// A relative path. Empty for the top folder.
+    #[prost(string, tag = "1")]
+    pub path: ::prost::alloc::string::String,
+    /// Requests no archive, but an encoded `VolumeFiles` with the file, or with the entries directly in the folder.
+    #[prost(bool, tag = "2")]
+    pub only_list: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct VolumeFiles {
+    #[prost(message, repeated, tag = "1")]
+    pub files: ::prost::alloc::vec::Vec<volume_files::File>,
+}
+/// Nested message and enum types in `VolumeFiles`.
+pub mod volume_files {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct File {
+        /// Relative to the volume. That of a folder ends with `/`.
+        #[prost(string, tag = "1")]
+        pub path: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub size_bytes: u64,
+        #[prost(uint32, tag = "3")]
+        pub uid: u32,
+        #[prost(uint32, tag = "4")]
+        pub gid: u32,
+        #[prost(uint32, tag = "5")]
+        pub mode: u32,
+        #[prost(int64, tag = "6")]
+        pub modified_at_unix_s: i64,
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebalanceRequest {
@@ -5055,11 +5196,11 @@ pub struct Placement {
     pub node: u64,
 }
 /// A step that brings a service closer to its spec.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Step {
     #[prost(
         oneof = "step::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub kind: ::core::option::Option<step::Kind>,
 }
@@ -5137,7 +5278,7 @@ pub mod step {
     pub struct Remove {}
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct PauseByUser {}
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "1")]
         Create(Create),
@@ -5169,6 +5310,8 @@ pub mod step {
         Stage(Stage),
         #[prost(message, tag = "15")]
         Maintenance(Maintenance),
+        #[prost(message, tag = "16")]
+        Scripts(super::ScriptRuns),
     }
 }
 /// A change of the runs of a job or service.
@@ -5708,6 +5851,9 @@ pub struct Assignment {
     /// Present if the namespace is restricted.
     #[prost(message, optional, tag = "20")]
     pub restriction: ::core::option::Option<Restriction>,
+    /// Sidecars with the restart policy `once` do not start.
+    #[prost(bool, tag = "21")]
+    pub skips_scripts: bool,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6032,6 +6178,9 @@ pub struct ExecSettings {
     /// and agents ignore it, so the command must have the same effect.
     #[prost(message, optional, tag = "4")]
     pub file_operation: ::core::option::Option<FileOperation>,
+    /// Whether the command is the arguments of the container's entrypoint. An empty one then means those of the container.
+    #[prost(bool, tag = "5")]
+    pub keep_entrypoint: bool,
 }
 /// Paths are resolved inside the container. The exit code is 0 for success, and 2 for a failure.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6564,6 +6713,9 @@ pub struct ApplyResult {
     /// `blocking_firewalls` lack their entries. Nodes that are down are left out.
     #[prost(string, repeated, tag = "26")]
     pub unchecked_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Sentences about data and networks of the service that users may not expect.
+    #[prost(string, repeated, tag = "27")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -10933,6 +11085,8 @@ pub mod directory {
         /// Whether the published ports yield to programs of the host.
         #[prost(bool, tag = "15")]
         pub restricted: bool,
+        #[prost(string, repeated, tag = "16")]
+        pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {
@@ -11084,12 +11238,27 @@ pub struct Open {
     pub stream: u64,
     #[prost(
         oneof = "open::Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23, 24, 25, 26"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23, 24, 25, 26, 27, 28"
     )]
     pub request: ::core::option::Option<open::Request>,
 }
 /// Nested message and enum types in `Open`.
 pub mod open {
+    /// The agent sends one `paths` frame with the paths that the image declares as volumes. It fetches no layer.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct ListImageVolumes {
+        #[prost(message, optional, tag = "1")]
+        pub image: ::core::option::Option<super::ImageRef>,
+        /// Absent for anonymous access.
+        #[prost(message, optional, tag = "2")]
+        pub login: ::core::option::Option<super::RegistryLogin>,
+    }
+    /// The agent sends one `paths` frame with those that have content on its host.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct SurveyFolders {
+        #[prost(string, repeated, tag = "1")]
+        pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
     /// The agent sends one `proxy_status` frame.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct GetProxyStatus {}
@@ -11109,6 +11278,8 @@ pub mod open {
         pub copy: u64,
         #[prost(message, optional, tag = "2")]
         pub volume: ::core::option::Option<super::VolumeKey>,
+        #[prost(message, optional, tag = "3")]
+        pub part: ::core::option::Option<super::VolumePart>,
     }
     /// The server sends a tar archive in `load_chunk` frames, then `load_end`. The agent creates a copy with its content.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11333,6 +11504,10 @@ pub mod open {
         /// The agent sends one `history` frame.
         #[prost(message, tag = "26")]
         ReadHistory(super::ReadHistory),
+        #[prost(message, tag = "27")]
+        ListImageVolumes(ListImageVolumes),
+        #[prost(message, tag = "28")]
+        SurveyFolders(SurveyFolders),
     }
 }
 /// A port of a host.
@@ -11347,12 +11522,21 @@ pub struct HostPort {
 pub struct RelayFrame {
     #[prost(
         oneof = "relay_frame::Frame",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub frame: ::core::option::Option<relay_frame::Frame>,
 }
 /// Nested message and enum types in `RelayFrame`.
 pub mod relay_frame {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Paths {
+        /// A folder of the host has a text that is equal on all hosts that see the same folder.
+        #[prost(btree_map = "string, string", tag = "1")]
+        pub paths: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+    }
     /// The resource usage of the node's replicas.
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Measured {
@@ -11531,6 +11715,8 @@ pub mod relay_frame {
         ProxyStatus(super::ProxyStatus),
         #[prost(message, tag = "17")]
         History(super::NodeHistory),
+        #[prost(message, tag = "18")]
+        Paths(Paths),
     }
 }
 /// The configuration that an agent gives to its proxy. The two can have different versions.

@@ -1,6 +1,8 @@
 //! Random grants, limits and previews of namespaces.
 
-use model::{Allowance, Bytes, FolderGrant, Grants, MilliCpu, Millis, NamespaceLimits, Previews};
+use model::{
+    Allowance, Bytes, DefaultResources, FolderGrant, Grants, MilliCpu, Millis, NamespaceLimits, Previews,
+};
 use proptest::{
     collection::{btree_set, vec},
     option,
@@ -10,8 +12,15 @@ use proptest::{
 pub(super) fn allowance() -> impl Strategy<Value = Allowance> {
     let previews = (any::<u32>(), option::of(any::<u64>().prop_map(Millis)))
         .prop_map(|(max, delete_after)| Previews { max, delete_after });
-    let some = (option::of(grants()), limits(), option::of(previews))
-        .prop_map(|(grants, limits, previews)| Allowance { grants, limits, previews });
+    let some =
+        (option::of(grants()), limits(), option::of(previews)).prop_map(|(grants, limits, previews)| {
+            let defaults = DefaultResources {
+                cpu: limits.cpu,
+                memory: limits.image_storage,
+                volume_size: limits.memory,
+            };
+            Allowance { grants, limits, previews, defaults }
+        });
     prop_oneof![Just(Allowance::default()), some]
 }
 
@@ -23,6 +32,7 @@ fn grants() -> impl Strategy<Value = Grants> {
         (vec(folder(), 0..3), vec(folder(), 0..3), words(), words(), btree_set(1..1024_u16, 0..3), words());
     (lists, any::<[bool; 4]>()).prop_map(|(lists, [host_network, host_pid, privileged, link_local])| {
         let (host_paths, nfs, capabilities, devices, ports, reserved_nodes) = lists;
+        let networks = devices.iter().map(|word: &String| word.parse().unwrap()).collect();
         Grants {
             host_paths,
             nfs,
@@ -34,6 +44,7 @@ fn grants() -> impl Strategy<Value = Grants> {
             host_pid,
             privileged,
             link_local,
+            networks,
         }
     })
 }

@@ -166,5 +166,6 @@ fn step() -> impl Strategy<Value = Step> {
         run_step().prop_map(Step::Run),
         super::stage().prop_map(Step::Stage),
         option::of(text()).prop_map(Step::Maintenance),
+        super::state::scripts().prop_map(Step::Scripts),
     ]
 }

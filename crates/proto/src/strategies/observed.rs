@@ -165,6 +165,7 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
                 let (allows_link_local, allows_host_users) = (pick % 5 < 2, pick % 7 < 3);
                 Arc::new(model::Restriction { allows_link_local, allows_host_users, folders, is_of_ci })
             }),
+            skips_scripts: pick % 5 == 0,
         };
         replicas.into_iter().map(assignment).collect()
     })
@@ -338,6 +339,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
                     session_affinity,
                     dual_stack,
                     prefer_local,
+                    networks: aliases.iter().filter_map(|alias: &String| alias.parse().ok()).collect(),
                     aliases,
                     serve_unready,
                     is_restricted: dual_stack != prefer_local,

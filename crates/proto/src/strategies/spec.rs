@@ -46,6 +46,8 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 update,
                 placement,
                 node_loss: NodeLoss { replace_after },
+                networks: depends_on.iter().take(1).cloned().collect(),
+                image_volumes: if replicas % 7 < 3 { model::ImageVolumes::Keep } else { Default::default() },
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
                 depends_on,
                 image_policy,
@@ -156,7 +158,12 @@ pub(crate) fn port() -> impl Strategy<Value = Port> {
 }
 
 fn restart() -> impl Strategy<Value = RestartPolicy> {
-    let when = prop_oneof![Just(RestartWhen::Always), Just(RestartWhen::OnFailure), Just(RestartWhen::Never)];
+    let when = prop_oneof![
+        Just(RestartWhen::Always),
+        Just(RestartWhen::OnFailure),
+        Just(RestartWhen::Never),
+        Just(RestartWhen::Once)
+    ];
     (when, span(), span(), span()).prop_map(|(when, base, max, reset_after)| RestartPolicy {
         when,
         backoff: Backoff { base, max, reset_after },
@@ -187,6 +194,7 @@ fn container() -> BoxedStrategy<ContainerSpec> {
                 capabilities,
                 init,
                 no_new_privileges,
+                restart: init.then_some(RestartWhen::Once),
                 ..ContainerSpec::new(name, image)
             }
         })
@@ -247,8 +255,14 @@ fn mount() -> impl Strategy<Value = Mount> {
                 sub_path,
                 shared
             }),
-        (text(), text(), any::<[bool; 2]>()).prop_map(|(source, target, [read_only, create])| {
-            Mount::HostPath { source, target, read_only, create }
+        (text(), text(), any::<[bool; 3]>()).prop_map(|(source, target, [read_only, create, pin])| {
+            let pin = pin.then(|| model::volume_names::of_host_path(&source));
+            Mount::HostPath { source, target, read_only, create, pin }
+        }),
+        (text(), option::of(text()), text()).prop_map(|(image, sub_path, target)| Mount::Image {
+            image: ImageRef::named(image),
+            sub_path,
+            target
         }),
         (text(), text(), text(), any::<bool>(), any::<bool>()).prop_map(
             |(server, path, target, read_only, create)| Mount::Nfs {
@@ -257,12 +271,10 @@ fn mount() -> impl Strategy<Value = Mount> {
             }
         ),
         (text(), mounted_values(), option::of(text()), option::of(0..=0o777_u16), btree_set(text(), 0..2))
-            .prop_map(|(target, source, owner, mode, executable)| Mount::Values {
-                target,
-                source,
-                owner,
-                mode,
-                executable
+            .prop_map(|(target, source, owner, mode, executable)| {
+                let own = model::FileAccess { owner: owner.clone(), mode: 0o640 };
+                let access = executable.iter().map(|key| (key.clone(), own.clone())).collect();
+                Mount::Values { target, source, owner, mode, executable, access }
             }),
     ]
 }

@@ -6,8 +6,8 @@ use model::{
     AccessRole, AccessToken, AddressRange, BoundVolume, ClusterTrust, Event, EventKind, Generation, HostRole,
     HostTrust, Ipv6Subnet, JoinToken, Member, MemberId, MemberPart, Node, NodeId, NodeInfo, Pin,
     RegistryLogin, RemainingUses, Replica, ReplicaRange, Revision, RevisionHash, RevisionStatus, RoleBinding,
-    Rollout, RolloutPhase, Scheduling, Scope, SecretHash, SecretText, Service, Settings, StopReason, Subnet,
-    TokenId, Unplaceable, Version, WaitingOn,
+    Rollout, RolloutPhase, Scheduling, Scope, ScriptRuns, ScriptState, SecretHash, SecretText, Service,
+    Settings, StopReason, Subnet, TokenId, Unplaceable, Version, WaitingOn,
 };
 use proptest::{
     collection::{btree_map, btree_set, vec},
@@ -35,7 +35,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
         rollout(),
         option::of(time()),
         option::of(address()),
-        (runs(), option::of(text())),
+        (runs(), option::of(text()), option::of(scripts())),
     )
         .prop_map(
             |(
@@ -48,7 +48,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 rollout,
                 deleting_since,
                 virtual_address,
-                (runs, maintenance),
+                (runs, maintenance, scripts),
             )| Service {
                 key,
                 labels,
@@ -63,8 +63,16 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 virtual_address,
                 runs,
                 maintenance,
+                scripts,
             },
         )
+}
+
+pub(super) fn scripts() -> impl Strategy<Value = ScriptRuns> {
+    let state = prop_oneof![Just(ScriptState::Started), Just(ScriptState::Succeeded)];
+    (any::<u64>(), number(), proptest::collection::btree_map(slot(), state, 0..3)).prop_map(
+        |(generation, revision, slots)| ScriptRuns { generation: Generation(generation), revision, slots },
+    )
 }
 
 fn rollout() -> impl Strategy<Value = Rollout> {

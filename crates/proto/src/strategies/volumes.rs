@@ -59,14 +59,15 @@ pub(super) fn inventory() -> impl Strategy<Value = VolumeInventory> {
 pub(crate) fn volume() -> impl Strategy<Value = Volume> {
     let kept = (copy(), time()).prop_map(|(copy, until)| KeptCopy { copy, until });
     let size = proptest::option::of(any::<u64>().prop_map(model::Bytes));
-    (volume_key(), copy(), generation(), vec(kept, 0..3), size, time()).prop_map(
-        |(key, current, generation, kept, size, created_at)| Volume {
+    (volume_key(), copy(), generation(), vec(kept, 0..3), size, time(), any::<Option<String>>()).prop_map(
+        |(key, current, generation, kept, size, created_at, origin)| Volume {
             generation,
             key,
             current,
             kept,
             size,
             created_at,
+            origin,
         },
     )
 }

@@ -43,6 +43,7 @@ fn job() -> ServiceSpec {
         timeout: Some(Millis(9_000)),
         overlap: Overlap::Allow,
         follow_secrets: false,
+        follow_dependencies: false,
     };
     let placement = PlacementRules {
         one_per: Some("zone".to_owned()),

@@ -44,6 +44,7 @@ pub(crate) fn template_with_values() -> ReplicaTemplate {
         owner: None,
         mode: None,
         executable: Default::default(),
+        access: Default::default(),
     };
     let main = ContainerSpec {
         env: [("A".to_owned(), "1".into()), ("URL".to_owned(), EnvValue::Template(template.clone()))].into(),
@@ -55,6 +56,7 @@ pub(crate) fn template_with_values() -> ReplicaTemplate {
                 owner: Some("nginx".into()),
                 mode: Some(0o440),
                 executable: Default::default(),
+                access: Default::default(),
             },
         ],
         ..plain_container("main")
@@ -90,7 +92,13 @@ pub(crate) fn template_with_options() -> ReplicaTemplate {
             devices: vec![device, Device::Cdi("nvidia.com/gpu=all".into())],
         },
         mounts: vec![
-            Mount::HostPath { source: "/srv".into(), target: "/a".into(), read_only: false, create: true },
+            Mount::HostPath {
+                source: "/srv".into(),
+                target: "/a".into(),
+                read_only: false,
+                create: true,
+                pin: None,
+            },
             Mount::Volume {
                 name: name("uploads"),
                 target: "/b".into(),
@@ -106,6 +114,7 @@ pub(crate) fn template_with_options() -> ReplicaTemplate {
                 owner: None,
                 mode: None,
                 executable: ["bin/run.sh".to_owned()].into(),
+                access: Default::default(),
             },
         ],
         ..plain_container("main")
@@ -163,6 +172,7 @@ fn full_container() -> ContainerSpec {
                 target: "/var/data".into(),
                 read_only: true,
                 create: false,
+                pin: None,
             },
         ],
         read_only_rootfs: true,

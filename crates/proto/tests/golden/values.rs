@@ -293,6 +293,7 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
         virtual_address: None,
         runs: Default::default(),
         maintenance: None,
+        scripts: None,
     }
 }
 
@@ -501,6 +502,7 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         is_stop_first: false,
         restriction: None,
         attempt: None,
+        skips_scripts: false,
     };
     let second = Assignment { replica: ReplicaId(2), slot: slot(2), ..first.clone() };
     let other =

@@ -87,6 +87,7 @@ pub(crate) fn state() -> State {
         kept,
         size: None,
         created_at: AT,
+        origin: None,
     };
     let switching = TransferPhase::Switching { since: AT };
     let failed = TransferPhase::Failed { reason: "no space".into(), at: AT };

@@ -349,6 +349,7 @@ fn configs_with_subfolders_need_newer_servers_and_nodes() {
             owner: None,
             mode: None,
             executable: [].into(),
+            access: Default::default(),
         });
         let (spec, hash) = (ServiceSpec::new(template(main)), RevisionHash([3; 32]));
         cluster.commit(Command::Apply(Apply {

@@ -7,6 +7,7 @@
 mod chosen;
 mod clear_namespace;
 mod exec;
+mod facts;
 mod grants;
 mod history;
 mod images;

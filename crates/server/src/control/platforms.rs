@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use manager::{Request, RequestError};
 use model::{
     Declaration, Digest, FeatureLevel, ImageRef, Name, NamespaceSet, Platform, Platforms, ServiceKey,
 };
@@ -18,11 +17,12 @@ use store::State;
 use tonic::Status;
 
 use super::{
-    Control, login_for,
+    Control,
+    facts::Intent,
+    login_for,
     registries::{assumed_digest, resolve},
-    write::refusal,
 };
-use crate::grpc_errors::{invalid, stopped};
+use crate::grpc_errors::invalid;
 
 impl Control {
     /// Adds the platforms of images from registries.
@@ -73,15 +73,9 @@ impl Control {
         is_dry_run: bool,
         may_read: Option<&NamespaceSet>,
     ) -> Result<BTreeMap<(ServiceKey, Name), ImageRef>, Status> {
-        let dry_run = |all: &[Declaration]| Request::Apply { declarations: all.to_vec(), dry_run: true };
-        let mut reply = self.event_loop.request(dry_run(declarations)).await.map_err(stopped)?;
-        if let Err(RequestError::Images(errors)) = &reply
-            && self.look_up_images(declarations, errors, is_dry_run).await?
-        {
-            reply = self.event_loop.request(dry_run(declarations)).await.map_err(stopped)?;
-        }
+        let intent = if is_dry_run { Intent::DryRun } else { Intent::Preparation };
         // The apply itself may succeed a moment later, and would then store its images without their platforms.
-        let reply = reply.map_err(|error| refusal(error, may_read))?;
+        let reply = self.apply_with_facts(declarations, intent, may_read).await?;
         let services = reply.services().filter_map(|one| one.current.as_ref());
         let images = services.flat_map(|service| {
             let containers = service.spec.template.containers();

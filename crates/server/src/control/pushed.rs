@@ -96,8 +96,7 @@ fn add(users: &mut BTreeMap<Digest, BTreeSet<ServiceKey>>, service: &ServiceKey,
 }
 
 fn images(template: &ReplicaTemplate) -> impl Iterator<Item = (&ImageRef, Digest)> {
-    let images = template.containers().map(|container| &container.image);
-    images.filter_map(|image| Some((image, image.digest.clone()?)))
+    template.images().filter_map(|image| Some((image, image.digest.clone()?)))
 }
 
 /// The pushed images: one entry for each ready node that has the image, or an entry without a node if there is none.
@@ -227,8 +226,8 @@ impl RemovalCheck {
         let names_it = |key: &&&ServiceKey| {
             // After a rollback, the spec names images that do not run.
             let runs = state.service(key).and_then(|service| state.revision(key, service.revision));
-            let mut containers = runs.into_iter().flat_map(|revision| revision.template.containers());
-            containers.any(|container| is_meant(&key.namespace, &container.image.reference))
+            let mut images = runs.into_iter().flat_map(|revision| revision.template.images());
+            images.any(|image| is_meant(&key.namespace, &image.reference))
         };
         let using: Vec<&ServiceKey> = using.iter().filter(names_it).copied().collect();
         if using.is_empty() {
@@ -256,8 +255,7 @@ pub(super) fn check_namespaces(
 ) -> Result<(), Status> {
     let Some(may_read) = may_read else { return Ok(()) };
     for declared in declarations.iter().filter_map(Declaration::as_service) {
-        for container in declared.spec.template.containers() {
-            let reference = &container.image.reference;
+        for ImageRef { reference, .. } in declared.spec.template.images() {
             let namespace = state.registry_namespace(reference).filter(|named| !may_read.contains(named));
             if let Some(namespace) = namespace {
                 return Err(Status::permission_denied(format!(

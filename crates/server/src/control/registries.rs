@@ -31,7 +31,7 @@ use crate::{agents::relay::Relays, grpc_errors::invalid};
 /// How long an apply may reuse the digests of its dry run. A person may read the plan in the meantime.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(300);
 /// The number of nodes that are tried if nodes disconnect.
-const ATTEMPTS: usize = 3;
+pub(super) const ATTEMPTS: usize = 3;
 
 /// An image name, and the namespace whose credentials for the registry are used.
 type Wanted = (Name, String);
@@ -41,6 +41,7 @@ type Wanted = (Name, String);
 pub(super) struct Answers {
     digests: Recent<Wanted, Digest>,
     pub(super) platforms: Recent<Wanted, Platforms>,
+    pub(super) volumes: Recent<Wanted, Vec<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -69,7 +70,7 @@ impl<K: Ord, V: Clone> Recent<K, V> {
 /// Gives images a digest of zeros, which a dry run uses if the cluster does not have them.
 pub(super) fn assume_images(declarations: &mut [Declaration], assumed: &BTreeSet<String>) {
     for declared in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
-        let used = declared.spec.template.containers().map(|container| &container.image.reference);
+        let used = declared.spec.template.images().map(|image| &image.reference);
         let used = used.filter(|reference| assumed.contains(*reference));
         declared.registry = used.map(|reference| (reference.clone(), assumed_digest())).collect();
     }

@@ -12,7 +12,7 @@ use store::Outcome;
 use tonic::Status;
 use trust::permissions::{Permission, RequestScope, authorize};
 
-use super::{Control, namespaces, ports, pushed, value_sets};
+use super::{Control, facts::Intent, namespaces, ports, pushed, value_sets};
 use crate::{
     access::Authorized,
     grpc_errors::{invalid, request_error, stopped},
@@ -74,15 +74,8 @@ impl Control {
         may_read: Option<&model::NamespaceSet>,
     ) -> Result<Reply, Status> {
         self.add_platforms(&mut declarations, dry_run, may_read).await?;
-        let request = Request::Apply { declarations: declarations.clone(), dry_run };
-        match self.event_loop.request(request).await.map_err(stopped)? {
-            Err(RequestError::Images(errors))
-                if self.look_up_images(&mut declarations, &errors, dry_run).await? =>
-            {
-                self.request_as(Request::Apply { declarations, dry_run }, may_read).await
-            }
-            reply => reply.map_err(|error| refusal(error, may_read)),
-        }
+        let intent = if dry_run { Intent::DryRun } else { Intent::Apply };
+        self.apply_with_facts(&mut declarations, intent, may_read).await
     }
 
     pub(super) async fn do_delete(
@@ -214,6 +207,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
     v1::ApplyResult {
         value_warnings: applied.value_warnings.iter().filter(may_know).map(ToString::to_string).collect(),
         running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
+        warnings: applied.warnings.clone(),
         earlier_failure: applied.earlier_failure.clone(),
         paused_revision: paused_revision(applied),
         service: Some(v1::ServiceKey::from(&applied.service)),

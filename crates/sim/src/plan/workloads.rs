@@ -241,6 +241,7 @@ fn convert_to_job(draft: &mut ServiceDraft, mut trigger: Trigger, random: &mut R
         retry_unknown: random.one_in(3),
         timeout: draw_timeout(random),
         overlap: if may_overlap && random.one_in(4) { Overlap::Allow } else { Overlap::Forbid },
+        follow_dependencies: false,
         follow_secrets: false,
     };
     let spec = &mut draft.spec;

@@ -165,6 +165,11 @@ impl State {
                 }
             }
             Step::Run(step) => self.step_run(key, step, at, changes),
+            Step::Scripts(runs) => {
+                if let Some(service) = self.service_mut(key) {
+                    service.scripts = Some(runs);
+                }
+            }
             Step::Stage(stage) => self.set_stage(key, stage, at),
             Step::Maintenance(text) => self.set_maintenance(key, text, at),
             Step::Progressed { .. }
@@ -286,6 +291,7 @@ impl State {
             | Step::Run(_)
             | Step::Stage(_)
             | Step::Maintenance(_)
+            | Step::Scripts(_)
             | Step::Remove => {
                 unreachable!("only steps of a rollout are handed here")
             }

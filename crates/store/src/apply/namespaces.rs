@@ -71,8 +71,10 @@ impl State {
     }
 
     fn changes_of_namespace(&self, name: &Name) -> Changes {
-        let names = self.previews_of(name).map(|preview| &preview.name).chain([name]);
-        let services = names.flat_map(|name| self.services_under_rules_of(name));
+        let names = || self.previews_of(name).map(|preview| &preview.name).chain([name]);
+        let members =
+            names().flat_map(|name| self.services_in(name)).filter(|it| !it.spec.networks.is_empty());
+        let services = names().flat_map(|name| self.services_under_rules_of(name)).chain(members);
         let services = services.map(|service| service.key.clone()).collect();
         Changes { services, ..Changes::default() }
     }

@@ -56,7 +56,7 @@ impl State {
     }
 
     /// Must not be used for changes of the spec or the revisions, on which indexes depend.
-    fn service_mut(&mut self, key: &ServiceKey) -> Option<&mut Service> {
+    pub(super) fn service_mut(&mut self, key: &ServiceKey) -> Option<&mut Service> {
         self.services.get_mut(key).map(Arc::make_mut)
     }
 

@@ -76,7 +76,7 @@ impl State {
         let is_migrated = baseline(&service) == Some(revision);
         next.rollout.awaited_run = self.awaited_run(&service, &apply.spec).filter(|_| !is_migrated);
         next.spec = apply.spec;
-        next.generation = generation;
+        next.advance_generation(revision);
         let changes = self.stop_unreleased(&service, revision, apply.at);
         next.rollout.stage = self.next_stage(&next, revision, Stages::Follow);
         self.start_rollout(next, revision, apply.at);
@@ -160,6 +160,7 @@ impl State {
             virtual_address,
             runs,
             maintenance: None,
+            scripts: None,
         };
         service.rollout.awaited_run = service.spec.begins_with_run().then_some(AwaitedRun::Due);
         self.put_service(service);
@@ -190,7 +191,7 @@ impl State {
         self.record_service_event(at, &key, EventKind::Applied { change });
         let mut next = Service::clone(&service);
         next.spec.replicas = replicas;
-        next.generation = service.generation.next();
+        next.advance_generation(revision);
         let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
         let stays_paused = is_paused && service.stage().is_some() && service.spec.replicas > 0;
         if service.rollout.phase.is_over() && !stays_paused {
@@ -224,7 +225,7 @@ impl State {
         if service.revision == to && service.spec.template == next.spec.template {
             return Ok((Outcome::Unchanged { revision: to }, Changes::default()));
         }
-        next.generation = service.generation.next();
+        next.advance_generation(to);
         self.record_service_event(
             at,
             &key,

@@ -54,8 +54,12 @@ impl State {
         let mut ids = IdSource::new(replica.id.0);
         let revision = self.revision(&replica.service, replica.revision);
         let sized = revision.filter(|_| self.level >= FeatureLevel::STORED_SIZES).cloned();
+        let service = self.service(&replica.service).filter(|_| self.level >= FeatureLevel::KEPT_FILES);
+        let origin = service.and_then(|service| service.annotations.get(Volume::ORIGIN)).cloned();
         let copies = bound.into_iter().map(|(copy, key)| {
-            let new = CopyId(ids.next_u64());
+            let is_folder =
+                sized.iter().flat_map(|it| it.template.host_folders()).any(|it| *it.volume == key.name);
+            let new = if is_folder { CopyId::of_host_folder(ids.next_u64()) } else { CopyId(ids.next_u64()) };
             let id = copy.map_or(new, |copy| copy.id);
             if copy.is_none() {
                 self.set_current(key.clone(), VolumeCopy { id, node }, at);
@@ -64,6 +68,11 @@ impl State {
                 && let Some(volume) = self.volume_mut(&key)
             {
                 volume.size = volume.size.max(Some(size));
+            }
+            if origin.is_some()
+                && let Some(volume) = self.volume_mut(&key)
+            {
+                volume.origin.clone_from(&origin);
             }
             (key.name, id)
         });
@@ -95,6 +104,7 @@ impl State {
                 generation,
                 kept: Vec::new(),
                 size: None,
+                origin: None,
                 created_at: at,
             };
             self.volumes.all.insert(key, Arc::new(volume));

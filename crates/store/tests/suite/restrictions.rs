@@ -64,7 +64,13 @@ fn with_replica() -> State {
     state.register(1);
     let mut web = spec(0, 1, &[]);
     let (source, target) = ("/srv/a/b/c".into(), "/data".into());
-    web.template.main.mounts.push(Mount::HostPath { source, target, read_only: false, create: false });
+    web.template.main.mounts.push(Mount::HostPath {
+        source,
+        target,
+        read_only: false,
+        create: false,
+        pin: None,
+    });
     state.apply_spec("web", web).unwrap();
     steps(&mut state, "web", vec![create(1, 1, 1)]);
     state.put(1, 1).unwrap();

@@ -106,7 +106,8 @@ impl<W: Write> Archive<'_, W> {
         let size = entry.version.size;
         let mut parts = blocks::data_ranges(&file, 0..size).at("find the holes of", &shown)?;
         let stored: u64 = parts.iter().map(|part| part.end - part.start).sum();
-        if stored == size || parts.len() > MAX_PARTS {
+        // Clients unpack parts with a reader that does not know this format of holes.
+        if stored == size || self.directory.is_part() || parts.len() > MAX_PARTS {
             self.header(entry, EntryType::Regular, b"", Vec::new(), size)?;
             parts = std::iter::once(0..size).collect();
             self.data(&file, entry, &parts)?;

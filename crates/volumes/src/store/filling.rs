@@ -136,7 +136,7 @@ fn merge(from: &File, to: &File, depth_left: usize) -> io::Result<()> {
     Ok(())
 }
 
-fn awaits_content(folder: &File) -> io::Result<bool> {
+pub(super) fn awaits_content(folder: &File) -> io::Result<bool> {
     let was_filled = rustix::fs::fgetxattr(folder, FILLED, &mut [0_u8; 0][..]).is_ok();
     has_only_empty_entries(folder, &mut if was_filled { 0 } else { MAX_MOUNT_POINTS })
 }

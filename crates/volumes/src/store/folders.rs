@@ -65,7 +65,7 @@ pub(super) fn with_draft(parent: &File, work: impl FnOnce(&File) -> io::Result<(
     outcome.and(removed.map_err(io::Error::from))
 }
 
-fn create_parents(volume: &File, path: &Path) -> io::Result<File> {
+pub(super) fn create_parents(volume: &File, path: &Path) -> io::Result<File> {
     if let Some(found) = find(volume, path, OFlags::DIRECTORY)? {
         return Ok(found);
     }

@@ -74,7 +74,14 @@ impl Marks {
         file.write_all_at(mark.to_text().as_bytes(), 0).and_then(|()| file.sync_all()).at("write", &path)
     }
 
+    /// Returns the file with the record of a volume's supplies.
+    pub(super) fn record_of(&self, name: &CopyName) -> PathBuf {
+        self.directory.join(format!(".supplied-{}", name.as_str()))
+    }
+
     pub(super) fn remove(&self, name: &CopyName) -> Result<(), Error> {
+        let record = self.record_of(name);
+        durable_file::remove_if_there(&record).at("remove", &record)?;
         let path = self.directory.join(name.as_str());
         durable_file::remove(&path).at("remove", &path)
     }

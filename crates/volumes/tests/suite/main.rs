@@ -10,3 +10,4 @@ mod snapshot;
 mod sources;
 mod space;
 mod store;
+mod supply;

@@ -6,7 +6,6 @@
 
 use std::{
     io::{self, Write},
-    path::Path,
     time::{Duration, Instant},
 };
 
@@ -52,11 +51,11 @@ pub(super) struct Backup<'a> {
 
 impl Backup<'_> {
     pub(super) fn write(&self, output: impl Write) -> Result<(), Error> {
-        let (path, lock) = self.host.lock_for_reading(self.key, self.id)?;
+        let (source, lock) = self.host.lock_for_reading(self.key, self.id)?;
         if !self.host.uses_copy(self.id) {
-            return write_unused(&path, &lock, output);
+            return write_unused(&source, &lock, output);
         }
-        match self.snapshot(&path) {
+        match self.snapshot(&source) {
             Ok(snapshot) => {
                 drop(lock);
                 let directory = LocalVolume::open(snapshot.path())?;
@@ -67,7 +66,7 @@ impl Backup<'_> {
                 let (_, lock) = self.host.lock_for_reading(self.key, self.id)?;
                 match self.host.runs_with_copy(self.id) {
                     true => Err(Error::NoRoom { shortage: error.to_string() }),
-                    false => write_unused(&path, &lock, output),
+                    false => write_unused(&source, &lock, output),
                 }
             }
             Err(error) => Err(error),
@@ -75,9 +74,9 @@ impl Backup<'_> {
     }
 
     /// Returns a copy with the files of one moment.
-    fn snapshot(&self, path: &Path) -> Result<Temporary, Error> {
-        let (directory, snapshot) = (LocalVolume::open(path)?, self.host.create_temporary_copy()?);
-        let source = Watched { source: &directory, watch: &|_| self.check() };
+    fn snapshot(&self, directory: &LocalVolume) -> Result<Temporary, Error> {
+        let snapshot = self.host.create_temporary_copy()?;
+        let source = Watched { source: directory, watch: &|_| self.check() };
         let mut copying = Copying::temporary(&snapshot)?;
         let mut last = Duration::MAX;
         for _ in 0..MAX_PASSES {
@@ -94,7 +93,7 @@ impl Backup<'_> {
         let begun = Instant::now();
         let watch =
             |_| if begun.elapsed() > MAX_FREEZE { Err(volumes::Error::Cancelled) } else { self.check() };
-        let copied = copying.pass(&Watched { source: &directory, watch: &watch }, Writers::Stopped);
+        let copied = copying.pass(&Watched { source: directory, watch: &watch }, Writers::Stopped);
         // A freeze that has ended early explains the errors of the pass as well.
         frozen.freeze.check()?;
         drop(frozen);
@@ -126,9 +125,9 @@ impl Backup<'_> {
 }
 
 /// Reads a copy without writers. `lock` is older than the knowledge that no container runs with it.
-fn write_unused(path: &Path, lock: &CopyLock<'_>, output: impl Write) -> Result<(), Error> {
+fn write_unused(directory: &LocalVolume, lock: &CopyLock<'_>, output: impl Write) -> Result<(), Error> {
     let output = UntilStart { output, lock };
-    match volumes::write_archive(&LocalVolume::open(path)?, Writers::Stopped, Compression::Zstd, output) {
+    match volumes::write_archive(directory, Writers::Stopped, Compression::Zstd, output) {
         Err(_) if lock.has_seen_start() => Err(Error::Started),
         written => Ok(written?),
     }

@@ -221,6 +221,7 @@ pub(super) mod tests {
                 is_attached: true,
                 may_have_started: true,
             }),
+            skips_scripts: false,
         };
         let mut record = Record::new(assignment, Timestamp(5));
         record.phase = Phase::Running;

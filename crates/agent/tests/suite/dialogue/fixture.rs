@@ -62,6 +62,7 @@ impl Templates {
             attempt: self.1.get(template).copied(),
             is_stop_first: self.2.iter().any(|name| name == template),
             restriction: None,
+            skips_scripts: false,
         }
     }
 }

@@ -538,6 +538,7 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         is_stop_first: false,
         restriction: None,
         attempt: None,
+        skips_scripts: false,
     }
 }
 

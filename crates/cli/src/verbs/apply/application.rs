@@ -17,7 +17,7 @@ use std::{
 };
 
 use client::text::{lines, one_line};
-use model::{Declaration, Name, ObjectKey, Trigger, ValueSetKind};
+use model::{Declaration, Name, ObjectKey, ServiceKey, Trigger, ValueSetKind, Volume};
 
 use super::inventory::Inventory;
 use crate::{args::ManifestFiles, exit::Failure};
@@ -33,11 +33,17 @@ pub struct Ownership {
     pub application: Option<Name>,
     /// The services of inactive Compose profiles, which are not pruned.
     pub inactive: BTreeSet<ObjectKey>,
+    /// The application of the orphans of a Compose project, which it has again after `wharf down`.
+    pub of_orphans: Option<String>,
+    /// The annotation [`Volume::ORIGIN`] for each service of a Compose project.
+    pub origins: BTreeMap<ServiceKey, String>,
+    /// Whether unchanged services get their new origin too.
+    pub takes_over: bool,
 }
 
 impl From<&ManifestFiles> for Ownership {
     fn from(args: &ManifestFiles) -> Ownership {
-        Ownership { prune: args.prune, application: args.application.clone(), inactive: BTreeSet::new() }
+        Ownership { prune: args.prune, application: args.application.clone(), ..Ownership::default() }
     }
 }
 
@@ -69,6 +75,7 @@ impl Application {
         let mut deciding = by_owner(keys().filter(|key| key.as_service().is_some() == has_services), known);
         let name = match &options.application {
             Some(name) => Some(name.to_string()),
+            None if deciding.is_empty() && options.of_orphans.is_some() => options.of_orphans.clone(),
             None => {
                 if !has_services {
                     let of_services = by_owner(known.keys().filter(|key| key.as_service().is_some()), known);
@@ -136,10 +143,15 @@ impl Application {
     }
 }
 
-/// Gives all declarations the owner that their objects have now, so that a plan shows only changes by the user.
+/// Gives all declarations the owner and the origin that their objects have now, so that a plan shows only changes by the user.
 pub(super) fn keep_owners(declared: &mut [Declaration], known: &Inventory) {
     for declaration in declared {
         set_owner(declaration, known.owner(&declaration.key()));
+        if let Declaration::Service(service) = declaration {
+            let origin = known.services.get(&service.key).and_then(|it| it.annotations.get(Volume::ORIGIN));
+            service.annotations.remove(Volume::ORIGIN);
+            service.annotations.extend(origin.map(|origin| (Volume::ORIGIN.to_owned(), origin.clone())));
+        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! An apply of manifests with its application: the planned changes, the new owners and the objects to prune.
 
-use std::time::Instant;
+use std::{collections::BTreeMap, time::Instant};
 
 use client::Client;
 use manifest::Manifests;
-use model::Declaration;
+use model::{Declaration, ServiceKey, Volume};
 use serde_json::Value as Json;
 
 use super::{
@@ -24,8 +24,10 @@ use crate::{
 };
 
 pub struct Deployment {
-    plan: Plan,
+    pub(super) plan: Plan,
     application: Application,
+    /// The origins to record.
+    origins: BTreeMap<ServiceKey, String>,
     /// The state before the apply.
     known: Inventory,
     /// `None` without `--prune`.
@@ -63,7 +65,9 @@ impl Deployment {
         keep_owners(&mut declared, &known);
         let plan = super::plan(client, declared, &mut expected, unbuilt).await;
         let plan = plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
-        Ok(Deployment { plan, application, known, pruning, expected, warnings: Vec::new() })
+        let mut origins = options.origins.clone();
+        origins.retain(|key, _| options.takes_over || plan.changes(key));
+        Ok(Deployment { plan, origins, application, known, pruning, expected, warnings: Vec::new() })
     }
 
     /// Describes the changes, the deletions and the notes.
@@ -112,6 +116,11 @@ impl Deployment {
         }
         self.print_warnings()?;
         let mut declared = self.plan.declarations();
+        for service in declared.iter_mut().filter_map(Declaration::as_service_mut) {
+            service
+                .annotations
+                .extend(self.origins.remove(&service.key).map(|it| (Volume::ORIGIN.to_owned(), it)));
+        }
         self.application.record(&mut declared);
         let adopted = |key: &_| self.application.changes_owner(key);
         let namespaces = declared.iter().map(|object| object.key().namespace().clone()).collect();

@@ -3,45 +3,32 @@
 //! There is no spec to compare with, but the name of a volume tells the folder that it was made for. The cluster does
 //! not know which volume was used last, so the one that was created last counts as the one with the data.
 
-use client::{
-    Client,
-    status::ServiceView,
-    volumes::{self, VolumeView},
-};
+use client::volumes::VolumeView;
 use compose::Translation;
-use model::{Declaration, Mount, ServiceDeclaration};
+use model::{Mount, ServiceDeclaration};
 
-use super::running_mounts::describe;
-use crate::{exit::Failure, manifests::Input};
+use super::{
+    deployed::Deployed,
+    running_mounts::{Findings, describe},
+};
+use crate::manifests::Input;
 
-/// Descriptions of the new mounts whose data may be in another volume.
-#[derive(Default)]
-pub(super) struct Findings {
-    /// The mount would get no volume, a new one, or an older one.
-    pub losses: Vec<String>,
-    /// The mount gets the volume that was created last.
-    pub warnings: Vec<String>,
-}
-
-pub(super) async fn find(
-    client: &mut Client,
-    input: &Input,
-    running: &[ServiceView],
-) -> Result<Findings, Failure> {
+/// Finds the new mounts whose data may be in another volume. It is only a warning if they get the newest one.
+pub(super) fn find(input: &Input, deployed: &Deployed) -> Findings {
     let mut findings = Findings::default();
-    for project in input.projects.iter().filter(|project| !project.relatives.is_empty()) {
-        let volumes = volumes::list_again(client, Some(&project.namespace)).await?.volumes;
+    for project in &input.projects {
+        let volumes: Vec<VolumeView> = deployed.volumes_in(&project.namespace).cloned().collect();
         for service in input.manifests.services().filter(|it| it.key.namespace == project.namespace) {
-            let before = running.iter().filter(|found| found.service.key == service.key);
-            let before = before.flat_map(|found| found.service.spec.template.containers());
-            let compared: Vec<&str> = before.flat_map(|it| &it.mounts).map(Mount::target).collect();
-            let mounts = service.spec.template.containers().flat_map(|container| &container.mounts);
+            let before = deployed.service(&service.key).into_iter().flat_map(|it| it.spec.template.mounts());
+            let compared: Vec<&str> = before.map(Mount::target).collect();
+            let containers = service.spec.template.containers();
+            let mounts = containers.flat_map(|it| it.mounts.iter().filter(|mount| !it.is_supply(mount)));
             for mount in mounts.filter(|mount| !compared.contains(&mount.target())) {
                 findings.check(project, service, mount, &volumes);
             }
         }
     }
-    Ok(findings)
+    findings
 }
 
 impl Findings {
@@ -59,10 +46,11 @@ impl Findings {
         if own.is_some_and(|own| !own.users().is_empty()) {
             return;
         }
-        let translated = || project.objects.iter().filter_map(Declaration::as_service);
+
         let others = volumes.iter().map(|found| &found.volume).filter(|other| {
             let name = &other.key.name;
-            relatives.contains(name) && translated().all(|it| !it.spec.template.volumes().contains(name))
+            relatives.contains(name)
+                && project.services().all(|it| !it.spec.template.volumes().contains(name))
         });
         for other in others {
             let (old, new) = (&other.key, describe(mount));

@@ -5,39 +5,25 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use client::{
-    Client,
-    status::ClusterStatus,
-    text::shell_word,
-    volumes::{self, VolumeView},
-};
-use compose::Translation;
-use model::{Declaration, Name, Node, Volume};
+use client::{text::shell_word, volumes::VolumeView};
+use compose::{DataFolder, Translation};
+use model::{Declaration, Mount, Name, Node, Volume};
 
-use super::Mode;
+use super::{Mode, deployed::Deployed};
 
 /// The folder with the volumes of Docker. Only root can read it.
 const DOCKER_VOLUMES: &str = "/var/lib/docker/volumes";
 
 /// Returns a warning for each volume whose data is in a local folder, if it is new or has recently started empty.
-pub(super) async fn warnings(
-    client: &mut Client,
-    project: &Translation,
-    status: &ClusterStatus,
-    mode: Mode,
-) -> Vec<String> {
-    if project.data_folders.is_empty() && project.named_volumes.is_empty() {
-        return Vec::new();
-    }
-    // If the volumes cannot be listed, superfluous advice is better than none.
-    let listing = volumes::list(client, Some(&project.namespace)).await.unwrap_or_default();
-    let is_new = |volume: &Name| listing.keys().iter().all(|key| key.name != *volume);
+pub(super) fn warnings(project: &Translation, deployed: &Deployed, mode: Mode) -> Vec<String> {
+    let volumes = || deployed.volumes_in(&project.namespace);
+    let is_new = |volume: &Name| volumes().all(|found| found.volume.key.name != *volume);
     let mut warnings = Vec::new();
     for (volume, folder) in folders(project, Path::new(DOCKER_VOLUMES)) {
         let (name, folder) = (format!("{}/{volume}", project.namespace), shown(&folder));
         let command = import_command(project, volume, &folder);
         let is_empty =
-            |found: &VolumeView| found.volume.key.name == *volume && has_started_empty(found, status);
+            |found: &VolumeView| found.volume.key.name == *volume && has_started_empty(found, deployed);
         warnings.push(match mode {
             Mode::DryRun if is_new(volume) => {
                 format!("volume {name} will start without the data in {folder}; copy it before the apply: `{command}`")
@@ -45,7 +31,7 @@ pub(super) async fn warnings(
             Mode::Apply if is_new(volume) => {
                 format!("volume {name} starts without the data in {folder}; copy it with `{command} --replace`")
             }
-            Mode::DryRun | Mode::Apply if listing.volumes.iter().any(is_empty) => format!(
+            Mode::DryRun | Mode::Apply if volumes().any(is_empty) => format!(
                 "volume {name} has started without the data in {folder}; `{command} --replace` copies it, in place \
                  of what was written since"
             ),
@@ -63,13 +49,26 @@ pub(super) async fn warnings(
     warnings
 }
 
+/// Returns a note for each local file or folder whose changes by containers stay in its volume.
+pub(super) fn output_notes(project: &Translation) -> impl Iterator<Item = String> {
+    let is_written = |folder: &&DataFolder| {
+        let mut mounts = project.services().flat_map(|it| it.spec.template.mounts());
+        mounts.any(|it| matches!(it, Mount::Volume { name, read_only: false, .. } if *name == folder.volume))
+    };
+    project.data_folders.iter().filter(is_written).map(|DataFolder { path, volume, .. }| {
+        let (path, namespace) = (shown(path), &project.namespace);
+        let command = format!("wharf volume cp {namespace}/{volume} . FOLDER");
+        format!("note: what containers write to {path} stays on their node; `{command}` fetches it")
+    })
+}
+
 /// Whether a replica has created the volume, and no import has replaced its data. A replaced copy is kept only for a
 /// while, so this is `false` for older volumes.
-fn has_started_empty(found: &VolumeView, status: &ClusterStatus) -> bool {
+fn has_started_empty(found: &VolumeView, deployed: &Deployed) -> bool {
     let Volume { key, kept, created_at, .. } = &found.volume;
-    let mut revisions = status.services.iter().flat_map(|service| &service.revisions);
+    let mut revisions = deployed.services.iter().flat_map(|service| &service.revisions);
     kept.is_empty()
-        && status.now.since(*created_at) < Volume::KEPT_FOR
+        && deployed.now.since(*created_at) < Volume::KEPT_FOR
         && revisions.any(|it| it.created_at <= *created_at && it.template.volumes().contains(&key.name))
 }
 
@@ -130,7 +129,10 @@ mod tests {
             builds: Vec::new(),
             data_folders: Vec::new(),
             named_volumes: ["db", "cache", "new"].map(named).to_vec(),
-            guesses: Default::default(),
+            name: "shop".to_owned(),
+            directory: "/shop".into(),
+            sources: Default::default(),
+            file_images: Default::default(),
             relatives: Default::default(),
             inactive: Vec::new(),
             owns_namespace: true,

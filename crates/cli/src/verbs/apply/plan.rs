@@ -1,17 +1,30 @@
 //! The answer to an apply or its dry run: each declared object with its result.
 
-use model::{Declaration, NamespaceDeclaration, ObjectKey, ServiceDeclaration, ValueSetDeclaration};
+use std::collections::BTreeMap;
+
+use client::{
+    status::decoded,
+    text::{lines, one_line},
+};
+use model::{
+    Declaration, ImageVolumes, Mount, NamespaceDeclaration, ObjectKey, Revision, ScriptState, Service,
+    ServiceDeclaration, ServiceKey, ServiceSpec, ValueSetDeclaration, ValueSetKey,
+    volume_names::is_anonymous,
+};
 use proto::{
     ObjectResult,
     v1::{self, apply_result::Outcome},
 };
 use serde_json::Value as Json;
 
-use super::{NETWORK_POLICIES, VALUE_SETS, hidden_domains, moved_routes, target, unsupported, warn_of};
+use super::{
+    NETWORK_POLICIES, VALUE_SETS, hidden_domains, moved_routes, running_mounts, target, unsupported, warn_of,
+};
 use crate::{
     exit::Failure,
     host::ports,
     output::{
+        eprint,
         plan::{self as show, Detail},
         say,
     },
@@ -59,7 +72,72 @@ impl Plan {
                 planned.push(Planned::Affected(result));
             }
         }
-        Ok(Plan(planned))
+        let mut plan = Plan(planned);
+        plan.hide_unchanged_values()?;
+        Ok(plan)
+    }
+
+    /// Gives the unchanged values of a changed config or secret their previous version, so that they are not listed.
+    fn hide_unchanged_values(&mut self) -> Result<(), Failure> {
+        let mut changed: BTreeMap<ValueSetKey, Vec<String>> = BTreeMap::new();
+        for planned in &mut self.0 {
+            let result = match planned {
+                Planned::ValueSet(declared, result) if !result.changes.is_empty() => {
+                    changed.insert(
+                        declared.key.clone(),
+                        result.changes.iter().map(|it| it.key.clone()).collect(),
+                    );
+                    continue;
+                }
+                // After a rollback, replicas have older values than the set.
+                Planned::Service(_, result) | Planned::Affected(result)
+                    if result.running.is_empty() && !changed.is_empty() =>
+                {
+                    result
+                }
+                Planned::Namespace(..)
+                | Planned::ValueSet(..)
+                | Planned::Service(..)
+                | Planned::Affected(_) => continue,
+            };
+            let Some((before, mut spec)) = versions(result)? else { continue };
+            for used in spec.template.containers_mut().flat_map(|it| it.value_refs_mut()) {
+                let set = used.set(&before.key.namespace);
+                let is_same =
+                    changed.get(&set).zip(used.key.as_ref()).is_some_and(|(all, key)| !all.contains(key));
+                let old =
+                    before.spec.template.value_refs().find(|old| is_same && old.set(&set.namespace) == set);
+                used.content = old.map_or(used.content, |old| old.content);
+            }
+            // Otherwise nothing would explain the new revision.
+            if spec.template != before.spec.template {
+                result.resolved = Some((&spec).into());
+            }
+        }
+        Ok(())
+    }
+
+    fn services(&self) -> impl Iterator<Item = (&ServiceDeclaration, &v1::ApplyResult)> {
+        self.0.iter().filter_map(|it| {
+            if let Planned::Service(declared, result) = it { Some((declared, result)) } else { None }
+        })
+    }
+
+    pub(super) fn changes(&self, service: &ServiceKey) -> bool {
+        self.services()
+            .any(|(declared, result)| declared.key == *service && result.outcome() != Outcome::Unchanged)
+    }
+
+    /// Describes the volumes of images that services would lose.
+    pub(super) fn dropped_image_volumes(&self) -> Result<Vec<String>, Failure> {
+        let keeping =
+            self.services().filter(|(declared, _)| declared.spec.image_volumes == ImageVolumes::Keep);
+        let all = keeping.map(|(_, result)| versions(result)).collect::<Result<Vec<_>, _>>()?;
+        Ok(all
+            .iter()
+            .flatten()
+            .flat_map(|(before, spec)| running_mounts::dropped_image_volumes(before, spec))
+            .collect())
     }
 
     pub(super) fn declarations(&self) -> Vec<Declaration> {
@@ -102,10 +180,11 @@ impl Plan {
     }
 
     pub fn print_warnings(&self) -> Result<(), Failure> {
-        let result = |planned: &Planned| {
-            if let Planned::Service(_, result) = planned { Some(result.clone()) } else { None }
-        };
-        let results: Vec<v1::ApplyResult> = self.0.iter().filter_map(result).collect();
+        for (declared, result) in self.services() {
+            eprint(&lines(anonymous_notes(&declared.key, result)?.into_iter().chain(script_note(result)?)));
+            warn_of(&Vec::from_iter(result.warnings.iter().map(|text| format!("{}: {text}", declared.key))));
+        }
+        let results: Vec<v1::ApplyResult> = self.services().map(|(_, result)| result.clone()).collect();
         warn_of(&ports::node_conflicts(&results)?);
         warn_of(&ports::blocking_firewalls(&results));
         warn_of(ports::unchecked_nodes(&results).as_slice());
@@ -176,6 +255,45 @@ impl Plan {
         }
         Ok(targets)
     }
+}
+
+/// Returns an existing service with the template that it runs, and its planned spec.
+fn versions(result: &v1::ApplyResult) -> Result<Option<(Service, ServiceSpec)>, Failure> {
+    let Some((before, spec)) = result.previous.clone().zip(result.resolved.clone()) else { return Ok(None) };
+    let mut before: Service = decoded(before.try_into())?;
+    if let Some(running) = result.running.iter().find(|it| it.number == before.revision.0) {
+        before.spec.template.clone_from(&decoded(Revision::try_from(running.clone()))?.template);
+    }
+    Ok(Some((before, decoded(spec.try_into())?)))
+}
+
+/// Names the anonymous volumes that a service begins to use.
+fn anonymous_notes(key: &ServiceKey, result: &v1::ApplyResult) -> Result<Vec<String>, Failure> {
+    let Some(spec) = result.resolved.clone() else { return Ok(Vec::new()) };
+    let (spec, before): (ServiceSpec, _) = (decoded(spec.try_into())?, versions(result)?);
+    let had = before.as_ref().map(|(it, _)| it.spec.template.volumes()).unwrap_or_default();
+    let note = |mount: &Mount| {
+        let name = mount.volume().filter(|it| is_anonymous(it) && !had.contains(it))?;
+        Some(format!(
+            "note: the files of {key} in {} are kept in the volume {name}",
+            one_line(mount.target())
+        ))
+    };
+    Ok(spec.template.mounts().filter_map(note).collect())
+}
+
+/// Returns a note about a script that Compose would run again.
+fn script_note(result: &v1::ApplyResult) -> Result<Option<String>, Failure> {
+    let is_left = |_: &_| !result.rollout && result.paused_revision.is_none();
+    let Some((before, spec)) = versions(result)?.filter(is_left) else { return Ok(None) };
+    let command = match spec.mode.as_job() {
+        Some(job) => job.follow_dependencies.then_some("job run"),
+        None => before.spent_slots().values().any(|it| *it == ScriptState::Succeeded).then_some("restart"),
+    };
+    let key = before.key;
+    Ok(command.map(|command| {
+        format!("note: {key} is unchanged, and does not run again; `wharf {command} {key}` runs it")
+    }))
 }
 
 impl Planned {

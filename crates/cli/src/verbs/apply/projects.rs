@@ -1,14 +1,14 @@
 //! Deployments of what a command has read, with the additional steps for Compose projects: builds, and their volumes.
 
-use client::{
-    Client,
-    query::{self, StatusQuery},
-    status::ServiceView,
-};
+use client::{Client, text::lines};
 use compose::Translation;
-use model::{Declaration, Kind, ObjectKey, ServiceKey};
+use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
 
-use super::{Deployment, Mode, Ownership, earlier_volumes, local_data, running_mounts, sharing, warn_of};
+use super::{
+    ANNOTATION, Deployed, Deployment, Mode, Ownership, earlier_volumes, local_data, older_servers,
+    origin::{self, Origin},
+    running_mounts, server_level, sharing, warn_of,
+};
 use crate::{
     args::Waiting,
     exit::{Code, Failure},
@@ -26,12 +26,15 @@ pub async fn deploy(
     ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let warnings = adapt(client, &mut input, Mode::Apply).await?;
-    if input.builds().next().is_some() {
+    let (ownership, warnings) = adapt(client, &mut input, ownership, Mode::Apply).await?;
+    let unpushed = unpushed(&input);
+    if !unpushed.is_empty() {
+        // All refusals come before a build, which can take minutes.
+        plan(client, input.clone(), &ownership, &unpushed).await?;
         let interrupted = || Failure::new("interrupted; no service was changed").code(Code::Interrupted);
         signals::with_cleanup(build::push_all(client, &input)).await?.ok_or_else(interrupted)??;
     }
-    let mut deployment = plan(client, input, ownership, &[]).await?;
+    let mut deployment = plan(client, input, &ownership, &[]).await?;
     // They are the last lines of the output, and also precede a wait, which may be long or be killed.
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
@@ -43,9 +46,9 @@ pub async fn deploy(
 
 /// Like [`deploy`], for a caller that listens for signals and waits by itself. Returns the targets to wait for.
 pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarget>, Failure> {
-    let warnings = adapt(client, &mut input, Mode::Apply).await?;
+    let (ownership, warnings) = adapt(client, &mut input, &Ownership::default(), Mode::Apply).await?;
     build::push_all(client, &input).await?;
-    let mut deployment = plan(client, input, &Ownership::default(), &[]).await?;
+    let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
     deployment.apply(client).await
 }
@@ -56,7 +59,7 @@ pub async fn preview(
     mut input: Input,
     ownership: &Ownership,
 ) -> Result<Deployment, Failure> {
-    let warnings = adapt(client, &mut input, Mode::DryRun).await?;
+    let (ownership, warnings) = adapt(client, &mut input, ownership, Mode::DryRun).await?;
     let unbuilt: Vec<String> = input.builds().map(|(_, build)| build.image.clone()).collect();
     if !unbuilt.is_empty() {
         let images = unbuilt.join(", ");
@@ -70,54 +73,80 @@ pub async fn preview(
         ),
         false => failure,
     };
-    let mut deployment = plan(client, input, ownership, &unbuilt).await.map_err(explain)?;
+    let unpushed = unpushed(&input);
+    let mut deployment = plan(client, input, &ownership, &unpushed).await.map_err(explain)?;
     deployment.warnings = warnings;
     Ok(deployment)
 }
 
-/// Refuses projects that cannot run, and adapts the others to the services and volumes of the cluster. Returns warnings
-/// about data that services do not get.
-async fn adapt(client: &mut Client, input: &mut Input, mode: Mode) -> Result<Vec<String>, Failure> {
-    input.check_obstacles()?;
-    let (mut running, mut warnings) = (Vec::new(), Vec::new());
-    for project in &input.projects {
-        let status = query::status(client, StatusQuery::namespace(&project.namespace)).await?;
-        warnings.extend(local_data::warnings(client, project, &status, mode).await);
-        running.extend(status.services.into_iter().filter(|found| found.service.deleting_since.is_none()));
-    }
-    let earlier = earlier_volumes::find(client, input, &running).await?;
-    warnings.extend(earlier.warnings);
-    warnings.extend(running_mounts::protect(input, &running, earlier.losses)?);
-    sharing::keep_shared(client, input).await;
-    start_stopped(input, &running);
-    Ok(warnings)
+/// Returns the images that a deploy pushes.
+fn unpushed(input: &Input) -> Vec<String> {
+    let of_files = input.file_images().into_iter().map(|(reference, _)| reference);
+    input.builds().map(|(_, build)| &build.image).chain(of_files).cloned().collect()
 }
 
-/// Scaling to 0 takes the place of `docker compose stop`, so a project does not keep that number.
-fn start_stopped(input: &mut Input, running: &[ServiceView]) {
-    let translated = input.projects.iter().flat_map(|it| &it.objects).filter_map(Declaration::as_service);
-    for service in input.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
-        let is_stopped =
-            running.iter().any(|it| it.service.key == service.key && it.service.spec.replicas == 0);
-        if is_stopped && translated.clone().any(|own| own.key == service.key) {
-            service.keep_replicas = false;
-        }
+/// Refuses projects that cannot run, and adapts the others to the services and volumes of the cluster. Returns the
+/// ownership with that of the projects, and warnings.
+async fn adapt(
+    client: &mut Client,
+    input: &mut Input,
+    ownership: &Ownership,
+    mode: Mode,
+) -> Result<(Ownership, Vec<String>), Failure> {
+    input.check_obstacles()?;
+    let deployed = Deployed::read(client, &input.projects).await?;
+    let (mut ownership, mut warnings) =
+        (Ownership { takes_over: input.may_take_over, ..ownership.clone() }, Vec::new());
+    for project in &input.projects {
+        warnings.extend(origin::check(project, input, &deployed)?);
+        warnings.extend(local_data::warnings(project, &deployed, mode));
+        let key = |name| ObjectKey::Service(ServiceKey { namespace: project.namespace.clone(), name });
+        ownership.inactive.extend(project.inactive.iter().cloned().map(key));
+        let origin = Origin::new(project, input);
+        ownership
+            .origins
+            .extend(project.services().map(|it| (it.key.clone(), origin.annotation(project, &it.key.name))));
+        let mut orphans = deployed.orphans(project);
+        orphans.retain(|orphan| input.manifests.services().all(|it| it.key != orphan.key));
+        ownership.of_orphans = orphans.iter().find_map(|it| it.annotations.get(ANNOTATION)).cloned();
+        warnings.extend(orphans.iter().filter(|_| !ownership.prune).map(|it| orphan_warning(&it.key)));
     }
+    let mut findings = earlier_volumes::find(input, &deployed);
+    running_mounts::protect(client, input, &deployed, &mut findings).await?;
+    if !input.may_change_mounts {
+        running_mounts::refuse(&findings.losses)?;
+    }
+    warnings.extend(findings.warnings);
+    if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::KEPT_FILES {
+        warnings.push(older_servers::omit_settings(input, &deployed)?);
+    }
+    sharing::keep_shared(input, &deployed);
+    // Scaling to 0 takes the place of `docker compose stop`, so a project does not keep that number.
+    for (_, service) in input.translated_mut() {
+        service.keep_replicas &= deployed.service(&service.key).is_none_or(|it| it.spec.replicas > 0);
+    }
+    eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));
+    Ok((ownership, warnings))
+}
+
+pub fn orphan_warning(key: &ServiceKey) -> String {
+    format!(
+        "{key} is no longer in the project, and stays; `wharf up --remove-orphans` or `wharf delete {key}` deletes it"
+    )
 }
 
 async fn plan(
     client: &mut Client,
     input: Input,
     ownership: &Ownership,
-    unbuilt: &[String],
+    unpushed: &[String],
 ) -> Result<Deployment, Failure> {
-    let mut ownership = ownership.clone();
-    for project in &input.projects {
-        let key = |name| ObjectKey::Service(ServiceKey { namespace: project.namespace.clone(), name });
-        ownership.inactive.extend(project.inactive.iter().cloned().map(key));
+    let planned = Deployment::plan(client, input.manifests, ownership, None, unpushed).await;
+    let planned = planned.map_err(|failure| explain_handover(failure, &input.projects))?;
+    if !input.may_change_mounts {
+        running_mounts::refuse(&planned.plan.dropped_image_volumes()?)?;
     }
-    let planned = Deployment::plan(client, input.manifests, &ownership, None, unbuilt).await;
-    planned.map_err(|failure| explain_handover(failure, &input.projects))
+    Ok(planned)
 }
 
 /// A project shares the volumes that several of its services mount. So if one of them blocks a volume, it is to give

@@ -1,155 +1,265 @@
 //! Protects the data of running services from translations of Compose projects that differ unintentionally.
 //!
-//! The volume of a folder depends on the content of the folder and on the mounts of other services. A database whose
-//! mount changes for such a reason would start empty, and look healthy. So a service keeps a volume instead of getting
-//! a config, and all other changes that the file does not name are refused.
+//! A mount depends on the local files, on variables, and on the mounts of other services. A database whose mount changes
+//! for such a reason would start empty, and look healthy. So a service keeps its volume if a folder becomes read-only,
+//! and all other changes that take files away are refused, unless the file names a volume for their place.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::PathBuf};
 
-use client::{status::ServiceView, text::one_line};
-use compose::{Guess, Translation};
-use model::{Declaration, Mount, Name, ServiceDeclaration, ServiceSpec};
+use client::{Client, text::one_line, value_sets};
+use compose::{LocalSource, Translation, is_folder_volume};
+use model::{
+    ImageVolumes, Mount, MountedValues, Name, Service, ServiceDeclaration, ServiceSpec, ValueSetKey,
+    image_volumes::is_expendable, volume_names::is_anonymous,
+};
 
+use super::{
+    deployed::Deployed,
+    local_data::shown,
+    origin::{self, Origin},
+};
 use crate::{exit::Failure, manifests::Input};
 
-/// Changes the services of the input so that they keep their volumes, and returns a note for each such mount.
-/// `changes` are further reasons to refuse the apply.
-pub(super) fn protect(
-    input: &mut Input,
-    running: &[ServiceView],
-    mut changes: Vec<String>,
-) -> Result<Vec<String>, Failure> {
-    let (mut notes, mut replaced) = (Vec::new(), BTreeSet::new());
-    let is_new = |service: &&ServiceDeclaration| running.iter().all(|found| found.service.key != service.key);
-    let created: Vec<ServiceDeclaration> = input.manifests.services().filter(is_new).cloned().collect();
-    for service in input.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
-        let key = service.key.clone();
-        let has_it = |project: &&Translation| {
-            project.objects.iter().filter_map(Declaration::as_service).any(|own| own.key == key)
-        };
-        let project = input.projects.iter().find(has_it);
-        let found = running.iter().find(|found| found.service.key == key);
-        let (Some(project), Some(found)) = (project, found) else { continue };
-        let sets = |spec: &ServiceSpec| -> Vec<_> {
-            spec.template.value_refs().map(|used| used.set(&key.namespace)).collect()
-        };
-        replaced.extend(sets(&service.spec));
-        notes.extend(keep_volumes(project, service, &found.service.spec));
-        changes.extend(unnamed_changes(project, service, &found.service.spec, &created));
-    }
-    for service in input.manifests.services() {
-        for used in service.spec.template.value_refs() {
-            replaced.remove(&used.set(&service.key.namespace));
-        }
-    }
-    let objects = &mut input.manifests.objects;
-    objects.retain(|object| !matches!(object, Declaration::ValueSet(set) if replaced.contains(&set.key)));
-    if changes.is_empty() || input.may_change_mounts {
-        return Ok(notes);
+/// Descriptions of the mounts that would not get the files that they had.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub losses: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+pub(super) fn refuse(losses: &[String]) -> Result<(), Failure> {
+    if losses.is_empty() {
+        return Ok(());
     }
     let failure =
         Failure::new("services would start without the files that they have; no service was changed");
-    Err(changes.iter().map(|change| one_line(change)).fold(failure, Failure::because).help(
+    Err(losses.iter().map(|loss| one_line(loss)).fold(failure, Failure::because).help(
         "undo the change of the mounts or folders; or add --change-mounts, which deletes no volume. To take data \
          along, use `wharf volume backup` and `wharf volume restore` before",
     ))
 }
 
-fn guess(project: &Translation, service: &Name, mount: &Mount) -> Option<Guess> {
-    project.guesses.get(&(service.clone(), mount.target().to_owned())).copied()
+/// Changes the services of the input so that they keep their volumes, and compares their other mounts.
+pub(super) async fn protect(
+    client: &mut Client,
+    input: &mut Input,
+    deployed: &Deployed,
+    findings: &mut Findings,
+) -> Result<(), Failure> {
+    let keeps_volumes = !input.may_change_mounts;
+    for (project, service) in input.translated_mut().filter(|_| keeps_volumes) {
+        if let Some(before) = deployed.service(&service.key) {
+            findings.warnings.extend(keep_volumes(project, service, &before.spec));
+        }
+    }
+    for service in input.manifests.services() {
+        let project = input.projects.iter().find(|project| project.declares(&service.key));
+        let Some((project, before)) = project.zip(deployed.service(&service.key)) else { continue };
+        let change = Change { project, deployed, service, before };
+        for container in before.spec.template.containers() {
+            for old in &container.mounts {
+                let new = counterparts(&service.spec, &container.name, old);
+                match old.has_files() {
+                    true => findings
+                        .losses
+                        .extend(change.lost_files(client, old, container.is_supply(old), &new).await?),
+                    false => change.check_data(old, new.first().copied(), findings),
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
-/// Returns the mount at the same target. The container may have been renamed.
-fn counterpart<'a>(spec: &'a ServiceSpec, container: &Name, mount: &Mount) -> Option<&'a Mount> {
+/// Returns the mounts at the same target: a volume before its files. The container may have been renamed.
+fn counterparts<'a>(spec: &'a ServiceSpec, container: &Name, mount: &Mount) -> Vec<&'a Mount> {
     let has_container = spec.template.containers().any(|other| other.name == *container);
     let containers = spec.template.containers().filter(|other| other.name == *container || !has_container);
-    containers.flat_map(|other| &other.mounts).find(|other| other.target() == mount.target())
+    let mut all: Vec<&Mount> =
+        containers.flat_map(|it| &it.mounts).filter(|it| it.target() == mount.target()).collect();
+    all.sort_by_key(|mount| mount.has_files());
+    all
 }
 
+fn source<'a>(project: &'a Translation, service: &Name, mount: &Mount) -> Option<&'a LocalSource> {
+    project.sources.get(&(service.clone(), mount.target().to_owned()))
+}
+
+/// Adds the present volume of each folder that is only read now. Its files are then copied into that volume.
 fn keep_volumes(
     project: &Translation,
     service: &mut ServiceDeclaration,
     before: &ServiceSpec,
 ) -> Vec<String> {
-    let (key, mut notes) = (&service.key, Vec::new());
-    for container in service.spec.template.containers_mut() {
-        for mount in container.mounts.iter_mut().filter(|mount| matches!(mount, Mount::Values { .. })) {
-            let old = counterpart(before, &container.name, mount);
-            if let Some(old @ Mount::Volume { name, target, .. }) = old
-                && guess(project, &key.name, mount).is_some()
+    let (key, mut notes, mut template) = (&service.key, Vec::new(), service.spec.template.clone());
+    for container in template.containers_mut() {
+        for (index, files) in container.mounts.clone().iter().enumerate().rev() {
+            let mut old = counterparts(before, &container.name, files).first().copied().cloned();
+            if let Some(Mount::Volume { name, target, read_only, .. }) = &mut old
+                && is_folder_volume(name)
+                && files.has_files()
+                && !container.is_supply(files)
+                && source(project, &key.name, files).is_some_and(|it| !it.is_chosen)
             {
                 notes.push(format!(
-                    "service {key} keeps the volume {name} at {target}, and does not get the local files; \
-                     choose with `x-wharf: {{ as: {{ {target}: volume }} }}`, or with `config` and --change-mounts"
+                    "service {key} keeps the volume {name} at {target}; with --change-mounts, it gets only the local files"
                 ));
-                *mount = old.clone();
+                *read_only = true;
+                container.mounts.splice(index + 1..index + 1, old);
             }
         }
     }
     if !notes.is_empty() {
-        // The translation has chosen the order for a service without that volume.
-        let (update, old) = (&mut service.spec.update, &before.update);
-        (update.order, update.max_surge, update.max_unavailable) =
-            (old.order, old.max_surge, old.max_unavailable);
+        service.spec = service.spec.with_template(template);
     }
     notes
 }
 
-/// Describes the mounts that would lose their files, except where the file names another volume, and where a
-/// container becomes one of the `created` services.
-fn unnamed_changes(
-    project: &Translation,
-    service: &ServiceDeclaration,
-    before: &ServiceSpec,
-    created: &[ServiceDeclaration],
-) -> Vec<String> {
-    let has_lost_container =
-        service.spec.template.containers().count() < before.template.containers().count();
-    let has_moved = |old: &Mount| {
-        let created = created.iter().filter(|other| other.key.namespace == service.key.namespace);
-        let mut mounts = created.flat_map(|it| it.spec.template.containers()).flat_map(|it| &it.mounts);
-        has_lost_container && mounts.any(|new| new.target() == old.target() && describe(new) == describe(old))
-    };
-    let is_named = |name: &Name| {
-        project.named_volumes.iter().any(|named| named.volume == *name && named.docker_name.is_some())
-    };
-    let mut changes = Vec::new();
-    for container in before.template.containers() {
-        for old in &container.mounts {
-            let new = counterpart(&service.spec, &container.name, old);
-            let guess = guess(project, &service.key.name, old);
-            let is_lost = match (old, new) {
-                (Mount::Volume { .. }, Some(Mount::Volume { name, .. })) if is_named(name) => false,
-                (Mount::Volume { .. }, Some(new)) => describe(new) != describe(old),
-                (Mount::Volume { name, .. }, None) => !service.spec.template.volumes().contains(name),
-                (Mount::Values { .. }, Some(Mount::Volume { .. })) => guess.is_some(),
-                (Mount::Values { source, .. }, Some(Mount::Values { source: new, .. })) => {
-                    guess == Some(Guess::Missing) && source != new
-                }
-                _ => false,
-            };
-            if is_lost && !has_moved(old) {
-                let new = match new {
-                    Some(Mount::Values { .. }) | None if guess == Some(Guess::Missing) => {
-                        "an empty folder, because its source is missing on this host".to_owned()
-                    }
-                    new => new.map_or("no mount".to_owned(), describe),
-                };
-                let (key, target) = (&service.key, old.target());
-                changes.push(format!("{key} has {} at {target}, and would get {new}", describe(old)));
+/// The new declaration of a running service.
+struct Change<'a> {
+    project: &'a Translation,
+    deployed: &'a Deployed,
+    service: &'a ServiceDeclaration,
+    before: &'a Service,
+}
+
+impl Change<'_> {
+    /// Compares a mount that containers can have written to.
+    fn check_data(&self, old: &Mount, new: Option<&Mount>, findings: &mut Findings) {
+        let ServiceDeclaration { key, spec, .. } = self.service;
+        let has_data = match old {
+            Mount::Volume { .. } => true,
+            Mount::HostPath { read_only, pin, .. } => !read_only && (pin.is_some() || new.is_some()),
+            Mount::Nfs { export, .. } => !export.read_only,
+            Mount::Tmpfs { .. } | Mount::Values { .. } | Mount::Image { .. } => false,
+        };
+        if !has_data || self.has_moved(old) {
+            return;
+        }
+        let is_named = |name: &Name| {
+            self.project.named_volumes.iter().any(|it| it.volume == *name && it.docker_name.is_some())
+        };
+        let told =
+            |new: &str| format!("{key} has {} at {}, and would get {new}", describe(old), old.target());
+        let may_be_of_image =
+            [spec, &self.before.spec].iter().all(|it| it.image_volumes == ImageVolumes::Keep)
+                && spec.template.sidecars.len() >= self.before.spec.template.sidecars.len();
+        match (old, new) {
+            (Mount::Volume { shared: false, .. }, Some(Mount::Volume { shared: true, .. }))
+                if self.before.spec.replicas > 1 =>
+            {
+                findings.losses.push(told("that of its first replica in all of them"));
             }
+            (Mount::HostPath { pin: Some(name), .. }, Some(Mount::HostPath { pin: None, .. }))
+                if self.is_converted(name) =>
+            {
+                findings
+                    .losses
+                    .push(told(&format!("the files from before its conversion to the volume {name}")));
+            }
+            (_, Some(new)) if describe(new) == describe(old) => {}
+            (_, Some(new @ Mount::Volume { name, .. })) if is_named(name) => {
+                findings.warnings.push(told(&format!("{}, without those files", describe(new))));
+            }
+            (_, Some(new)) => findings.losses.push(told(&describe(new))),
+            // See `dropped_image_volumes`.
+            (Mount::Volume { name, .. }, None) if is_anonymous(name) && may_be_of_image => {}
+            (_, None) if old.volume().is_some_and(|name| spec.template.volumes().contains(name)) => {}
+            (_, None) => findings.losses.push(told("no mount")),
         }
     }
-    changes
+
+    fn is_converted(&self, folder: &Name) -> bool {
+        let mut all = self.deployed.volumes_in(&self.project.namespace).map(|it| &it.volume);
+        all.any(|it| it.key.name == *folder && !it.current.id.is_host_folder())
+    }
+
+    /// Whether the container of a mount becomes a new service.
+    fn has_moved(&self, old: &Mount) -> bool {
+        let created = self.project.services().filter(|it| self.deployed.service(&it.key).is_none());
+        let mut mounts = created.flat_map(|it| it.spec.template.mounts());
+        self.service.spec.template.containers().count() < self.before.spec.template.containers().count()
+            && mounts.any(|new| new.target() == old.target() && describe(new) == describe(old))
+    }
+
+    /// Describes the files of an earlier deploy that this checkout lacks, unless somebody seems to have deleted them.
+    async fn lost_files(
+        &self,
+        client: &mut Client,
+        old: &Mount,
+        is_in_volume: bool,
+        new: &[&Mount],
+    ) -> Result<Option<String>, Failure> {
+        let (key, target) = (&self.service.key, old.target());
+        let Some(source) = source(self.project, &key.name, old) else { return Ok(None) };
+        let files = new.iter().find(|it| it.has_files());
+        // A volume keeps the files of a large folder, and of one that is missing.
+        let stay = source.is_blank || files.is_none() || matches!(old, Mount::Image { .. });
+        if is_in_volume && stay || files.is_none() && source.is_chosen {
+            return Ok(None);
+        }
+        let mut had = match self.set_of(old) {
+            Some(set) => value_sets::find(client, &set)
+                .await?
+                .into_iter()
+                .flat_map(|it| it.status.sizes.into_keys())
+                .collect(),
+            None => BTreeSet::from([String::new()]),
+        };
+        had.retain(|path| origin::is_content(path));
+        let local = shown(&source.path);
+        let reason = match files {
+            _ if had.is_empty() => None,
+            None => Some(format!("a volume without them, because {local} is not sent")),
+            Some(_) if source.is_blank => {
+                Some(format!("an empty folder, because {local} is missing or empty on this host"))
+            }
+            Some(_) if Origin::of(self.before).is_some_and(|it| it.is_in(&self.project.directory)) => None,
+            Some(_) => {
+                let missing = had.iter().filter(|path| !path.is_empty() && !source.path.join(path).exists());
+                let args: Vec<&str> =
+                    ["check-ignore", "--"].into_iter().chain(missing.map(String::as_str)).collect();
+                let ignored = origin::git(&source.path, &args).map(|paths| paths.replace('\n', ", "));
+                let is_lost = |path: PathBuf| path.starts_with(&source.path) && !path.exists();
+                let mut untracked = Origin::of(self.before).unwrap_or_default().untracked.into_iter();
+                let lost = ignored.or(untracked.find(|path| is_lost(self.project.directory.join(path))));
+                lost.map(|paths| format!("{local} without {paths}, which Git does not track"))
+            }
+        };
+        Ok(reason.map(|reason| format!("{key} has files at {target}, and would get {reason}")))
+    }
+
+    fn set_of(&self, mount: &Mount) -> Option<ValueSetKey> {
+        let Mount::Values { source: MountedValues::Set(used), .. } = mount else { return None };
+        Some(used.set(&self.project.namespace))
+    }
+}
+
+/// Describes the anonymous volumes that a planned spec lacks. Only the plan shows the `VOLUME` paths of its images.
+pub(super) fn dropped_image_volumes(before: &Service, planned: &ServiceSpec) -> Vec<String> {
+    let is_dropped = |old: &&Mount| {
+        old.volume().is_some_and(is_anonymous)
+            && !is_expendable(old.target())
+            && planned.template.mounts().all(|new| {
+                new.target() != old.target()
+                    || new.volume().is_some_and(is_anonymous) && new.volume() != old.volume()
+            })
+    };
+    let dropped = before.spec.template.mounts().filter(is_dropped);
+    dropped
+        .map(|old| {
+            format!("{} has {} at {}, and would get no mount", before.key, describe(old), old.target())
+        })
+        .collect()
 }
 
 pub(super) fn describe(mount: &Mount) -> String {
     match mount {
         Mount::Volume { name, sub_path: None, .. } => format!("the volume {name}"),
         Mount::Volume { name, sub_path: Some(path), .. } => format!("the folder {path} of the volume {name}"),
-        Mount::Values { .. } => "read-only files".to_owned(),
+        Mount::Values { .. } | Mount::Image { .. } => "read-only files".to_owned(),
         Mount::HostPath { source, .. } => format!("the path {source} of its node"),
-        Mount::Nfs { .. } => "an NFS export".to_owned(),
+        Mount::Nfs { export, .. } => format!("the NFS export {}", export.path),
         Mount::Tmpfs { .. } => "a tmpfs".to_owned(),
     }
 }

@@ -83,13 +83,13 @@ impl Write for InputWriter {
 }
 
 /// Reads an archive that an async task receives.
-pub(super) struct Chunks {
+pub struct Chunks {
     received: mpsc::Receiver<Bytes>,
     rest: Bytes,
 }
 
 impl Chunks {
-    pub(super) fn new(received: mpsc::Receiver<Bytes>) -> Chunks {
+    pub fn new(received: mpsc::Receiver<Bytes>) -> Chunks {
         Chunks { received, rest: Bytes::new() }
     }
 }

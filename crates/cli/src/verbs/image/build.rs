@@ -23,6 +23,11 @@ use crate::{
 };
 
 pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
+    push_builds(client, input).await?;
+    super::files::push_all(client, input).await
+}
+
+async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
     let Some((_, first)) = input.builds().next() else { return Ok(()) };
     input.builds().try_for_each(|(_, build)| check_context(build))?;
     let builder = Builder::find(&first.service).await?;

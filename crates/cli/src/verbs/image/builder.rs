@@ -35,13 +35,15 @@ impl Builder {
             Failure::new(format!("service {service} has `build`, but no builder works on this host"));
         for builder in [Builder::Docker, Builder::Podman, Builder::Buildah] {
             match probe(builder.program(), &["info"]).await {
-                Ok(())
+                // The package podman-docker provides a `docker` that is Podman, which needs its own options.
+                Ok(info) if info.contains("buildahVersion") => return Ok(Builder::Podman),
+                Ok(_)
                     if builder == Builder::Docker
                         && probe("docker", &["buildx", "version"]).await.is_ok() =>
                 {
                     return Ok(Builder::Buildx);
                 }
-                Ok(()) => return Ok(builder),
+                Ok(_) => return Ok(builder),
                 Err(reason) => failure = failure.because(format!("{}: {reason}", builder.program())),
             }
         }
@@ -149,16 +151,16 @@ impl Builder {
 }
 
 /// Adds the default tag, because `docker save` takes a name without one for all tags of the repository.
-fn tagged(image: &str) -> String {
+pub(super) fn tagged(image: &str) -> String {
     let has_tag = image.rsplit('/').next().is_some_and(|name| name.contains(':'));
     if has_tag { image.to_owned() } else { format!("{image}:latest") }
 }
 
-/// Runs a command without output. Returns the reason if it fails.
-async fn probe(program: &str, args: &[&str]) -> Result<(), String> {
+/// Runs a command. Returns its output, or the reason if it fails.
+async fn probe(program: &str, args: &[&str]) -> Result<String, String> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).kill_on_drop(true).output();
     match timeout(PROBE_TIMEOUT, output).await {
-        Ok(Ok(output)) if output.status.success() => Ok(()),
+        Ok(Ok(output)) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         Ok(Ok(output)) => {
             let told = String::from_utf8_lossy(&output.stderr);
             Err(told

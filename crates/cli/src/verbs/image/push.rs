@@ -30,7 +30,7 @@ use tokio::{sync::mpsc, task::spawn_blocking, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code as Grpc, Response, Status};
 
-use super::platforms;
+use super::{builder::tagged, platforms};
 use crate::{
     args::Global,
     connect,
@@ -162,8 +162,11 @@ fn load(
             .load_archive_for(File::open(path).map_err(unreadable)?, name, Platforms::Present)
             .map_err(unusable),
         Source::Engine(engine) => {
+            // The id of an image has no tag.
+            let is_id = image.len() >= 12 && image.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let saved = if is_id { image.to_owned() } else { tagged(image) };
             let mut saving = Command::new(engine)
-                .args(["image", "save", image])
+                .args(["image", "save", &saved])
                 .stdout(Stdio::piped())
                 .spawn()
                 .map_err(unreadable)?;

@@ -1,8 +1,8 @@
-//! `wharf volume move` and `wharf volume cancel`.
+//! `wharf volume move`, `convert` and `cancel`.
 
 use std::cell::RefCell;
 
-use client::{Client, volumes::POLL_INTERVAL};
+use client::{Client, volumes::POLL_INTERVAL, volumes::VolumeView};
 use model::{TransferPhase, VolumeKey};
 use proto::v1::{
     self,
@@ -38,6 +38,19 @@ pub(super) async fn start(
             Ok(Code::Interrupted)
         }
     }
+}
+
+/// Copies a host folder into an ordinary volume, by a move to its own node.
+pub(super) async fn convert(client: &mut Client, found: VolumeView) -> Result<Code, Failure> {
+    let key = &found.volume.key;
+    if !found.volume.current.id.is_host_folder() {
+        return Err(Failure::new(format!("{key} is no folder of a host, but a volume already")));
+    }
+    let code = start(client, key, Some(found.node.clone()), true).await?;
+    if code == Code::Done {
+        say("its services use the volume now, also after later deploys; the folder stays as it was");
+    }
+    Ok(code)
 }
 
 async fn wait_for_move(client: &mut Client, key: &VolumeKey, node: &str) -> Result<(), Failure> {

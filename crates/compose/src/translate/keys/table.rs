@@ -137,7 +137,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("max_attempts", Translated("the `retries` of a job, at most 10. For a service it is a warning")),
     ] },
     Section { title: "deploy.update_config", paths: &["services.*.deploy.update_config"], rows: &[
-        ("order", Translated("`update.order`. The default is `start-first`, but `stop-first` for a single replica that writes to a volume, and with writable paths, devices or the network of the node")),
+        ("order", Translated("`update.order`. The default is `start-first`, but `stop-first` for a single replica that writes to a volume, with writable paths, devices or the network of the node, and without ports for `container_name` or `restart: \"no\"`")),
         ("parallelism", Translated("`maxSurge` or `maxUnavailable`")),
         ("monitor delay", Translated("the longer one is `minReady`. The default is 1 second with a `healthcheck`, and otherwise 2")),
         ("failure_action", Translated("`onFailure`, by default `rollback`")),
@@ -164,7 +164,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("type", Translated("`volume`, `bind` and `tmpfs`. Other types are errors")),
         ("source target read_only bind volume tmpfs x-wharf", Translated("see [mounts](#mounts)")),
         ("consistency", Translated("no meaning, as under Docker on Linux")),
-        ("image", Refused("wharf mounts no images")),
+        ("image", Refused("use a mount with `image` in `x-wharf.mounts`")),
     ] },
     Section { title: "volumes: bind", paths: &["services.*.volumes.bind"], rows: &[
         ("create_host_path", Translated("`hostPath.create`")),
@@ -189,9 +189,9 @@ pub(super) const SECTIONS: &[Section] = &[
         ("source target uid gid mode", Translated("a read-only mount with `owner` and `mode`, by default 0444")),
     ] },
     Section { title: "Networks", paths: &["networks.*"], rows: &[
-        ("name attachable enable_ipv4", Translated("not needed: wharf has one network, and rules about callers")),
+        ("attachable enable_ipv4", Translated("not needed: wharf has one network, and rules about callers")),
         ("driver", Translated("`bridge` and `overlay`. Others are warnings")),
-        ("external", Translated("connects only the services of the project, with a warning")),
+        ("name external", Translated("`networks`: projects that use the same name reach each other")),
         ("internal", Translated("services with only such networks publish no ports. A warning says that outgoing connections work")),
         ("ipam", Ignored("wharf chooses the addresses; use the names of services")),
         ("enable_ipv6", Ignored("names lead to IPv4 addresses, unless `x-wharf` of a service sets `dualStack`")),

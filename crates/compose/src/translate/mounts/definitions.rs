@@ -5,7 +5,7 @@ use std::path::Path;
 use model::{Name, ValueSetKind};
 use serde_json::Value as Json;
 
-use super::values_mount;
+use super::{owner, values_mount};
 use crate::translate::field::Field;
 use crate::translate::value_sets::{Content, ContentError, ValueSets};
 use crate::translate::{Context, container, credentials, names};
@@ -47,7 +47,10 @@ pub(super) fn defined(
     );
     json["target"] = container::absolute(field.text_at("target").unwrap_or(definition.key)).into();
     match (field.text_at("uid"), field.text_at("gid")) {
-        (None, None) => {}
+        (None, None) => {
+            let top = content.as_ref().filter(|_| is_private).and_then(|it| it.metadata.values().next());
+            top.and_then(owner).into_iter().for_each(|owner| json["owner"] = owner.into());
+        }
         (user, None) => json["owner"] = user.into(),
         (user, Some(group)) => json["owner"] = format!("{}:{group}", user.unwrap_or("0")).into(),
     }

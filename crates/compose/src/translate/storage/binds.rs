@@ -1,17 +1,22 @@
 //! Bind mounts. Absolute paths are those of the nodes. Relative paths belong to the project, which nodes do not have.
 
-use std::path::{Path, PathBuf};
+use std::{path::Path, rc::Rc};
 
-use model::{ValueSetKind, value_set::MAX_SET_BYTES};
+use model::ValueSetKind;
 use serde_json::json;
 
-use super::{Entry, Mount, Source, Wanted, guess};
+use super::{Entry, Local, Mount, Shipment, Source, Wanted, pins};
 use crate::translate::field::Field;
-use crate::translate::{Context, Guess, container, docker_socket, names};
+use crate::translate::value_sets::{Content, ContentError};
+use crate::translate::{Context, container, docker_socket, names};
 use crate::{FileError, FileKind};
 
 /// The values of `x-wharf.as`.
-const CHOICES: [&str; 5] = ["volume", "config", "secret", "hostPath", "none"];
+const CHOICES: [&str; 6] = ["volume", "config", "secret", "hostPath", "sharedPath", "none"];
+
+/// The ends of the names of sources that are meant to be files, if they are missing.
+const FILE_ENDS: &str = "conf cnf cfg config ini yml yaml toml json xml properties env hcl sh sql js py rb php lua html css \
+                         txt template pem crt key pub htpasswd vcl db sqlite sqlite3 rdb aof wal";
 
 /// Returns `None` if nothing is mounted.
 pub(super) fn read<'a>(
@@ -32,27 +37,42 @@ pub(super) fn read<'a>(
     }
     if docker_socket::is_socket(&text) {
         docker_socket::refuse(service, entry.field);
-        let socket = json!({ "path": text, "readOnly": entry.is_read_only });
+        let socket = json!({ "path": text, "readOnly": entry.is_read_only, "pin": false });
         return Some(entry.with(Wanted::Source(Source::Other("hostPath", socket))));
     }
-    let is_missing = context.files.metadata(&path) == Err(FileError::NotFound);
-    let files = |kind| {
-        (Wanted::Source(Source::Files { path: path.clone(), kind }), is_missing.then_some(Guess::Missing))
+    let mount = match choice {
+        Some("volume") => entry.with(Wanted::Local(Local { path, is_file: false, is_sent: false })),
+        Some("config") => values(context, entry, &path, ValueSetKind::Config)?,
+        Some("secret") => values(context, entry, &path, ValueSetKind::Secret)?,
+        None if is_relative(entry.field, written) => {
+            warn_about_sources(context, service, entry, &path);
+            entry.with(Wanted::Local(Local { is_file: is_file(context, entry, &path)?, path, is_sent: true }))
+        }
+        Some(_) | None => entry.with(Wanted::Source(host_path(service, entry, &text)?)),
     };
-    let (source, guess) = match choice {
-        Some("volume") => (Wanted::Data(path), None),
-        Some("config") => files(Some(ValueSetKind::Config)),
-        Some("secret") => files(Some(ValueSetKind::Secret)),
-        None if is_relative(entry.field, written) => match kind(context, entry, &path)? {
-            FileKind::File | FileKind::Other => files(None),
-            FileKind::Folder => (
-                folder(context, service, entry, path),
-                Some(if is_missing { Guess::Missing } else { Guess::Content }),
-            ),
-        },
-        Some(_) | None => (Wanted::Source(host_path(service, entry, &text)?), None),
+    Some(Mount { is_chosen: choice.is_some(), ..mount })
+}
+
+fn values<'a>(
+    context: &Context<'a>,
+    entry: &Entry<'a>,
+    path: &Path,
+    kind: ValueSetKind,
+) -> Option<Mount<'a, Wanted>> {
+    let shown = names::relative(path, &context.project.directory);
+    let content = match Content::read(context.files, path, &shown) {
+        Ok(content) => content,
+        Err(ContentError::NotFound) => Content::default(),
+        Err(error) => {
+            entry.field.refuse(
+                format!("`{shown}` cannot become a {}: {error}", kind.as_str()),
+                "remove its entry in `x-wharf.as`",
+            );
+            return None;
+        }
     };
-    Some(Mount { guess, is_chosen: choice.is_some(), ..entry.with(source) })
+    let (path, files) = (Some(path.to_owned()), Some(Rc::new(Shipment::Values(content))));
+    Some(Mount { path, files, ..entry.with(Wanted::Source(Source::Files(Some(kind)))) })
 }
 
 /// Whether the path in a map was written relative to the project. The place of the project must not matter.
@@ -65,7 +85,7 @@ fn choice<'a>(service: Field<'a>, mount: &Entry<'a>) -> Option<&'a str> {
     let of_service =
         || service.map("x-wharf.as").find(|entry| container::absolute(entry.key) == mount.target);
     let field = mount.field.get("x-wharf.as").or_else(of_service)?;
-    field.parsed("`volume`, `config`, `secret`, `hostPath` or `none`", |text| {
+    field.parsed("`volume`, `config`, `secret`, `hostPath`, `sharedPath` or `none`", |text| {
         CHOICES.contains(&text).then_some(text)
     })
 }
@@ -75,8 +95,9 @@ pub(super) fn check_choices(service: Field<'_>) {
     let is_bind = |mount: &Field<'_>| mount.text_at("type") == Some("bind");
     let targets = service.list("volumes").filter(is_bind).filter_map(|mount| mount.text_at("target"));
     let targets: Vec<String> = targets.map(container::absolute).collect();
-    for entry in service.map("x-wharf.as").filter(|entry| !targets.contains(&container::absolute(entry.key)))
-    {
+    // A named volume can be a path of the node too.
+    let choices = service.map("x-wharf.as").filter(|entry| entry.text() != Some("sharedPath"));
+    for entry in choices.filter(|entry| !targets.contains(&container::absolute(entry.key))) {
         entry.refuse_key(
             format!("no file or folder is mounted at `{}`", entry.key),
             "write the path in the container",
@@ -89,7 +110,7 @@ pub(super) fn check_choices(service: Field<'_>) {
     }
 }
 
-pub(super) fn host_path(service: Field<'_>, mount: &Entry<'_>, path: &str) -> Option<Source> {
+pub(super) fn host_path<'a>(service: Field<'a>, mount: &Entry<'a>, path: &str) -> Option<Source> {
     let field = mount.field;
     if Path::new(&mount.target).starts_with("/proc") {
         let help = "mount it at another path, such as `/host/proc`, or add `pid: host`";
@@ -115,55 +136,49 @@ pub(super) fn host_path(service: Field<'_>, mount: &Entry<'_>, path: &str) -> Op
     // Nothing writes to these, and a writable path would make updates stop the old replica first.
     let is_read_only = mount.is_read_only || ["/etc/localtime", "/etc/timezone"].contains(&path);
     let create = field.get("bind.create_host_path").and_then(Field::boolean) == Some(true);
-    Some(Source::Other("hostPath", json!({ "path": path, "readOnly": is_read_only, "create": create })))
+    let pin = !pins::is_of_system(path) && choice(service, mount) != Some("sharedPath");
+    Some(Source::Other(
+        "hostPath",
+        json!({ "path": path, "readOnly": is_read_only, "create": create, "pin": pin }),
+    ))
 }
 
-/// Returns the kind that a path of the project has, or is meant to have. Returns nothing after an error.
-fn kind(context: &Context<'_>, entry: &Entry<'_>, path: &Path) -> Option<FileKind> {
+/// Returns whether a path of the project is a file, or is meant to be one. Returns nothing after an error.
+fn is_file(context: &Context<'_>, entry: &Entry<'_>, path: &Path) -> Option<bool> {
     let shown = names::relative(path, &context.project.directory);
-    let may_be_missing = entry.field.get("bind.create_host_path").and_then(Field::boolean) != Some(false);
     match context.files.metadata(path) {
-        Ok(metadata) => {
-            let content = || context.files.read(path, MAX_SET_BYTES).unwrap_or_default();
-            if metadata.kind == FileKind::File
-                && !entry.is_read_only
-                && guess::is_database(&shown, &content())
-            {
-                entry.field.refuse(
-                    format!("`{shown}` is a database, and single files are read-only in wharf"),
-                    "mount the folder of the file instead, which becomes a volume; add `:ro` if the program only reads it",
-                );
-                return None;
-            }
-            Some(metadata.kind)
-        }
-        Err(FileError::NotFound) if !may_be_missing => {
-            let help = "create it, or remove `create_host_path: false`";
-            entry.field.refuse(format!("`{shown}` does not exist"), help);
+        Ok(metadata) => Some(metadata.kind != FileKind::Folder),
+        Err(FileError::NotFound)
+            if entry.field.get("bind.create_host_path").and_then(Field::boolean) == Some(false) =>
+        {
+            entry.field.refuse(
+                format!("`{shown}` does not exist"),
+                "create it, or remove `create_host_path: false`",
+            );
             None
         }
-        Err(FileError::NotFound) if guess::is_file_name(&shown) => Some(FileKind::File),
-        Err(_) => Some(FileKind::Folder),
+        Err(FileError::NotFound) => {
+            let name = shown.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
+            // Folders such as `.config` are hidden, and have no extension.
+            let end = name.rsplit_once('.').filter(|_| name != ".config").map(|(_, end)| end);
+            Some(
+                FILE_ENDS.split(' ').any(|it| Some(it) == end)
+                    || ["caddyfile", "corefile", "crontab", "htpasswd"].contains(&&*name),
+            )
+        }
+        Err(_) => Some(false),
     }
 }
 
-fn folder<'a>(context: &Context<'a>, service: Field<'a>, entry: &Entry<'a>, path: PathBuf) -> Wanted {
-    let (shown, target) = (names::relative(&path, &context.project.directory), &entry.target);
-    let is_configuration = match entry.is_read_only {
-        true => guess::fits(context.files, &path, &shown),
-        false => guess::is_configuration(context.files, &path, &shown, target),
-    };
-    if is_configuration {
-        return Wanted::Configuration(path);
-    }
+fn warn_about_sources<'a>(context: &Context<'a>, service: Field<'a>, entry: &Entry<'a>, path: &Path) {
+    let (shown, target) = (names::relative(path, &context.project.directory), &entry.target);
     let is_source = |sources: &Path| ["", "src", "app"].iter().any(|name| sources.join(name) == path);
-    if service.text_at("build.context").map(Path::new).is_some_and(is_source) {
+    if !entry.is_read_only && service.text_at("build.context").map(Path::new).is_some_and(is_source) {
         entry.field.warn(
-            format!("`{shown}` becomes a volume, which hides the files of later builds at `{target}`"),
+            format!("`{shown}` becomes a volume, which hides the built files at `{target}`"),
             format!(
                 "to run the files of the image, add `x-wharf: {{ as: {{ {target}: none }} }}` to the service"
             ),
         );
     }
-    Wanted::Data(path)
 }

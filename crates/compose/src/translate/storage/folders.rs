@@ -1,9 +1,49 @@
-//! Turns the folders of a project into volumes and configs. Folders that overlap are parts of one volume.
+//! The files and folders of a project. Writable ones become volumes, together with all that overlap with them. Their
+//! content is copied into these; the others are mounted as they are.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    rc::Rc,
+};
 
-use super::{Mount, Source, Storage, Volume, Wanted, volume_names};
+use super::shipment::{Shipment, Use, has_content};
+use super::{Local, Mount, Source, Storage, Volume, Wanted, volume_names};
+use crate::LocalFiles;
 use crate::translate::{Context, names};
+
+struct Folders<'a, 'w> {
+    context: &'w Context<'a>,
+    /// The paths that are in volumes.
+    data: BTreeMap<&'w Path, &'w Local>,
+    shipments: BTreeMap<(&'w Path, Use), Result<Rc<Shipment>, String>>,
+}
+
+/// Makes the files read-only that services on different nodes mount, because these cannot have one volume.
+pub(super) fn protect_spread<'a>(context: &Context<'a>, wanted: &mut [(&'a str, Mount<'a, Wanted>)]) {
+    let mut users: BTreeMap<(PathBuf, bool), Vec<_>> = BTreeMap::new();
+    for (service, mount) in wanted {
+        if let (Wanted::Local(Local { path, is_file, is_sent: true }), Some(workload)) =
+            (&mount.source, context.workloads.of_service(service))
+        {
+            users.entry((path.clone(), *is_file)).or_default().push((workload, mount));
+        }
+    }
+    for ((path, is_file), users) in users {
+        let rules = Vec::from_iter(users.iter().filter_map(|(it, _)| it.node_rules()));
+        let is_spread = users.len() > 1 && users.iter().any(|(it, _)| it.needs_several_nodes());
+        let are_apart = is_file && is_spread
+            || rules.iter().any(|it| *it != rules[0]) && has_content(context.files, &path);
+        for (_, mount) in users.into_iter().filter(|(_, mount)| are_apart && !mount.is_read_only) {
+            mount.is_read_only = true;
+            let shown = names::relative(&path, &context.project.directory);
+            mount.field.warn(
+                format!("`{shown}` is read-only, because its services can run on different nodes"),
+                "add `:ro` to confirm that, or give them the same placement",
+            );
+        }
+    }
+}
 
 /// Adds the mounts of all services to the storage.
 pub(super) fn resolve<'a>(
@@ -11,37 +51,88 @@ pub(super) fn resolve<'a>(
     context: &Context<'a>,
     wanted: &[(&'a str, Mount<'a, Wanted>)],
 ) {
-    let directory = &context.project.directory;
-    // The project directory has sources and configuration too, so it does not contain the other volumes.
-    let contains = |outer: &Path, inner: &Path| {
-        outer == inner || (inner.starts_with(outer) && !directory.starts_with(outer))
-    };
-    let (mut data, mut others) = (BTreeSet::new(), BTreeSet::new());
-    for (_, mount) in wanted {
-        match &mount.source {
-            Wanted::Data(path) => data.extend([path]),
-            Wanted::Configuration(path) => others.extend([path]),
-            Wanted::Source(_) => {}
-        }
+    let locals = wanted.iter().filter_map(|(_, mount)| match &mount.source {
+        Wanted::Local(local) => Some((mount.is_read_only && local.is_sent, local)),
+        Wanted::Source(_) => None,
+    });
+    let mut folders = Folders { context, data: BTreeMap::new(), shipments: BTreeMap::new() };
+    for (_, local) in locals.clone().filter(|(is_only_read, _)| !is_only_read) {
+        let known = folders.data.entry(&local.path).or_insert(local);
+        *known = if local.is_sent { known } else { local };
     }
-    others.retain(|path| data.iter().any(|other| contains(other, path) || contains(path, other)));
-    data.extend(others);
+    let overlaps = |local: &&Local| {
+        folders.data.keys().any(|it| folders.contains(it, &local.path) || folders.contains(&local.path, it))
+    };
+    let (overlapping, others): (Vec<_>, Vec<_>) = locals.map(|(_, local)| local).partition(overlaps);
+    // A folder that cannot be sent can still be imported.
+    let unsent: Vec<_> =
+        others.into_iter().filter(|it| folders.shipment(&it.path, Use::Mounted).is_err()).collect();
+    for local in overlapping.into_iter().chain(unsent) {
+        folders.data.entry(&local.path).or_insert(local);
+    }
     for (service, mount) in wanted {
-        let source = match &mount.source {
-            Wanted::Source(source) => source.clone(),
-            Wanted::Configuration(path) if !data.contains(path) => {
-                Source::Files { path: path.clone(), kind: None }
-            }
-            Wanted::Data(path) | Wanted::Configuration(path) => {
-                // The set is sorted, so the outermost folder comes first.
-                let root = *data.iter().find(|outer| contains(outer, path)).unwrap_or(&path);
-                let shown = names::relative(root, directory);
-                let name = volume_names::of_folder(&shown);
-                storage.claim(&name, Volume::Folder { path: root.clone(), shown }, mount.field);
-                let inside = path.strip_prefix(root).ok().map(|it| it.to_string_lossy().into_owned());
-                Source::Volume { name, sub_path: inside.filter(|inside| !inside.is_empty()) }
+        let mount = match &mount.source {
+            Wanted::Source(source) => mount.with(source.clone()),
+            Wanted::Local(local) => {
+                Mount { path: Some(local.path.clone()), ..folders.mount(storage, mount, local) }
             }
         };
-        storage.mounts.entry(service).or_default().push(mount.with(source));
+        storage.mounts.entry(service).or_default().push(mount);
+    }
+}
+
+impl<'a, 'w> Folders<'a, 'w> {
+    /// The project directory has sources and configuration too, so it does not contain the other volumes.
+    fn contains(&self, outer: &Path, inner: &Path) -> bool {
+        outer == inner || (inner.starts_with(outer) && !self.context.project.directory.starts_with(outer))
+    }
+
+    fn shipment(&mut self, path: &'w Path, used: Use) -> Result<Rc<Shipment>, String> {
+        let is_apart =
+            |it: &&&Local| it.path.starts_with(path) && !(it.is_sent && self.contains(path, &it.path));
+        let excluded: Vec<PathBuf> = self.data.values().filter(is_apart).map(|it| it.path.clone()).collect();
+        let read =
+            || Shipment::of(self.context, LocalFiles { path: path.to_owned(), excluded }, used).map(Rc::new);
+        self.shipments.entry((path, used)).or_insert_with(read).clone()
+    }
+
+    fn mount(&mut self, storage: &mut Storage<'a>, mount: &Mount<'a, Wanted>, local: &'w Local) -> Mount<'a> {
+        let (path, directory) = (local.path.as_path(), &self.context.project.directory);
+        // The map is sorted, so the outermost folder comes first.
+        let around: Vec<&Local> =
+            self.data.values().copied().filter(|it| self.contains(&it.path, path)).collect();
+        let Some(root) = around.first() else {
+            return Mount {
+                files: self.shipment(path, Use::Mounted).ok(),
+                ..mount.with(Source::Files(None))
+            };
+        };
+        let shown = names::relative(&root.path, directory);
+        let (name, top) = match root.path.parent().filter(|_| root.is_file) {
+            Some(parent) => (volume_names::of_file(&shown), parent),
+            None => (volume_names::of_folder(&shown), root.path.as_path()),
+        };
+        storage.claim(&name, Volume::Folder { path: root.path.clone(), shown }, mount.field);
+        let inside = path.strip_prefix(top).ok().map(|it| it.to_string_lossy().into_owned());
+        let source = Source::Volume { name, sub_path: inside.filter(|inside| !inside.is_empty()) };
+        let shipment = around.iter().all(|it| it.is_sent).then(|| self.shipment(path, Use::Supplied));
+        if let Some(Err(reason)) = &shipment {
+            let message = format!("deploys do not send `{}`: {reason}", names::relative(path, directory));
+            let choose = |kind| format!("`x-wharf: {{ as: {{ {}: {kind} }} }}`", mount.target);
+            match local.is_file {
+                true => mount.field.refuse(
+                    message,
+                    format!("add {} to the service to use this path on the nodes", choose("hostPath")),
+                ),
+                false => mount.field.warn(
+                    message,
+                    format!(
+                        "`wharf volume import` copies it once; {} in the service confirms that",
+                        choose("volume")
+                    ),
+                ),
+            }
+        }
+        Mount { files: shipment.and_then(Result::ok), ..mount.with(source) }
     }
 }

@@ -1,11 +1,11 @@
 //! The volumes that the data of a mount would be in after another edit of the project, or with other local files.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
 
 use model::Name;
 
-use super::{Mount, Source, Storage, Volume, guess, volume_names};
-use crate::translate::{Context, Guess, names};
+use super::{Source, Storage, volume_names};
+use crate::translate::{Context, names};
 
 /// The volumes that an earlier apply may have used for a mount.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +24,9 @@ impl Relatives {
     }
 }
 
-/// Whether a volume takes the place of a folder of a project.
+/// Whether a volume takes the place of a file or folder of a project.
 pub fn is_folder_volume(volume: &Name) -> bool {
-    volume.as_str().starts_with("dir--")
+    ["dir--", "file--"].iter().any(|kind| volume.as_str().starts_with(kind))
 }
 
 impl<'a> Storage<'a> {
@@ -40,7 +40,11 @@ impl<'a> Storage<'a> {
         for workload in &context.workloads.all {
             for member in workload.members() {
                 for mount in self.mounts_of(member.key) {
-                    let Some(folder) = self.folder_of(mount) else { continue };
+                    let Some(folder) =
+                        mount.path.as_ref().filter(|_| !matches!(mount.source, Source::Files(Some(_))))
+                    else {
+                        continue;
+                    };
                     // The project directory does not contain the other volumes.
                     let folders = folder.ancestors().take_while(|outer| !directory.starts_with(outer));
                     let mut names: Vec<Name> =
@@ -48,30 +52,13 @@ impl<'a> Storage<'a> {
                     let stem = names.first().and_then(|own| own.as_str().split("---").next());
                     let inner =
                         stem.filter(|_| folder.starts_with(directory)).map(|stem| format!("{stem}--"));
-                    names.push(volume_names::of_folder(&names::relative(&folder, directory)));
+                    let shown = names::relative(folder, directory);
+                    names.extend([volume_names::of_folder(&shown), volume_names::of_file(&shown)]);
                     names.push(volume_names::of_anonymous(member.key, &mount.target));
                     all.insert((workload.name.clone(), mount.target.clone()), Relatives { names, inner });
                 }
             }
         }
         all
-    }
-
-    /// Returns the folder of a mount, unless the file states that it is a config or a secret.
-    fn folder_of(&self, mount: &Mount<'a>) -> Option<PathBuf> {
-        match &mount.source {
-            Source::Volume { name, sub_path } => match self.volumes.get(name)? {
-                Volume::Folder { path, .. } => {
-                    Some(sub_path.as_ref().map_or_else(|| path.clone(), |it| path.join(it)))
-                }
-                Volume::Named { .. } | Volume::Anonymous { .. } => None,
-            },
-            Source::Files { path, .. } => {
-                let is_folder =
-                    mount.guess? == Guess::Content || !guess::is_file_name(&path.to_string_lossy());
-                (is_folder && !mount.is_chosen).then(|| path.clone())
-            }
-            Source::Other(..) => None,
-        }
     }
 }

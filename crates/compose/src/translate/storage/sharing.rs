@@ -48,11 +48,10 @@ fn is_shared(context: &Context<'_>, name: &Name, volume: &Volume<'_>, users: &[U
     }
     let [(Some(workload), field)] = users else { return users.len() > 1 };
     let is_shared = workload.has_several_replicas() && !matches!(volume, Volume::Anonymous { .. });
-    let per_node = workload.owner.get("deploy.placement.max_replicas_per_node").and_then(Field::integer);
-    if is_shared && per_node == Some(1) {
+    if is_shared && workload.needs_several_nodes() {
         field.warn(
             format!("each replica of `{}` has its own volume `{name}`", workload.name),
-            "`max_replicas_per_node` keeps them on different nodes; without it, they share the volume",
+            "they run on different nodes, as with `max_replicas_per_node`; otherwise they would share the volume",
         );
         return false;
     }

@@ -1,30 +1,15 @@
 //! The names of volumes that have none in the project. Users' data depends on them, so they must never change.
-//!
-//! A name is a kind and the parts of a path, joined by `--`, which the conversion of other names never produces. If
-//! that loses characters, `---` and a hash of the whole text follow. So different sources have different names.
 
-use model::Name;
-
-use crate::translate::names;
+pub(super) use model::volume_names::anonymous as of_anonymous;
+use model::{Name, volume_names::joined};
 
 /// `shown` is a path relative to the project directory.
 pub(super) fn of_folder(shown: &str) -> Name {
     joined("dir", shown.strip_prefix("./").unwrap_or(shown))
 }
 
-pub(super) fn of_anonymous(service: &str, target: &str) -> Name {
-    joined("anon", &format!("{service}{target}"))
-}
-
-fn joined(kind: &str, path: &str) -> Name {
-    let parts: Vec<String> = path.split('/').filter_map(names::label).map(|it| it.to_string()).collect();
-    let mut text = parts.iter().fold(kind.to_owned(), |text, part| format!("{text}--{part}"));
-    if parts.join("/") != path || text.len() > Name::MAX_LEN {
-        let hash = format!("---{:08x}", names::hash(path));
-        text.truncate(Name::MAX_LEN - hash.len());
-        text = format!("{}{hash}", text.trim_end_matches('-'));
-    }
-    names::label_or_unnamed(&text)
+pub(super) fn of_file(shown: &str) -> Name {
+    joined("file", shown.strip_prefix("./").unwrap_or(shown))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{Entry, Source, Storage, Volume, Wanted, binds, volume_names};
+use super::{Entry, Local, Source, Storage, Volume, Wanted, binds, volume_names};
 use crate::translate::field::Field;
 use crate::translate::{Context, container, names, quantities};
 
@@ -105,7 +105,7 @@ fn of_options<'a>(
             let path = below(&context.project.directory.join(device).to_string_lossy());
             let is_relative = |written| !device.starts_with('/') || binds::is_relative(options, written);
             if options.get("device").is_some_and(is_relative) {
-                return Some(Wanted::Data(path.into()));
+                return Some(Wanted::Local(Local { path: path.into(), is_file: false, is_sent: true }));
             }
             binds::host_path(service, &Entry { is_read_only, ..mount.clone() }, &path).map(Wanted::Source)
         }

@@ -17,6 +17,7 @@ fn job() -> impl Strategy<Value = JobSpec> {
     let overlap = select(vec![Overlap::Forbid, Overlap::Allow]);
     (trigger, slots(), slots(), 0..=JobSpec::MAX_RETRIES, any::<bool>(), option::of(timeout()), overlap)
         .prop_map(|(trigger, a, b, retries, retry_unknown, timeout, overlap)| JobSpec {
+            follow_dependencies: trigger == Trigger::Change && b == 1,
             follow_secrets: trigger == Trigger::Change && a == 1,
             trigger,
             completions: a.max(b),

@@ -35,6 +35,7 @@ impl Needs {
             groups,
             shm_size: _,
             terminal: _,
+            restart: _,
             host,
         } = container;
         let Resources { cpu: _, memory: _, pids: _, ephemeral_storage: _, reserve } = resources;
@@ -101,7 +102,7 @@ impl Needs {
 
     fn mount(&mut self, at: &str, mount: &Mount) {
         match mount {
-            Mount::HostPath { source, target: _, read_only, create } => {
+            Mount::HostPath { source, target: _, read_only, create, pin: _ } => {
                 let used = FolderUse { path: source.clone(), read_only: *read_only, create: *create };
                 self.add(format!("{at}.hostPath"), Some("volumes"), Grant::HostPath(used));
             }
@@ -113,7 +114,8 @@ impl Needs {
             // These files are in folders of the agent, so their owners mean nothing on the host.
             Mount::Tmpfs { target: _, size: _ }
             | Mount::Volume { name: _, target: _, read_only: _, size: _, owner: _, sub_path: _, shared: _ }
-            | Mount::Values { target: _, source: _, owner: _, mode: _, executable: _ } => {}
+            | Mount::Values { target: _, source: _, owner: _, mode: _, executable: _, access: _ }
+            | Mount::Image { image: _, sub_path: _, target: _ } => {}
         }
     }
 }

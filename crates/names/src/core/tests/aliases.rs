@@ -51,14 +51,14 @@ fn aliases_resolve_in_their_namespace_unless_a_service_has_the_name() {
 }
 
 #[test]
-fn a_replica_that_starts_alone_finds_itself_by_the_name_of_its_service() {
+fn a_replica_that_is_alone_finds_itself_by_the_name_of_its_service() {
     let (new, ready) = (Ipv4Addr::new(10, 9, 0, 9), Ipv4Addr::new(10, 1, 0, 1));
     for (address, name, slot, expected) in [
         (new, "idle", Some(1), "10.9.0.9"),
         (new, "idle", None, "10.8.0.3"),
         (new, "db", Some(1), "10.9.0.9"),
         (new, "db", Some(2), "10.8.0.1"),
-        (ready, "db", Some(1), "10.8.0.1"),
+        (ready, "db", Some(1), "10.1.0.1"),
     ] {
         let mut zone = shop();
         zone.add_caller(address, caller(key("shop", name), slot));

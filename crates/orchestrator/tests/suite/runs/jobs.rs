@@ -157,7 +157,11 @@ fn a_drain_lets_an_attempt_run_until_its_deadline() {
 #[test]
 fn a_restored_state_gives_an_active_run_no_further_attempt() {
     let mut work = on_request(JobSpec { completions: 3, ..JobSpec::default() });
-    work.commit(store::steps_after_restore(work.cluster.service(&work.key), work.cluster.now));
+    work.commit(store::steps_after_restore(
+        &work.cluster.state,
+        work.cluster.service(&work.key),
+        work.cluster.now,
+    ));
     let replica = work.cluster.state.replica(work.attempts()[0]).unwrap();
     assert!(work.cluster.state.attempt_rules(replica).unwrap().may_have_started);
     work.finish(0);
@@ -262,7 +266,11 @@ fn a_restored_state_creates_no_run_for_a_waiting_change() {
     let mut work = Workload::new(job(1, JobSpec::default()));
     let first = work.start();
     work.apply(job(2, JobSpec::default()));
-    work.commit(store::steps_after_restore(work.cluster.service(&work.key), work.cluster.now));
+    work.commit(store::steps_after_restore(
+        &work.cluster.state,
+        work.cluster.service(&work.key),
+        work.cluster.now,
+    ));
     work.exit(first, 0);
     assert_eq!((work.results(), work.phase().as_str()), (vec!["succeeded"], "paused"));
 }

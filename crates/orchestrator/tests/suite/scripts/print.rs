@@ -43,6 +43,7 @@ impl Script {
             Step::Target { id, node } => format!("target {} {node:?}", label(id)),
             Step::Stage(Some(stage)) => describe(stage),
             Step::Stage(None) => "end of the split".to_owned(),
+            Step::Scripts(runs) => format!("scripts {:?}", runs.slots.values()),
             Step::Maintenance(text) => format!("maintenance {text:?}"),
             Step::Run(step) => format!("{step:?}"),
             Step::Remove => "remove the service".to_owned(),

@@ -32,7 +32,7 @@ impl Control {
             view.state.volumes().get(&key).is_some_and(|volume| volume.current.node == node.info.id)
         };
         let view = self.view_with_agents(has_volume).await?;
-        crate::control::grants::check(&view.state, asked.binding(), |check| check.volume(&key))?;
+        crate::control::grants::check(&view.state, asked.binding(), |check| check.content_of(&key))?;
         let present = view.state.volumes().get(&key).map(|volume| volume.current);
         let missing = || RequestError::Rejected(vec![Rejected::NoVolume(key.clone())]);
         let present = present.ok_or_else(missing).map_err(request_error)?;
@@ -47,6 +47,13 @@ impl Control {
             );
             return Err(refuse(Reason::NodeSilent, message));
         };
+        let part = asked.part.clone();
+        if part.is_some() && report.level < FeatureLevel::KEPT_FILES {
+            return Err(refuse(
+                Reason::NodesTooOld,
+                "the agent of the volume's node is too old to read single files",
+            ));
+        }
         let needs_snapshot =
             report.level < FeatureLevel::FROZEN_BACKUPS && view.state.slot_users(&key).next().is_some();
         let (to_user, outbound) = mpsc::channel(QUEUED_CHUNKS);
@@ -62,7 +69,7 @@ impl Control {
                 Err(status) => return drop(opened.send(Err(status))),
             };
             let copy = snapshot.unwrap_or(present);
-            let read = open::ReadVolume { copy: copy.id.0, volume: Some((&key).into()) };
+            let read = open::ReadVolume { copy: copy.id.0, volume: Some((&key).into()), part };
             match control.relays.open(copy.node, open::Request::ReadVolume(read)).await {
                 Ok(relay) => {
                     drop(opened.send(Ok(())));

@@ -1,0 +1,109 @@
+//! The archive of a large file or folder of a project, which becomes the only layer of an image.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Write},
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+};
+
+use compose::LocalFiles;
+use model::Digest;
+use tar::{Header, HeaderMode};
+
+/// Each deploy reads all files, so larger folders are imported once instead.
+const MAX_BYTES: u64 = 1 << 30;
+const MAX_ENTRIES: usize = 200_000;
+
+/// Containers have no higher ids. The files of such users, as from a directory service, count as those of root.
+const MAX_ID: u32 = 65_535;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Times {
+    /// Web servers derive the validators for caches from them.
+    Kept,
+    /// Makes the archive equal in all checkouts.
+    Omitted,
+}
+
+pub(super) fn owner(found: &fs::Metadata) -> (u32, u32) {
+    if found.uid().max(found.gid()) > MAX_ID { (0, 0) } else { (found.uid(), found.gid()) }
+}
+
+/// Writes a tar archive with the files at [`LocalFiles::TOP`]. Returns its digest and its size.
+pub fn write(files: &LocalFiles, times: Times, output: impl Write) -> io::Result<(Digest, u64)> {
+    let mut archive = tar::Builder::new(Hashing { output, hasher: image::Hasher::default() });
+    for (path, found) in entries(files)? {
+        let name: PathBuf =
+            Path::new(LocalFiles::TOP).iter().chain(path.iter().skip(files.path.iter().count())).collect();
+        let (mut header, (uid, gid)) = (Header::new_gnu(), owner(&found));
+        header.set_metadata_in_mode(&found, HeaderMode::Complete);
+        header.set_uid(uid.into());
+        header.set_gid(gid.into());
+        header.set_mtime(if times == Times::Kept { found.mtime().try_into().unwrap_or(0) } else { 0 });
+        let mut append = || match found.file_type() {
+            kind if kind.is_symlink() => archive.append_link(&mut header, &name, path.read_link()?),
+            kind if kind.is_dir() => archive.append_data(&mut header, &name, io::empty()),
+            _ => {
+                let mut content = File::open(&path)?.take(found.len());
+                archive.append_data(&mut header, &name, &mut content)?;
+                if content.limit() == 0 {
+                    Ok(())
+                } else {
+                    Err(io::Error::other("it changed while it was read"))
+                }
+            }
+        };
+        append().map_err(|error| at(&path, &error))?;
+    }
+    let mut written = archive.into_inner()?;
+    written.flush().map(|()| written.hasher.finish())
+}
+
+/// Lists the files, folders and links in a fixed order.
+fn entries(files: &LocalFiles) -> io::Result<Vec<(PathBuf, fs::Metadata)>> {
+    let top = files.path.metadata()?;
+    if !top.is_dir() && !top.is_file() {
+        return Err(io::Error::other("it is neither a file nor a folder"));
+    }
+    let (mut waiting, mut all, mut bytes) = (vec![(files.path.clone(), top)], Vec::new(), 0);
+    while let Some((path, found)) = waiting.pop() {
+        bytes += found.len();
+        if bytes > MAX_BYTES || all.len() + waiting.len() > MAX_ENTRIES {
+            return Err(io::Error::other(format!("it has more than 1 GiB or {MAX_ENTRIES} entries")));
+        }
+        if LocalFiles::DATABASE_FILES.iter().any(|name| path.ends_with(name)) {
+            return Err(io::Error::other("it contains the files of a database"));
+        }
+        if found.is_dir() && !files.excluded.contains(&path) {
+            for entry in path.read_dir().map_err(|error| at(&path, &error))? {
+                let (inner, found) = entry.and_then(|entry| Ok((entry.path(), entry.metadata()?)))?;
+                if !inner.ends_with(".git") && (found.is_dir() || found.is_file() || found.is_symlink()) {
+                    waiting.push((inner, found));
+                }
+            }
+        }
+        all.push((path, found));
+    }
+    all.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok(all)
+}
+
+fn at(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::other(format!("{}: {error}", path.display()))
+}
+
+struct Hashing<W> {
+    output: W,
+    hasher: image::Hasher,
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.output.write(bytes).inspect(|length| self.hasher.update(&bytes[..*length]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.flush()
+    }
+}

@@ -1,0 +1,78 @@
+//! Lets Compose projects be deployed to servers below feature level 22, without the settings that these lack.
+
+use std::collections::BTreeSet;
+
+use model::{ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
+
+use super::{deployed::Deployed, unsupported};
+use crate::{exit::Failure, manifests::Input};
+
+/// Returns the warning for users.
+pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<String, Failure> {
+    let earlier = used_sets(input);
+    for (project, service) in input.translated_mut() {
+        let (spec, name, before) = (&mut service.spec, &service.key.name, deployed.service(&service.key));
+        spec.image_volumes = ImageVolumes::Discard;
+        spec.networks.clear();
+        if let Mode::Job(job) = &mut spec.mode {
+            job.follow_dependencies = false;
+        }
+        if spec.template.restart.when == RestartWhen::Once {
+            spec.template.restart.when = RestartWhen::Never;
+        }
+        // A mount has either its volume or its files: those that it has now, or else the files if there are any.
+        let gets_files = |target: &str| match before
+            .and_then(|it| it.spec.template.mounts().find(|it| it.target() == target))
+        {
+            Some(old) => old.has_files(),
+            None => project.sources.get(&(name.clone(), target.to_owned())).is_some_and(|it| !it.is_blank),
+        };
+        for container in spec.template.containers_mut() {
+            let whole = container.clone();
+            let is_pair = |mount: &Mount| whole.is_supply(mount) || whole.supply_of(mount).is_some();
+            container
+                .mounts
+                .retain(|mount| !is_pair(mount) || mount.has_files() == gets_files(mount.target()));
+            container.restart = None;
+            let is_folder = |target: &str| {
+                project.sources.get(&(name.clone(), target.to_owned())).is_some_and(|it| it.path.is_dir())
+            };
+            let needs_both = |it: &Mount| before.is_none() && whole.is_supply(it) && is_folder(it.target());
+            if let Some(mount) =
+                container.mounts.iter().find(|it| matches!(it, Mount::Image { .. }) || needs_both(it))
+            {
+                return Err(unsupported(&format!(
+                    "the large or writable files of {name} at {}",
+                    mount.target()
+                )));
+            }
+            for mount in &mut container.mounts {
+                if let Mount::HostPath { pin, .. } = mount {
+                    *pin = None;
+                } else if let Mount::Values { access, executable, .. } = mount {
+                    let sets = project.objects.iter().filter_map(|it| {
+                        if let model::Declaration::ValueSet(set) = it { set.values.as_ref() } else { None }
+                    });
+                    let is_file = |key: &String| sets.clone().any(|values| values.contains_key(key));
+                    let programs = std::mem::take(access)
+                        .into_iter()
+                        .filter(|(key, it)| it.mode & 0o100 != 0 && is_file(key));
+                    executable.extend(programs.map(|(key, _)| key));
+                }
+            }
+        }
+    }
+    let unused = &earlier - &used_sets(input);
+    input.manifests.objects.retain(|object| !unused.contains(&object.key()));
+    let warning = "the servers are of an earlier version, which loses the files in the VOLUME paths of images, does not keep services \
+     with their folders of hosts, and mounts the files of the project read-only; upgrade them";
+    Ok(warning.to_owned())
+}
+
+fn used_sets(input: &Input) -> BTreeSet<ObjectKey> {
+    let services = input.manifests.services();
+    services
+        .flat_map(|it| it.spec.template.value_refs().map(|used| used.set(&it.key.namespace)))
+        .map(ObjectKey::ValueSet)
+        .collect()
+}

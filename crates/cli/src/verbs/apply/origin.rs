@@ -1,0 +1,202 @@
+//! The origins of Compose projects, by which two projects with the same namespace are told apart.
+//!
+//! Services have theirs in an annotation, and pass it on to their volumes. Checkouts of one project can have any path,
+//! and even another name. So a difference is refused only if nothing else explains it, and is otherwise a warning.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+use client::text::one_line;
+use compose::{LocalFiles, Translation};
+use model::{Name, Service, Volume};
+use serde::{Deserialize, Serialize};
+
+use super::deployed::Deployed;
+use crate::{
+    exit::Failure,
+    manifests::{Input, projects},
+};
+
+const MAX_UNTRACKED: usize = 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    pub project: String,
+    service: String,
+    folder: PathBuf,
+    /// The path of the Git remote, followed by that of the folder in the repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repository: Option<String>,
+    /// `WHARF_NAMESPACE`, if it named another namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    environment: Option<String>,
+    /// Some of the mounted paths that Git does not track, relative to the folder. Another checkout may lack them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) untracked: Vec<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Same,
+    Doubtful,
+    Other,
+}
+
+impl Origin {
+    pub(super) fn new(project: &Translation, input: &Input) -> Origin {
+        let ask = |args: &[&str]| git(&project.directory, args);
+        let remote = ask(&["remote", "get-url", "origin"]).zip(ask(&["rev-parse", "--show-prefix"]));
+        Origin {
+            project: project.name.clone(),
+            service: String::new(),
+            untracked: Vec::new(),
+            folder: project.directory.to_string_lossy().into_owned().into(),
+            repository: remote.map(|(url, folder)| format!("{}/{folder}", repository_name(&url))),
+            environment: input
+                .ignored_namespace
+                .as_ref()
+                .filter(|it| **it != project.namespace)
+                .map(Name::to_string),
+        }
+    }
+
+    pub fn of(service: &Service) -> Option<Origin> {
+        serde_json::from_str(service.annotations.get(Volume::ORIGIN)?).ok()
+    }
+
+    pub(super) fn annotation(&self, project: &Translation, service: &Name) -> String {
+        let sources = project.sources.iter().filter(|((user, _), _)| user == service);
+        let list = |path: &Path| {
+            git(&self.folder, &["ls-files", "-z", "--others", "--directory", "--", path.to_str()?])
+        };
+        let listed: String = sources.filter_map(|(_, source)| list(&source.path)).collect();
+        let paths = listed.split_terminator('\0').filter(|path| path.len() <= 200 && is_content(path));
+        let untracked = paths.take(MAX_UNTRACKED).map(str::to_owned).collect();
+        serde_json::to_string(&Origin { service: service.to_string(), untracked, ..self.clone() })
+            .unwrap_or_default()
+    }
+
+    pub(super) fn is_in(&self, folder: &Path) -> bool {
+        self.folder == folder
+    }
+
+    fn compare(&self, earlier: &Origin, project: &Translation) -> Verdict {
+        let have_repositories = self.repository.is_some() && earlier.repository.is_some();
+        let is_same_place = if have_repositories {
+            self.repository == earlier.repository
+        } else {
+            self.folder == earlier.folder
+        };
+        let names_merge = self.project != earlier.project
+            && compose::namespace_name(&self.project) == compose::namespace_name(&earlier.project);
+        let still_exists =
+            self.folder != earlier.folder && !projects::usual_files(&earlier.folder).is_empty();
+        let signs = [have_repositories, still_exists, !project.knows(&earlier.service)];
+        match is_same_place {
+            _ if names_merge && project.owns_namespace => Verdict::Other,
+            true => Verdict::Same,
+            false if project.owns_namespace && signs.iter().filter(|it| **it).count() >= 2 => Verdict::Other,
+            false => Verdict::Doubtful,
+        }
+    }
+}
+
+/// Refuses a project whose services or volumes are evidently those of another one. Returns warnings about doubts.
+pub fn check(project: &Translation, input: &Input, deployed: &Deployed) -> Result<Vec<String>, Failure> {
+    let (own, namespace, touched) =
+        (Origin::new(project, input), &project.namespace, touched(project, deployed));
+    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+    if let Some(wanted) = &own.environment {
+        let message =
+            format!("WHARF_NAMESPACE is {wanted}, but the Compose project has the namespace {namespace}");
+        let help = format!("choose with `-n {wanted}` or `-n {namespace}`");
+        if touched.iter().any(|(_, earlier)| earlier.environment != own.environment) {
+            return Err(Failure::new(format!(
+                "{message}, which was deployed without that; nothing was changed"
+            ))
+            .help(help));
+        }
+        warnings.push(format!("{message}; {help}"));
+    }
+    let is_known = touched.iter().any(|(_, earlier)| own.compare(earlier, project) == Verdict::Same);
+    for (object, earlier) in touched.iter().filter(|_| !input.may_take_over) {
+        let place = earlier.repository.clone().unwrap_or_else(|| earlier.folder.display().to_string());
+        let found = one_line(&format!("{object} comes from the project {} in {place}", earlier.project));
+        match own.compare(earlier, project) {
+            Verdict::Other => {
+                let failure =
+                    Failure::new(format!("namespace {namespace} has another project; nothing was changed"));
+                return Err(failure.because(found).help(
+                    "give this project another `name` in its file; if both are the same, run `wharf up --take-over` once",
+                ));
+            }
+            Verdict::Doubtful if !is_known && seen.insert(place) => {
+                warnings
+                    .push(format!("{found}; if that is not this project, give them different namespaces"));
+            }
+            Verdict::Doubtful | Verdict::Same => {}
+        }
+    }
+    Ok(warnings)
+}
+
+/// Returns the existing services and volumes that a project names, with their origins.
+fn touched(project: &Translation, deployed: &Deployed) -> Vec<(String, Origin)> {
+    let services = deployed.services.iter().map(|it| &it.service).filter(|it| project.declares(&it.key));
+    let services = services.filter_map(|it| Some((format!("service {}", it.key), Origin::of(it)?)));
+    // Projects may have external volumes and folders of hosts in common.
+    let is_own = |name: &Name| {
+        project.data_folders.iter().any(|it| it.volume == *name)
+            || project.named_volumes.iter().any(|it| it.volume == *name && !it.is_external)
+            || super::deployed::is_anonymous_of(project, name)
+    };
+    let others = deployed
+        .volumes_in(&project.namespace)
+        .filter(|it| !it.users().iter().any(|user| project.knows(user)));
+    let volumes = others.map(|it| &it.volume).filter(|it| is_own(&it.key.name));
+    let volumes = volumes.filter_map(|it| {
+        Some((format!("volume {}", it.key), serde_json::from_str(it.origin.as_ref()?).ok()?))
+    });
+    services.chain(volumes).collect()
+}
+
+/// Returns the last two parts of the path in the URL of a remote. They contain no credentials, and are the same for SSH
+/// and HTTPS.
+fn repository_name(url: &str) -> String {
+    let path = url.rsplit('@').next().unwrap_or(url).trim_end_matches('/').trim_end_matches(".git");
+    let parts: Vec<&str> = path.split(['/', ':']).collect();
+    parts[parts.len().saturating_sub(2)..].join("/").to_lowercase()
+}
+
+/// Whether anybody would miss a file or folder of a project.
+pub(super) fn is_content(path: &str) -> bool {
+    !LocalFiles::is_placeholder(path)
+        && ![".pyc", "__pycache__/", ".DS_Store"].iter().any(|end| path.ends_with(end))
+}
+
+/// Returns the output of Git in a folder. `None` if it fails or is not installed.
+pub(super) fn git(folder: &Path, args: &[&str]) -> Option<String> {
+    let output = Command::new("git").current_dir(folder).args(args).stdin(Stdio::null()).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_urls_of_a_repository_have_one_name_without_credentials() {
+        for url in [
+            "git@example.test:Team/shop.git",
+            "https://job:secret@example.test/team/shop/",
+            "ssh://git@example.test:22/team/shop",
+        ] {
+            assert_eq!(repository_name(url), "team/shop");
+        }
+        assert_eq!(repository_name("https://job:secret@example.test/shop.git"), "example.test/shop");
+    }
+}

@@ -1,0 +1,126 @@
+//! Converts the declared services of an apply to commands: resolves their images and values, and adds what the cluster
+//! contributes to their specs.
+
+use model::{ImageRef, ServiceDeclaration, ServiceKey, Timestamp};
+use store::{Apply, State};
+
+use crate::{
+    Codec, ImageError, Manager, RequestError, ValueError,
+    images::{ImageResolver, platforms},
+    requests::next_nonce,
+    running, scripts,
+    value_sets::{DeclaredSets, Scope},
+    volumes::add_image_volumes,
+};
+
+/// The obstacles of all services of one request.
+#[derive(Default)]
+struct Obstacles {
+    invalid_uses: Vec<ValueError>,
+    unresolved: Vec<ImageError>,
+    /// The images whose `VOLUME` paths are needed.
+    unknown: Vec<(ServiceKey, ImageRef)>,
+}
+
+impl<C: Codec> Manager<C> {
+    pub(crate) fn applies(
+        &self,
+        now: Timestamp,
+        declarations: Vec<ServiceDeclaration>,
+        sets: &DeclaredSets,
+    ) -> Result<Vec<Apply>, RequestError> {
+        let (mut images, mut obstacles) = (self.image_resolver(now), Obstacles::default());
+        let applies =
+            declarations.into_iter().map(|one| self.resolved(now, one, (sets, &mut images), &mut obstacles));
+        let mut applies = applies.collect::<Result<Vec<_>, _>>()?;
+        let Obstacles { invalid_uses, unresolved, unknown } = obstacles;
+        if !invalid_uses.is_empty() {
+            return Err(RequestError::Values(invalid_uses));
+        }
+        if !unresolved.is_empty() {
+            return Err(RequestError::Images(unresolved));
+        }
+        if !unknown.is_empty() {
+            return Err(RequestError::NeedsFacts { images: unknown, folders: Vec::new() });
+        }
+        let state = self.proposed_state();
+        while let Some(index) = scripts::next_due(state, &self.observed, &applies) {
+            let Apply { service, spec, hash, .. } = &mut applies[index];
+            spec.template.restart_nonce = next_nonce(state, service);
+            *hash = self.hash(&spec.template);
+        }
+        Ok(applies)
+    }
+
+    fn resolved(
+        &self,
+        now: Timestamp,
+        declaration: ServiceDeclaration,
+        (sets, images): (&DeclaredSets, &mut ImageResolver<'_>),
+        Obstacles { invalid_uses, unresolved, unknown }: &mut Obstacles,
+    ) -> Result<Apply, RequestError> {
+        self.check_client_level(&declaration)?;
+        let ServiceDeclaration {
+            key: service,
+            labels,
+            annotations,
+            mut spec,
+            keep_replicas,
+            amendment,
+            registry,
+            facts,
+            expects,
+            client_level: _,
+        } = declaration;
+        self.check_own_ports(&service, &spec.template)?;
+        let state = self.proposed_state();
+        let existing = state.service(&service);
+        let runs = existing.and_then(|existing| state.revision(&service, existing.revision));
+        // The rollout of a failed revision is paused. A newer image or value may be its repair.
+        let amended = runs.filter(|runs| amendment.is_some() && running::failure(runs).is_none());
+        let scope = amended.map_or(Scope::All, |runs| {
+            running::keep_values(runs, &mut spec.template);
+            Scope::New
+        });
+        invalid_uses.extend(sets.resolve(state, &service, &mut spec.template, scope));
+        let amendment = amended.and(amendment.as_ref());
+        let kept = runs.map(|runs| running::kept_images(runs, spec.image_policy, amendment));
+        unresolved.extend(images.resolve(
+            &service,
+            &mut spec.template,
+            &kept.unwrap_or_default(),
+            &registry,
+        )?);
+        platforms::omit_needless_rule(state, &mut spec.placement);
+        // The manifest does not contain the nonce of a requested restart; applying it again must neither undo the
+        // restart nor repeat one that was rolled back.
+        spec.template.restart_nonce = runs.map_or(0, |runs| runs.template.restart_nonce);
+        // Resolved before the log, which always contains a number: servers of all builds apply the same.
+        if let (true, Some(existing)) = (keep_replicas, existing) {
+            spec.replicas = existing.spec.replicas;
+        }
+        let running = runs.map(|runs| &*runs.template);
+        let missing = add_image_volumes(&service.name, &mut spec, running, &facts);
+        unknown.extend(missing.into_iter().map(|image| (service.clone(), image)));
+        if let Some(settings) = state.settings_of(&service.namespace) {
+            settings.allowance.defaults.apply_to(&mut spec.template);
+        }
+        let (hash, author) = (self.hash(&spec.template), self.author());
+        let schedule_from = spec.schedule().map(|_| self.clock.wall());
+        Ok(Apply { service, labels, annotations, spec, hash, expects, schedule_from, author, at: now })
+    }
+}
+
+/// Returns a warning for each network of a service that it may not join.
+pub(crate) fn network_warnings(state: &State, key: &ServiceKey) -> Vec<String> {
+    let Some(service) = state.service(key) else { return Vec::new() };
+    let denied =
+        service.spec.networks.iter().filter(|name| state.networks_of(service).all(|own| own != *name));
+    let warning = |name| {
+        format!(
+            "the network {name} connects no other namespace, until an administrator adds it to `grants.networks` of namespace {}",
+            key.namespace
+        )
+    };
+    denied.map(warning).collect()
+}

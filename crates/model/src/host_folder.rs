@@ -1,0 +1,84 @@
+//! Pinned host paths: folders of one node with data.
+//!
+//! A shared volume stands for each, so placement, drains, backups and problems need no rules of their own. Its first
+//! copy is the folder itself, which wharf never moves or deletes. A conversion or a restore gives the volume an ordinary
+//! copy, and replicas then mount that instead of the path.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+};
+
+use crate::{CopyId, Mount, Name, ReplicaTemplate};
+
+/// The upper half of the id of a copy that is a host folder. Unlike a field of the state, it survives the restore of an
+/// older cluster backup, because nodes report it.
+const HOST_FOLDER: u64 = 0x686f_7374;
+
+impl CopyId {
+    pub fn of_host_folder(random: u64) -> CopyId {
+        CopyId(HOST_FOLDER << 32 | random >> 32)
+    }
+
+    pub fn is_host_folder(self) -> bool {
+        self.0 >> 32 == HOST_FOLDER
+    }
+}
+
+/// The mount of a pinned host path.
+#[derive(Clone, Copy, Debug)]
+pub struct HostFolder<'a> {
+    pub volume: &'a Name,
+    pub path: &'a str,
+    pub read_only: bool,
+}
+
+impl HostFolder<'_> {
+    /// Whether one of the two mounts sees what the other one writes.
+    pub fn overlaps(self, other: HostFolder<'_>) -> bool {
+        let (own, theirs) = (Path::new(self.path), Path::new(other.path));
+        (own.starts_with(theirs) || theirs.starts_with(own)) && !(self.read_only && other.read_only)
+    }
+}
+
+/// The answers of the nodes about one path, by their names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FolderSurvey {
+    /// The nodes on which it has content. Equal texts mean that they see the same folder, as with NFS.
+    pub with_content: BTreeMap<Name, String>,
+    pub answered: BTreeSet<Name>,
+}
+
+impl ReplicaTemplate {
+    pub fn host_folders(&self) -> impl Iterator<Item = HostFolder<'_>> {
+        self.mounts().filter_map(|mount| {
+            let Mount::HostPath { source, read_only, pin, .. } = mount else { return None };
+            Some(HostFolder { volume: pin.as_ref()?, path: source, read_only: *read_only })
+        })
+    }
+
+    /// Returns the template for a replica with these copies, in which converted host paths are volumes.
+    pub fn with_copies(mut self: Arc<Self>, copies: &BTreeMap<Name, CopyId>) -> Arc<ReplicaTemplate> {
+        let is_converted = |volume: &Name| copies.get(volume).is_some_and(|id| !id.is_host_folder());
+        if !self.host_folders().any(|folder| is_converted(folder.volume)) {
+            return self;
+        }
+        for mount in Arc::make_mut(&mut self).containers_mut().flat_map(|container| &mut container.mounts) {
+            if let Mount::HostPath { pin: Some(name), target, read_only, .. } = mount.clone()
+                && is_converted(&name)
+            {
+                *mount = Mount::Volume {
+                    name,
+                    target,
+                    read_only,
+                    size: None,
+                    owner: None,
+                    sub_path: None,
+                    shared: true,
+                };
+            }
+        }
+        self
+    }
+}

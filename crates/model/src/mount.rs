@@ -1,0 +1,220 @@
+//! The mounts of a container.
+//!
+//! Each has a target of its own, with one exception: files of a config, a secret or an image can have the target of a
+//! volume. They then *supply* it: the node copies them into the volume instead of mounting them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Bytes, ContainerSpec, ImageRef, MountedValues, Name};
+
+/// A mount in addition to the image's files. Always nosuid and nodev.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mount {
+    Tmpfs {
+        /// An absolute path in the container.
+        target: String,
+        /// The content counts towards the container's memory limit.
+        size: Bytes,
+    },
+    HostPath {
+        /// An absolute path on the node.
+        source: String,
+        target: String,
+        read_only: bool,
+        /// Whether the node creates a directory if the path does not exist. Otherwise the container fails to start.
+        create: bool,
+        /// Set if the path is data on one node: the shared volume that stands for it, [`crate::volume_names::of_host_path`].
+        pin: Option<Name>,
+    },
+    /// A directory that outlives the replica. Each slot of a service has its own data, unless the volume is shared.
+    Volume {
+        name: Name,
+        target: String,
+        read_only: bool,
+        /// The size limit, if the file system of the node has project quotas. `None` means no limit.
+        size: Option<Bytes>,
+        /// The user to whom the node gives all files, like [`ContainerSpec::user`]. `None`: they keep their owners.
+        owner: Option<String>,
+        /// A relative path in the volume, which is mounted instead of the whole volume.
+        sub_path: Option<String>,
+        /// Whether all replicas of the namespace that mount it use the same data, and therefore run on its node.
+        shared: bool,
+    },
+    /// A directory that all replicas on all nodes share.
+    Nfs { export: NfsExport, target: String },
+    /// Read-only files with values of configs and secrets.
+    Values {
+        target: String,
+        source: MountedValues,
+        /// The owner of the files, like [`ContainerSpec::user`]. The default is the user of the container.
+        owner: Option<String>,
+        /// The permission bits of the files. The default is 0444, or 0400 if they contain a secret.
+        mode: Option<u16>,
+        /// The keys whose files are executable.
+        executable: BTreeSet<String>,
+        /// The files and folders with other owners or permissions, by their paths. `.` is the mounted folder.
+        access: BTreeMap<String, FileAccess>,
+    },
+    /// A read-only file or folder of an image.
+    Image {
+        image: ImageRef,
+        /// A relative path in the image. `None`: all its files.
+        sub_path: Option<String>,
+        target: String,
+    },
+}
+
+impl Mount {
+    /// The size of a tmpfs that only the memory limits.
+    pub const UNLIMITED_TMPFS: Bytes = Bytes(64 << 40);
+
+    pub fn target(&self) -> &str {
+        match self {
+            Mount::Tmpfs { target, .. }
+            | Mount::HostPath { target, .. }
+            | Mount::Volume { target, .. }
+            | Mount::Nfs { target, .. }
+            | Mount::Image { target, .. }
+            | Mount::Values { target, .. } => target,
+        }
+    }
+
+    /// Returns the writable mount of a whole volume that each slot has for itself.
+    pub fn of_volume(name: Name, target: String) -> Mount {
+        Mount::Volume {
+            name,
+            target,
+            read_only: false,
+            size: None,
+            owner: None,
+            sub_path: None,
+            shared: false,
+        }
+    }
+
+    /// Returns the volume that ties the replica to a node.
+    pub fn volume(&self) -> Option<&Name> {
+        match self {
+            Mount::Volume { name, .. } => Some(name),
+            Mount::HostPath { pin, .. } => pin.as_ref(),
+            Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
+        }
+    }
+
+    /// Whether the revision determines the content.
+    pub fn has_files(&self) -> bool {
+        matches!(self, Mount::Values { .. } | Mount::Image { .. })
+    }
+
+    /// Returns the owner that the manifest names for the files.
+    pub fn owner(&self) -> Option<&str> {
+        match self {
+            Mount::Volume { owner, .. } | Mount::Values { owner, .. } => owner.as_deref(),
+            Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::HostPath { .. } | Mount::Nfs { .. } => None,
+        }
+    }
+
+    /// Iterates over that owner and those of single files.
+    pub fn owners(&self) -> impl Iterator<Item = &str> {
+        let access = if let Mount::Values { access, .. } = self { Some(access.values()) } else { None };
+        self.owner().into_iter().chain(access.into_iter().flatten().filter_map(|it| it.owner.as_deref()))
+    }
+
+    /// Whether the mount has a field of [`crate::FeatureLevel::CONTAINER_OPTIONS`].
+    pub(crate) fn has_options(&self) -> bool {
+        match self {
+            Mount::HostPath { create, target, .. } => {
+                let mut folders = target.split('/').filter(|part| !["", "."].contains(part));
+                *create || matches!((folders.next(), folders.next()), (Some("sys"), _) | (Some("dev"), None))
+            }
+            Mount::Volume { sub_path, shared, .. } => sub_path.is_some() || *shared,
+            Mount::Values { executable, .. } => !executable.is_empty(),
+            Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } => false,
+        }
+    }
+
+    pub(crate) fn values(&self) -> Option<&MountedValues> {
+        match self {
+            Mount::Values { source, .. } => Some(source),
+            Mount::Tmpfs { .. }
+            | Mount::Image { .. }
+            | Mount::HostPath { .. }
+            | Mount::Volume { .. }
+            | Mount::Nfs { .. } => None,
+        }
+    }
+
+    pub(crate) fn values_mut(&mut self) -> Option<&mut MountedValues> {
+        match self {
+            Mount::Values { source, .. } => Some(source),
+            Mount::Tmpfs { .. }
+            | Mount::Image { .. }
+            | Mount::HostPath { .. }
+            | Mount::Volume { .. }
+            | Mount::Nfs { .. } => None,
+        }
+    }
+}
+
+/// A directory of an NFS server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NfsExport {
+    /// A host name or an address, which nodes can reach.
+    pub server: String,
+    /// An absolute path on the server: an exported directory, or one below it.
+    pub path: String,
+    pub read_only: bool,
+    /// Whether a node creates the directory if it is missing, owned by the user of the container.
+    pub create: bool,
+}
+
+/// The owner and the permissions of one file or folder among mounted values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileAccess {
+    /// Like [`ContainerSpec::user`]. The default is the user of the container.
+    pub owner: Option<String>,
+    pub mode: u16,
+}
+
+impl ContainerSpec {
+    /// Returns the files that are copied into a mounted volume.
+    pub fn supply_of(&self, volume: &Mount) -> Option<&Mount> {
+        let Mount::Volume { target, .. } = volume else { return None };
+        self.mounts.iter().find(|mount| mount.has_files() && mount.target() == target)
+    }
+
+    /// Whether the files of a mount are copied into a volume.
+    pub fn is_supply(&self, files: &Mount) -> bool {
+        let is_supplied =
+            |mount: &Mount| matches!(mount, Mount::Volume { target, .. } if target == files.target());
+        files.has_files() && self.mounts.iter().any(is_supplied)
+    }
+
+    /// Iterates over the image of the container and those that it mounts.
+    pub fn images(&self) -> impl Iterator<Item = &ImageRef> {
+        let mounted = self
+            .mounts
+            .iter()
+            .filter_map(|mount| if let Mount::Image { image, .. } = mount { Some(image) } else { None });
+        std::iter::once(&self.image).chain(mounted)
+    }
+
+    /// Iterates over the same images, to resolve them.
+    pub fn images_mut(&mut self) -> impl Iterator<Item = &mut ImageRef> {
+        let mounted = self
+            .mounts
+            .iter_mut()
+            .filter_map(|mount| if let Mount::Image { image, .. } = mount { Some(image) } else { None });
+        std::iter::once(&mut self.image).chain(mounted)
+    }
+
+    /// Whether a mount needs [`crate::FeatureLevel::KEPT_FILES`].
+    pub(crate) fn keeps_files(&self) -> bool {
+        self.mounts.iter().any(|mount| match mount {
+            Mount::HostPath { pin, .. } => pin.is_some(),
+            Mount::Values { access, .. } => !access.is_empty() || self.is_supply(mount),
+            Mount::Image { .. } => true,
+            Mount::Tmpfs { .. } | Mount::Volume { .. } | Mount::Nfs { .. } => false,
+        })
+    }
+}

@@ -1,0 +1,49 @@
+//! Scripts: services whose program does its work and ends. Only users start them again.
+//!
+//! A replica without ports turns out to be a script when it has completed. One with [`crate::RestartWhen::Once`] is a
+//! script from its start. Both facts are stored, because the node that reported them can be lost.
+
+use std::collections::BTreeMap;
+
+use crate::{Generation, RestartWhen, Revision, RevisionNumber, Service, Slot};
+
+/// The slots whose scripts have run for one deploy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScriptRuns {
+    pub generation: Generation,
+    pub revision: RevisionNumber,
+    pub slots: BTreeMap<Slot, ScriptState>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScriptState {
+    /// It runs, has failed or was interrupted.
+    Started,
+    Succeeded,
+}
+
+impl Service {
+    /// Returns the slots whose scripts have run since the revision was last deployed. They get no new replica.
+    pub fn spent_slots(&self) -> &BTreeMap<Slot, ScriptState> {
+        static NONE: BTreeMap<Slot, ScriptState> = BTreeMap::new();
+        let is_current =
+            |runs: &&ScriptRuns| (runs.generation, runs.revision) == (self.generation, self.revision);
+        self.scripts.as_ref().filter(is_current).map_or(&NONE, |runs| &runs.slots)
+    }
+
+    /// Counts a change by a user. Scripts stay spent, unless it changes the revision or removes their slots.
+    pub fn advance_generation(&mut self, target: RevisionNumber) {
+        let stay_spent = target == self.revision && !self.spent_slots().is_empty();
+        self.generation = self.generation.next();
+        if let Some(runs) = self.scripts.as_mut().filter(|_| stay_spent) {
+            runs.generation = self.generation;
+            runs.slots.retain(|slot, _| slot.get() <= self.spec.replicas);
+        }
+    }
+
+    /// Whether the return to an earlier revision would run a script again.
+    pub fn was_script(&self, earlier: &Revision) -> bool {
+        let has_run = |runs: &ScriptRuns| earlier.number <= runs.revision && runs.revision != self.revision;
+        earlier.template.restart.when == RestartWhen::Once || self.scripts.as_ref().is_some_and(has_run)
+    }
+}

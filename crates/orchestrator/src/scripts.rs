@@ -1,0 +1,43 @@
+//! Records the slots whose scripts have run ([`model::ScriptRuns`]), and removes their replicas where others are moved.
+//!
+//! `Draft::create` leaves such a slot empty. It stays wanted unless its script has succeeded, so that it is a problem.
+
+use model::{Desired, FeatureLevel, Mode, Phase, RestartWhen, ScriptState};
+
+use crate::{draft::Draft, eviction::Eviction, slot_replica::SlotReplica};
+
+pub(crate) fn plan(draft: &mut Draft<'_>) {
+    if draft.service.spec.mode != Mode::Replicated || draft.state.level() < FeatureLevel::SCRIPTS {
+        return;
+    }
+    let mut spent = draft.spent.clone();
+    for replica in draft.replicas().filter(|one| draft.is_kept_at_target(one)) {
+        spent.extend(state_of(draft, replica).map(|state| (replica.slot, state)));
+    }
+    draft.set_spent(spent);
+    let leaving: Vec<SlotReplica<'_>> =
+        draft.replicas().filter(|one| must_leave(draft, one)).copied().collect();
+    for replica in leaving {
+        replica.eviction.stop_reason().into_iter().for_each(|reason| draft.stop(&replica, reason));
+    }
+}
+
+/// Returns `None` unless the replica is known to be a script that has started.
+fn state_of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<ScriptState> {
+    let (seen, template) = (replica.observed?, draft.state.target_template(draft.service)?);
+    if seen.phase == Phase::Completed && template.ports.is_empty() && !replica.ended_early {
+        return Some(ScriptState::Succeeded);
+    }
+    // A later deploy repeats a script that has failed.
+    let is_repeated = replica.has_failed() && replica.created_at < draft.rollout.started_at;
+    let has_started = replica.desired == Desired::Running && seen.timeline.started.is_some();
+    (template.restart.when == RestartWhen::Once && has_started && !is_repeated)
+        .then_some(ScriptState::Started)
+}
+
+/// A drain waits for a script that runs, as for the run of a job.
+fn must_leave(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
+    let is_over = |state: &ScriptState| *state == ScriptState::Succeeded || replica.has_ended();
+    let is_due = |state| is_over(state) || replica.eviction == Eviction::VolumesCopied;
+    draft.is_kept_at_target(replica) && draft.spent.get(&replica.slot).is_some_and(is_due)
+}

@@ -1,0 +1,151 @@
+//! Sends an apply to the manager, and repeats it with the facts that only registries and nodes have.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use manager::{Reply, Request, RequestError};
+use model::{Declaration, FeatureLevel, FolderSurvey, ImageRef, ImageVolumes, NamespaceSet, ServiceKey};
+use proto::{
+    reason::refuse,
+    v1::{
+        Reason, open,
+        relay_frame::{Frame, Paths},
+    },
+};
+use tonic::Status;
+
+use super::{
+    Control, login_for,
+    registries::{ATTEMPTS, assumed_digest},
+    write::refusal,
+};
+use crate::grpc_errors::stopped;
+
+/// The manager asks for digests, then for the volumes of these images, and then for folders.
+const MAX_QUESTIONS: usize = 3;
+const MAX_IMAGE_VOLUMES: usize = 64;
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Intent {
+    Apply,
+    DryRun,
+    /// A dry run of the server before an apply.
+    Preparation,
+}
+
+impl Control {
+    /// The declarations keep the facts, for a later call.
+    pub(super) async fn apply_with_facts(
+        &self,
+        declarations: &mut [Declaration],
+        intent: Intent,
+        may_read: Option<&NamespaceSet>,
+    ) -> Result<Reply, Status> {
+        let mut questions = 0;
+        loop {
+            let request =
+                Request::Apply { declarations: declarations.to_vec(), dry_run: intent != Intent::Apply };
+            let error = match self.event_loop.request(request).await.map_err(stopped)? {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            match &error {
+                _ if questions == MAX_QUESTIONS => return Err(refusal(error, may_read)),
+                RequestError::Images(errors)
+                    if self.look_up_images(declarations, errors, intent == Intent::DryRun).await? => {}
+                RequestError::NeedsFacts { images, folders } => {
+                    self.add_facts(declarations, images, folders).await?
+                }
+                _ => return Err(refusal(error, may_read)),
+            }
+            questions += 1;
+        }
+    }
+
+    async fn add_facts(
+        &self,
+        declarations: &mut [Declaration],
+        images: &[(ServiceKey, ImageRef)],
+        folders: &[String],
+    ) -> Result<(), Status> {
+        let volumes =
+            try_join_all(images.iter().map(|(service, image)| self.image_volumes(service, image))).await?;
+        let request = open::Request::SurveyFolders(open::SurveyFolders { paths: folders.to_vec() });
+        let answers = match folders {
+            [] => Vec::new(),
+            _ => self.relays.request_all(request, SURVEY_TIMEOUT, paths).await,
+        };
+        let survey = |path: &str| FolderSurvey {
+            with_content: answers
+                .iter()
+                .filter_map(|(node, it)| Some((node.clone(), it.paths.get(path)?.clone())))
+                .collect(),
+            answered: answers.iter().map(|(node, _)| node.clone()).collect(),
+        };
+        for declared in declarations.iter_mut().filter_map(Declaration::as_service_mut) {
+            let own = images.iter().zip(&volumes).filter(|((service, _), _)| *service == declared.key);
+            declared
+                .facts
+                .image_volumes
+                .extend(own.filter_map(|((_, image), paths)| Some((image.digest.clone()?, paths.clone()))));
+            let own = folders
+                .iter()
+                .filter(|path| declared.spec.template.host_folders().any(|it| it.path == *path));
+            declared.facts.folders.extend(own.map(|path| (path.clone(), survey(path))));
+        }
+        Ok(())
+    }
+
+    /// Returns the `VOLUME` paths of an image, preferably from a node that has it. See [`model::NodeFacts`] for `None`.
+    async fn image_volumes(
+        &self,
+        service: &ServiceKey,
+        image: &ImageRef,
+    ) -> Result<Option<Vec<String>>, Status> {
+        let Some(digest) = image.digest.as_ref().filter(|it| **it != assumed_digest()) else {
+            return Ok(None);
+        };
+        let key = (service.namespace.clone(), digest.to_string());
+        if let Some(known) = self.answers.volumes.get(&key) {
+            return Ok(Some(known));
+        }
+        let (view, mut nodes) = (self.event_loop.local_view(), self.nodes_from(FeatureLevel::KEPT_FILES));
+        nodes.sort_by_key(|node| !view.observed.node(*node).is_some_and(|report| report.has(digest)));
+        let login = login_for(&view.state, &service.namespace, &image.reference);
+        let request =
+            open::Request::ListImageVolumes(open::ListImageVolumes { image: Some(image.into()), login });
+        let mut failure = refuse(
+            Reason::NodeSilent,
+            "no node is ready and has an agent of this version; see `wharf get nodes`",
+        );
+        for node in nodes.into_iter().take(ATTEMPTS) {
+            match self.relays.request(node, request.clone(), paths).await {
+                Ok(lists) => {
+                    let all = lists.into_iter().flat_map(|list| list.paths.into_keys());
+                    let all: Vec<String> = all.take(MAX_IMAGE_VOLUMES).collect();
+                    self.answers.volumes.put(key, all.clone());
+                    return Ok(Some(all));
+                }
+                Err(status) => failure = status,
+            }
+        }
+        // Changes that need no new image do not depend on its registry.
+        let keeping = view.state.service(service).filter(|it| it.spec.image_volumes == ImageVolumes::Keep);
+        if keeping
+            .and_then(|it| view.state.target_template(it))
+            .is_some_and(|it| it.images().any(|it| it.digest == image.digest))
+        {
+            return Ok(None);
+        }
+        let (reference, cause) = (&image.reference, failure.message());
+        let is_silent = proto::reason::reason(&failure) == Some(Reason::NodeSilent);
+        let message =
+            format!("the volumes of image {reference:?} of service {service} cannot be looked up: {cause}");
+        Err(refuse(if is_silent { Reason::NodeSilent } else { Reason::ImageUnresolved }, message))
+    }
+}
+
+fn paths(frame: Frame) -> Option<Paths> {
+    if let Frame::Paths(paths) = frame { Some(paths) } else { None }
+}

@@ -1,0 +1,148 @@
+//! Copies the files of a deploy into a volume, without overwriting what containers have written.
+//!
+//! A record beside the mark of the volume has the last version of each file that a deploy supplied. A file is replaced
+//! or removed only if it still has that version. A volume that has content but no record was moved, restored or
+//! imported: its files take precedence, and later changes apply to those that equal the supplied ones.
+//!
+//! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two versions.
+//! The record is written last. Start at [`VolumeStore::supply`].
+
+mod plan;
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::io::Errno;
+
+use super::folders::{create_parents, existing, give, with_draft};
+use super::{CopyName, Owner, VolumeStore, filling};
+use crate::tree;
+pub use plan::Skipped;
+use plan::{Change, Content, Item, Listing, Record};
+
+/// The files of one mount.
+#[derive(Clone, Copy, Debug)]
+pub struct Supply<'a> {
+    /// Identifies the mount. A repetition of its last supply changes nothing, even after that of another mount.
+    pub id: &'a str,
+    /// A file or folder that does not change.
+    pub source: &'a Path,
+    /// Its place in the volume.
+    pub path: &'a Path,
+    /// The id that root's files have in `source`. Other ids count from there.
+    pub first_id: u32,
+    /// The user and the group that get root's files.
+    pub user: (u32, u32),
+    /// Whether the files can include uploads and the like. No later supply removes files then.
+    pub may_be_data: bool,
+}
+
+impl VolumeStore {
+    /// Copies the changed files of a supply into a volume, and removes those that it no longer has.
+    pub fn supply(&self, name: &CopyName, supply: Supply<'_>) -> io::Result<Skipped> {
+        let (volume, record_path) = (File::open(self.path(name))?, self.marks.record_of(name));
+        let mut offered = Listing::new();
+        supply.list(supply.source, supply.path.to_owned(), &mut offered)?;
+        let _drafts = self.lock_drafts();
+        let mut record = match fs::read(&record_path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let record = Record { is_adopted: !filling::awaits_content(&volume)?, ..Record::default() };
+                durable_file::replace(&record_path, record.encode())?;
+                record
+            }
+            bytes => Record::decode(&bytes?),
+        };
+        let Some((changes, skipped)) = record.plan(supply, offered, &|path| look(&volume, path))? else {
+            return Ok(Skipped::default());
+        };
+        if !changes.is_empty() {
+            with_draft(&volume, |draft| supply.execute(&changes, draft, &volume))?;
+            rustix::fs::syncfs(&volume)?;
+        }
+        durable_file::replace(&record_path, record.encode())?;
+        Ok(skipped)
+    }
+}
+
+impl Supply<'_> {
+    fn list(self, from: &Path, path: PathBuf, listing: &mut Listing) -> io::Result<()> {
+        let found = from.symlink_metadata()?;
+        let content = match FileType::from_raw_mode(found.mode()) {
+            FileType::RegularFile => Content::of_file(File::open(from)?)?,
+            FileType::Symlink => Content::of_link(from.read_link()?.as_os_str().as_bytes()),
+            FileType::Directory => Content::Folder,
+            _ => return Ok(()),
+        };
+        if content == Content::Folder {
+            for entry in from.read_dir()? {
+                let entry = entry?;
+                self.list(&entry.path(), path.join(entry.file_name()), listing)?;
+            }
+        }
+        let [uid, gid] = [found.uid(), found.gid()].map(|id| id.saturating_sub(self.first_id));
+        listing.insert(path, Item { content, owner: Owner { uid, gid, mode: found.mode() & 0o7777 } });
+        Ok(())
+    }
+
+    fn execute(self, changes: &[(PathBuf, Change)], draft: &File, volume: &File) -> io::Result<()> {
+        for (number, (path, change)) in changes.iter().enumerate() {
+            if let Change::Copy(owner) = change {
+                let from: PathBuf =
+                    self.source.iter().chain(path.iter().skip(self.path.iter().count())).collect();
+                copy(&from, draft, &number.to_string(), *owner)?;
+            }
+        }
+        rustix::fs::syncfs(draft)?;
+        for (number, (path, change)) in changes.iter().enumerate() {
+            let parent = create_parents(volume, path.parent().unwrap_or(path))?;
+            let name = path.file_name().unwrap_or(OsStr::new("."));
+            match *change {
+                Change::Copy(_) => {
+                    let rename = || rustix::fs::renameat(draft, number.to_string(), &parent, name);
+                    // The mount of a missing file leaves an empty folder.
+                    rename().or_else(|_| {
+                        rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR).and_then(|()| rename())
+                    })?;
+                }
+                Change::Create(owner) => give(&create_parents(volume, path)?, owner)?,
+                Change::Give(owner) => give(&existing(volume, path, OFlags::NONBLOCK)?, owner)?,
+                Change::Remove => match rustix::fs::unlinkat(&parent, name, AtFlags::empty()) {
+                    Err(Errno::NOENT) => {}
+                    other => other?,
+                },
+            }
+        }
+        Ok(())
+    }
+}
+
+fn copy(from: &Path, folder: &File, name: &str, owner: Owner) -> io::Result<()> {
+    if from.is_symlink() {
+        return Ok(rustix::fs::symlinkat(from.read_link()?, folder, name)?);
+    }
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    let mut new = File::from(rustix::fs::openat(folder, name, flags, Mode::empty())?);
+    io::copy(&mut File::open(from)?, &mut new)?;
+    give(&new, owner)
+}
+
+/// Describes an entry of a volume, and says whether it is empty. No link is followed.
+fn look(volume: &File, path: &Path) -> io::Result<Option<(Item, bool)>> {
+    let Some(entry) = tree::find(volume, path.as_os_str().as_bytes())? else { return Ok(None) };
+    let stat = &entry.stat;
+    let (content, is_empty) = match entry.file_type() {
+        FileType::RegularFile => (Content::of_file(entry.open(OFlags::RDONLY)?.into())?, stat.stx_size == 0),
+        FileType::Symlink => {
+            (Content::of_link(rustix::fs::readlinkat(&entry, "", Vec::new())?.as_bytes()), false)
+        }
+        FileType::Directory => (Content::Folder, entry.names()?.is_empty()),
+        _ => (Content::Other, false),
+    };
+    let owner = Owner { uid: stat.stx_uid, gid: stat.stx_gid, mode: u32::from(stat.stx_mode) & 0o7777 };
+    Ok(Some((Item { content, owner }, is_empty)))
+}

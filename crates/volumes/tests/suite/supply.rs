@@ -1,0 +1,173 @@
+//! The files of deploys in a volume that containers write to.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+use volumes::{CopyName, Owner, Skipped, Supply, VolumeStore};
+
+/// Files are written as `path=content`, separated by spaces.
+struct Volume {
+    folder: TempDir,
+    store: VolumeStore,
+    name: CopyName,
+    path: PathBuf,
+}
+
+impl Volume {
+    fn new() -> Volume {
+        let folder = tempfile::tempdir().unwrap();
+        let store = VolumeStore::open(&folder.path().join("volumes"), &folder.path().join("marks")).unwrap();
+        let name = "data.1".parse().unwrap();
+        let path = store.create(&name, Owner { uid: 0, gid: 0, mode: 0o755 }).unwrap();
+        Volume { folder, store, name, path }
+    }
+
+    /// Returns the paths that stay different.
+    fn deploy(&self, mount: &str, files: &str) -> String {
+        let source = tempfile::tempdir().unwrap();
+        write(source.path(), files);
+        let Skipped { not_copied, not_removed } = self.supply(mount, source.path());
+        Vec::from_iter(not_copied.iter().chain(&not_removed).map(|it| it.to_str().unwrap())).join(" ")
+    }
+
+    fn supply(&self, id: &str, source: &Path) -> Skipped {
+        self.store
+            .supply(
+                &self.name,
+                Supply {
+                    id,
+                    source,
+                    path: Path::new(""),
+                    first_id: 0,
+                    user: (70, 71),
+                    may_be_data: id == "large",
+                },
+            )
+            .unwrap()
+    }
+
+    fn files(&self) -> String {
+        let (mut waiting, mut files) = (vec![self.path.clone()], BTreeMap::new());
+        while let Some(path) = waiting.pop() {
+            match path.read_dir() {
+                Ok(entries) => waiting.extend(entries.map(|entry| entry.unwrap().path())),
+                Err(_) => drop(files.insert(
+                    path.strip_prefix(&self.path).unwrap().to_owned(),
+                    fs::read_to_string(path).unwrap(),
+                )),
+            }
+        }
+        Vec::from_iter(files.iter().map(|(path, text)| format!("{}={text}", path.display()))).join(" ")
+    }
+}
+
+/// A path without `=` is removed.
+fn write(folder: &Path, files: &str) {
+    for file in files.split_whitespace() {
+        let Some((path, text)) = file.split_once('=') else {
+            fs::remove_file(folder.join(file)).unwrap();
+            continue;
+        };
+        fs::create_dir_all(folder.join(path).parent().unwrap()).unwrap();
+        fs::write(folder.join(path), text).unwrap();
+    }
+}
+
+#[test]
+fn deploys_change_only_the_files_that_containers_have_left_alone() {
+    for (first, written, second, expected, announced) in [
+        ("a=1 b=1", "own=w", "a=2 d/c=2", "a=2 d/c=2 own=w", ""),
+        ("a=1 b=1", "a=w", "a=1 b=2", "a=w b=2", ""),
+        ("a=1 b=1", "a", "a=1 b=2", "b=2", ""),
+        ("a=1", "a=w", "a=2", "a=w", "a"),
+        ("a=1", "b=w", "a=1 b=2", "a=1 b=w", "b"),
+        ("a=1 b=1", "b=w", "a=1", "a=1 b=w", "b"),
+        ("a=1", "d=w", "a=1 d/b=2", "a=1 d=w", "d"),
+        ("a=1 certs/key=1", "", "a=1", "a=1 certs/key=1", "certs"),
+        ("a=1", "", ".gitkeep=", ".gitkeep= a=1", "a"),
+        ("a.db=1", "a.db-wal=w", "a.db=2", "a.db=1 a.db-wal=w", "a.db"),
+        ("a.db=1", "a.db=w", "a.db=1 a.db-wal=2", "a.db=w", "a.db-wal"),
+    ] {
+        let volume = Volume::new();
+        assert_eq!((volume.deploy("web", first).as_str(), volume.files().as_str()), ("", first));
+        write(&volume.path, written);
+        let result = (volume.deploy("web", second), volume.files());
+        assert_eq!(result, (announced.into(), expected.into()), "{first}, {written}, {second}");
+    }
+}
+
+#[test]
+fn restart_of_an_older_service_does_not_undo_a_deploy() {
+    let volume = Volume::new();
+    for (service, files) in [("web", "a=1"), ("worker", "a=1"), ("web", "a=2"), ("worker", "a=1")] {
+        assert_eq!(volume.deploy(service, files), "");
+    }
+    assert_eq!(volume.files(), "a=2");
+}
+
+#[test]
+fn fetched_files_and_those_of_large_folders_outlive_a_rollback() {
+    let volume = Volume::new();
+    volume.deploy("web", "db=1");
+    write(&volume.path, "db=w dump=w");
+    assert_eq!(volume.deploy("web", "db=w dump=w"), "");
+    assert_eq!(volume.deploy("web", "db=1"), "db");
+    volume.deploy("large", "db=1 upload=1");
+    assert_eq!(volume.deploy("web", "db=1 new=1"), "upload");
+    assert_eq!(volume.files(), "db=w dump=w new=1 upload=1");
+}
+
+#[test]
+fn imported_files_stay_and_equal_ones_follow_later_deploys() {
+    let volume = Volume::new();
+    write(&volume.path, "a=1 b=w");
+    assert_eq!(volume.deploy("web", "a=1 b=1"), "b");
+    assert_eq!(volume.deploy("web", "a=2 b=1"), "");
+    assert_eq!(volume.files(), "a=2 b=w");
+}
+
+#[test]
+fn owners_and_modes_are_kept_and_root_becomes_the_user() {
+    let (volume, source) = (Volume::new(), tempfile::tempdir().unwrap());
+    write(source.path(), "key=1 tool=1");
+    chown(source.path().join("key"), Some(33), Some(34)).unwrap();
+    for (name, mode) in [("key", 0o600), ("tool", 0o751)] {
+        fs::set_permissions(source.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    volume.supply("web", source.path());
+    let found = ["key", "tool"].map(|name| volume.path.join(name).metadata().unwrap());
+    assert_eq!(found.map(|it| (it.uid(), it.gid(), it.mode() & 0o777)), [(33, 34, 0o600), (70, 71, 0o751)]);
+    chown(source.path(), Some(1001), Some(1001)).unwrap();
+    volume.supply("web", source.path());
+    assert_eq!(volume.path.metadata().unwrap().uid(), 70, "another checkout does not lock the program out");
+}
+
+#[test]
+fn links_of_containers_do_not_lead_out_of_the_volume() {
+    let volume = Volume::new();
+    volume.deploy("web", "a=1 d/b=1 d/c=1");
+    let outside = volume.folder.path().join("outside");
+    fs::rename(volume.path.join("d"), &outside).unwrap();
+    write(&volume.path, "a");
+    symlink(&outside, volume.path.join("d")).unwrap();
+    symlink(outside.join("b"), volume.path.join("a")).unwrap();
+    assert_eq!(volume.deploy("web", "a=2 d/b=2"), "a d/b");
+    assert_eq!(["b", "c"].map(|name| fs::read_to_string(outside.join(name)).unwrap()), ["1", "1"]);
+}
+
+#[test]
+fn damage_at_any_place_of_the_record_loses_no_data() {
+    let volume = Volume::new();
+    volume.deploy("web", "a=1 b=1");
+    write(&volume.path, "a=w b=w");
+    let path = volume.folder.path().join("marks/.supplied-data.1");
+    let record = fs::read(&path).unwrap();
+    for at in 0..record.len() {
+        fs::write(&path, [&record[..at], &[[0, b' ', 0xff][at % 3]], &record[at + 1..]].concat()).unwrap();
+        volume.deploy("web", "a=2");
+        assert_eq!(volume.files(), "a=w b=w", "byte {at}");
+    }
+}

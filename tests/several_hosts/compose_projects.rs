@@ -1,0 +1,253 @@
+//! Compose projects after their first deploy, on hosts with separate disks and with default settings.
+
+use std::process::Command;
+
+use tests::{Hosts, cluster::output_of, project::Project};
+
+#[test]
+fn host_folder_keeps_its_services_until_it_is_converted() {
+    let hosts = Hosts::start(3);
+    let shop = Project::on(hosts.host(1));
+    hosts.host(2).sh("mkdir /srv/db; echo stale >/srv/db/rows");
+    hosts.host(3).sh("mkdir /srv/db; echo one >/srv/db/rows");
+    let db = "\n  db: {<<: *idle, volumes: ['/srv/db:/data'], environment: [V]}";
+    shop.write(&format!("{db}\n  dump: {{<<: *idle, volumes: ['/srv/db/dumps:/dumps']}}"));
+    shop.says("wharf up -d", 1, &["content on the nodes host-2, host-3"]);
+    hosts.host(2).sh("mv /srv/db /srv/stale");
+    shop.ok("wharf up -d; V=2 wharf up -d; wharf compose run -T db sh -c 'echo two >>/data/rows'");
+    assert_eq!(shop.nodes("db dump"), "host-3 host-3");
+    assert_eq!(hosts.host(3).sh("cat /srv/db/rows"), "one\ntwo\n");
+    shop.says("wharf volume backup host--srv--db ../db.zst; tar -xOf ../db.zst", 0, &["one\ntwo\n"]);
+    shop.says("wharf volume move host--srv--db host-2", 1, &["wharf volume convert"]);
+    shop.says("wharf volume convert host--srv--db", 1, &["overlaps"]);
+
+    shop.write(db);
+    shop.says("wharf up -d", 0, &["shop/dump is no longer in the project"]);
+    shop.ok("wharf up -d --remove-orphans; wharf volume convert host--srv--db");
+    let as_ci = "WHARF_TOKEN=$(wharf token create job --role ci -n shop) wharf";
+    shop.says(&format!("{as_ci} volume files shop/host--srv--db--dumps"), 1, &["the role ci may read only"]);
+    shop.ok("wharf volume move host--srv--db host-2 --wait; V=3 wharf up -d");
+    assert_eq!(shop.nodes("db"), "host-2");
+    assert_eq!(
+        shop.ok("wharf exec db -- sh -c 'echo three >>/data/rows; cat /data/rows'"),
+        "one\ntwo\nthree\n"
+    );
+    shop.ok("wharf down -v; wharf volume rm shop/host--srv--db");
+    assert_eq!(hosts.host(3).sh("cat /srv/db/rows"), "one\ntwo\n");
+    hosts.end();
+}
+
+#[test]
+fn services_without_data_spread_and_leave_a_drained_host_but_scripts_do_not_run_again() {
+    let hosts = Hosts::start(3);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  web: {<<: *idle, image: 'web:1', scale: 3, volumes: ['./site:/site:ro']}
+  task:
+    image: box:1
+    restart: 'no'
+    command: sh -c 'echo ${V:-1} >>/runs/all; exit ${CODE:-0}'
+    volumes: ['/srv/runs:/runs']
+    x-wharf: {as: {/runs: sharedPath}}",
+    );
+    let runs = || {
+        let mut all = Vec::from_iter(
+            hosts.all().flat_map(|it| hosts.host(it).sh("cat /srv/runs/all | tr -d '\\n'").into_bytes()),
+        );
+        all.sort_unstable();
+        String::from_utf8(all).expect("digits")
+    };
+    shop.ok("mkdir site; head -c 2M /dev/urandom >site/video; git init -q; git add .; touch site/key; wharf up -d");
+    shop.says(
+        "git checkout-index -a --prefix /tmp/shop/; cd /tmp/shop; wharf up -d",
+        1,
+        &["without site/key"],
+    );
+    assert_eq!(shop.nodes("web"), "host-1 host-2 host-3");
+    shop.says("echo edited >site/page; wharf up -d", 0, &["shop/task is unchanged, and does not run again"]);
+    let node = shop.nodes("task");
+    shop.ok(&format!("wharf node drain {node} --wait; wharf up -d --take-over"));
+    assert!(!shop.nodes("web").contains(&node));
+    assert_eq!(shop.ok("for n in 1 2 3; do wharf exec web.$n -- cat /site/page; done"), "edited\n".repeat(3));
+    assert_eq!(runs(), "1");
+
+    shop.says("V=2 CODE=1 wharf up -d", 4, &["task"]);
+    shop.wait_for("wharf status", "shop/task");
+    shop.says("V=2 CODE=1 wharf up -d", 4, &["task"]);
+    shop.ok("V=3 wharf up -d; wharf restart task --wait");
+    assert_eq!(runs(), "12233");
+    hosts.end();
+}
+
+#[test]
+fn written_files_outlive_edits_and_checkouts_and_can_be_fetched() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  app:
+    <<: *idle
+    image: db:1
+    volumes: ['./acme.json:/acme.json', './out:/out', './certs:/certs:ro']",
+    );
+    shop.ok("mkdir out certs; echo 1 | tee acme.json out/conf certs/key; chown 33:34 certs/key; chmod 600 certs/key");
+    shop.says("wharf up -d", 0, &["wharf volume cp shop/dir--out . FOLDER"]);
+    shop.ok("wharf exec app -- sh -c 'echo w | busybox tee /acme.json /out/dump /data/rows'");
+    shop.says("echo 2 | tee acme.json out/conf; wharf up -d", 0, &["has not overwritten /acme.json"]);
+    let look = "wharf exec app -- sh -c 'cat /acme.json /out/* /data/*; busybox stat -c %u:%g,%a /certs/key'";
+    assert_eq!(shop.ok(look), "w\n2\nw\nw\n33:34,600\n");
+
+    shop.ok("mkdir -p ../new/shop; cp compose.yaml ../new/shop");
+    shop.says("cd ../new/shop; wharf up -d", 1, &["/certs", "--change-mounts"]);
+    shop.ok("cp -a certs ../new/shop; cd ../new/shop; wharf up -d");
+    assert_eq!(shop.ok(look), "w\n2\nw\nw\n33:34,600\n");
+
+    let other = if shop.nodes("app") == "host-1" { "host-2" } else { "host-1" };
+    shop.ok(&format!("wharf up -d; wharf volume move dir--out {other} --wait; wharf wait app"));
+    shop.ok("echo 3 >out/conf; wharf up -d; wharf down");
+    assert_eq!(shop.ok("wharf volume files dir--out -o name"), "conf\ndump\n");
+    assert_eq!(shop.ok("wharf volume cp dir--out dump ../got; cat ../got/*"), "w\n");
+    shop.ok("wharf up -d");
+    assert_eq!(shop.ok(look), "w\n3\nw\nw\n33:34,600\n");
+    hosts.end();
+}
+
+#[test]
+fn projects_stay_apart_unless_they_name_one_network() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    let on_edge = |name: &str| {
+        shop.write(&format!(
+            "
+  {name}: {{<<: *idle, command: 'busybox httpd -f -p 80 -h /etc', networks: [edge], volumes: ['./d:/d']}}
+networks: {{edge: {{external: true}}}}"
+        ));
+    };
+    on_edge("api");
+    shop.ok("wharf up -d; wharf compose -p my-app up -d; wharf scale my-app/api 0");
+    for verb in ["up -d", "down -v"] {
+        shop.says(&format!("wharf compose -p my_app {verb}"), 1, &["has another project"]);
+        shop.says(&format!("WHARF_NAMESPACE=staging wharf {verb}"), 1, &["-n staging"]);
+    }
+    shop.says("COMPOSE_PROJECT_NAME=my_app wharf delete -f .", 1, &["has another project"]);
+    shop.ok("mkdir -p ../other/shop; sed s/api/blog/g compose.yaml >../other/shop/compose.yaml");
+    shop.says("cd ../other/shop; wharf up -d", 1, &["volume shop/dir--d", "--take-over"]);
+
+    on_edge("proxy");
+    // The static busybox resolves names only in nslookup.
+    let fetch = |name: &str| {
+        let run = "wharf exec front/proxy -- busybox";
+        format!("{run} wget -qO- http://$({run} nslookup -type=a {name}. | sed -n 's/^Address: //p')/hosts")
+    };
+    shop.ok("wharf up -d -n front");
+    shop.wait_for(&fetch("api"), "localhost");
+    let grant = |grants: &str| {
+        let head = "apiVersion: wharf/v1, kind: Namespace, metadata: {name: front}";
+        shop.ok(&format!("echo '{{{head}, spec: {{grants: {{{grants}}}}}}}' | wharf apply -f -"));
+    };
+    grant("");
+    shop.says("wharf up -d -n front", 0, &["grants.networks"]);
+    shop.wait_for(&fetch("api.shop"), "refused");
+    grant("networks: [edge]");
+    shop.wait_for(&fetch("api"), "localhost");
+    hosts.end();
+}
+
+#[test]
+fn recipe_deploys_an_ordinary_project_as_a_preview() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    for name in ["namespaces.yaml", "compose.ci.yaml", "deploy-compose"] {
+        let recipe = format!("{}/../deploy/ci/{name}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::copy(recipe, hosts.host(1).path("/srv/shop").join(name)).expect("a copy");
+    }
+    shop.ok("sed -i s/example.com/test/ *.yaml; wharf apply -f namespaces.yaml; mkdir site; echo hi >site/index.html");
+    let token = shop.ok("wharf token create job --role ci --namespace 'shop-pr-*'");
+    let job = format!(
+        "WHARF_TOKEN={} WHARF_NAMESPACE=shop-pr-1 SITE=shop-pr-1.preview.test ./deploy-compose",
+        token.trim()
+    );
+    let ordinary = "
+  web: {<<: *idle, command: busybox httpd -f -p 8080 -h /site, ports: ['80:8080'], volumes: ['./site:/site']}
+  db: {<<: *idle, image: 'db:1'}
+  cache: {<<: *idle, image: 'db:1'}
+  worker: {<<: *idle, volumes: ['./site:/site:ro', './logs:/logs']}";
+    shop.write(&format!(
+        "{ordinary}\n  greedy: {{build: ., mem_limit: 9g, ports: ['9000:9000'], cap_add: [NET_ADMIN]}}"
+    ));
+    shop.says(&job, 1, &["memory", "publishedPorts", "NET_ADMIN"]);
+    shop.write(ordinary);
+    shop.ok(&format!("head -c 2M /dev/zero >site/video; {job}; echo again >site/index.html; {job}"));
+    shop.wait_for(
+        "curl -sk --noproxy '*' --connect-to ::127.0.0.1: https://shop-pr-1.preview.test/",
+        "again",
+    );
+    hosts.end();
+}
+
+#[test]
+fn folders_follow_the_data_and_are_not_guessed_while_a_host_is_silent() {
+    let hosts = Hosts::start(3);
+    let shop = Project::on(hosts.host(1));
+    hosts.host(2).sh("mkdir -p /srv/all/certs /srv/other; touch /srv/all/certs/key /srv/other/rows");
+    hosts.host(3).sh("mkdir -p /srv/all/certs /srv/all/db; touch /srv/all/certs/key /srv/all/db/rows");
+    let write = |second: &str| {
+        let backup = "backup: {<<: *idle, volumes: ['/srv/all:/all:ro']}";
+        shop.write(&format!("\n  {backup}\n  db: {{<<: *idle, volumes: ['/srv/all/db:/data', '{second}']}}"));
+    };
+    write("/srv/other:/other");
+    shop.says("wharf up -d", 1, &["/srv/other on node host-2", "on node host-3 too"]);
+    write("/srv/all/certs:/certs:ro");
+    hosts.host(3).stop("agent");
+    shop.says("wharf up -d", 1, &["may be on node host-3"]);
+    hosts.host(3).start("agent");
+    shop.wait_for("wharf diff -f .", "will be created");
+    shop.ok("wharf up -d");
+    assert_eq!(shop.nodes("backup db"), "host-3 host-3");
+    hosts.end();
+}
+
+#[test]
+fn rollback_restores_files_and_scripts_follow_what_they_prepare() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  web: {<<: *idle, image: '${IMAGE:-box:1}', command: sh /start, scale: 2, volumes: ['./start:/start']}
+  queue: {<<: *idle, environment: [V]}
+  setup: &script
+    {image: 'box:1', restart: 'no', command: sh -c 'echo setup >>/r/all', volumes: ['/srv/r:/r'], depends_on: [queue]}
+  side: {<<: *script, command: sh -c 'echo side >>/r/all', network_mode: 'service:queue'}
+  worker: {<<: *idle, depends_on: {setup: {condition: service_completed_successfully}}}",
+    );
+    shop.ok("echo exec sleep 9999 >start; wharf up -d");
+    shop.says("echo exit 1 >start; IMAGE=db:1 wharf up -d web", 3, &[]);
+    assert_eq!(shop.ok("wharf exec web.2 -- cat /start"), "exec sleep 9999\n");
+    shop.ok("echo exec sleep 9999 >start; wharf up -d");
+    hosts.host(1).shut_down();
+    hosts.host(1).boot();
+    shop.wait_for("wharf exec shop/queue -- echo runs again", "runs again");
+    shop.ok("V=2 wharf up -d");
+    shop.wait_for("echo $(sort /srv/r/all), $(wc -l </srv/r/all)", "setup setup side side, 4");
+    hosts.end();
+}
+
+/// Runs a script of `compose/`, which starts its own hosts.
+fn passes(script: &str, arguments: &[&str]) {
+    let mut command = Command::new(format!("{}/compose/{script}", env!("CARGO_MANIFEST_DIR")));
+    let output = output_of(command.arg("--wharf").arg(tests::program()).args(arguments));
+    assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
+}
+
+/// With these seeds, b0025df5 loses a host folder and a `VOLUME`, and splits a named volume.
+#[test]
+fn oracle_finds_no_silent_difference_from_docker_compose() {
+    passes("oracle", &["--first", "7059", "--sequences", "4"]);
+}
+
+#[test]
+#[ignore = "it needs the packages of WordPress and MariaDB: tests/run long"]
+fn wordpress_keeps_a_post_and_an_upload() {
+    passes("wordpress", &[]);
+}

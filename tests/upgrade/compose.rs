@@ -1,0 +1,45 @@
+//! The first deploy of a Compose project at feature level 22 keeps the files that it had under b0025df5.
+
+use std::{fs, path::Path};
+
+use tests::{Cluster, Hosts, program, project::Project};
+
+const SERVICES: &str = "
+  db: {<<: *idle, image: 'db:1', command: '${RUN:-sleep 9999}'}
+  files: {<<: *idle, volumes: ['/srv/files:/data']}
+  named: {<<: *idle, volumes: ['named:/data']}
+  web: {<<: *idle, volumes: ['./data:/data', './conf:/etc/web']}
+volumes: {named: }";
+const EACH: &str = "for it in db files named web; do wharf exec shop/$it -- sh -c";
+
+#[test]
+fn project_keeps_its_files_even_if_its_first_deploy_fails() {
+    let mut cluster = Cluster::prepare(&[]);
+    cluster.program = super::release("b0025df5");
+    let mut hosts = Hosts::start_prepared(cluster, 3);
+    let shop = Project::on(hosts.host(1));
+    shop.write(SERVICES);
+    shop.ok(&format!("mkdir conf; echo old >conf/a; wharf up -d; {EACH} 'echo row >/data/rows'; done"));
+
+    for number in hosts.all() {
+        fs::copy(program(), hosts.host(number).path("/srv/wharf")).expect("a copy");
+        hosts.host_mut(number).set_program(Path::new("/srv/wharf"));
+    }
+    let shop = Project(hosts.host(1));
+    shop.says("wharf up -d web", 0, &["the servers are of an earlier version"]);
+    for daemon in ["server", "agent"] {
+        for number in hosts.all() {
+            hosts.host(number).stop(daemon);
+            hosts.host(number).start(daemon);
+            hosts.wait_until_up();
+        }
+    }
+    shop.wait_for("wharf diff -f .", "anon--db--data");
+    shop.says("RUN='sh -c \"exit 1\"' wharf up -d db", 4, &[]);
+    shop.says("wharf rollout undo db", 1, &["without the data in /data"]);
+    shop.ok("echo new >conf/a; wharf up -d; wharf restart db files named web --wait");
+    assert_eq!(shop.ok(&format!("{EACH} 'cat /data/rows'; done")), "row\n".repeat(4));
+    assert_eq!(shop.ok("wharf exec web -- sh -c 'cat /etc/web/a && echo >/etc/web/b'"), "new\n");
+    shop.ok("wharf diff --exit-code -f .");
+    hosts.end();
+}
