@@ -258,7 +258,10 @@ def check_mount(pair: Pair, service: Json, wanted: Json, got: Json) -> Checks:
     if kind == "volume" and definition and "driver_opts" not in definition:
         yield "volume", label(definition["name"].removeprefix(pair.config["name"] + "_")), got["volume"]
         yield "subfolder", wanted.get("volume", {}).get("subpath"), got.get("subPath")
-        yield "shared flag", definition.get("x-wharf", {}).get("shared", not is_spread), got.get("shared", False)
+        # In a file for Swarm, that depends on the other users of the volume.
+        is_stack = any(it.get("driver") == "overlay" for it in pair.config.get("networks", {}).values())
+        if not is_stack and not [*pair.folder.glob("*stack*.y*ml"), *pair.folder.glob("*swarm*.y*ml")]:
+            yield "shared flag", definition.get("x-wharf", {}).get("shared", not is_spread), got.get("shared", False)
 
 
 def read(path: Path) -> bytes | dict[str, bytes]:

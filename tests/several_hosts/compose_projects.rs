@@ -104,12 +104,14 @@ fn written_files_outlive_edits_and_checkouts_and_can_be_fetched() {
     assert_eq!(shop.ok(look), "w\n2\nw\nw\n33:34,600\n");
 
     let other = if shop.nodes("app") == "host-1" { "host-2" } else { "host-1" };
-    shop.ok(&format!("wharf up -d; wharf volume move dir--out {other} --wait; wharf wait app"));
+    shop.ok(&format!("wharf up -d; wharf scale app 0 --wait; wharf volume move dir--out {other} --wait"));
     shop.ok("echo 3 >out/conf; wharf up -d; wharf down");
     assert_eq!(shop.ok("wharf volume files dir--out -o name"), "conf\ndump\n");
     assert_eq!(shop.ok("wharf volume cp dir--out dump ../got; cat ../got/*"), "w\n");
     shop.ok("wharf up -d");
     assert_eq!(shop.ok(look), "w\n3\nw\nw\n33:34,600\n");
+    shop.ok("wharf cp acme.json app:/acme.json; echo 4 >acme.json; wharf up -d");
+    assert_eq!(shop.ok("wharf exec app -- cat /acme.json"), "4\n");
     hosts.end();
 }
 
@@ -230,6 +232,37 @@ fn rollback_restores_files_and_scripts_follow_what_they_prepare() {
     shop.wait_for("wharf exec shop/queue -- echo runs again", "runs again");
     shop.ok("V=2 wharf up -d");
     shop.wait_for("echo $(sort /srv/r/all), $(wc -l </srv/r/all)", "setup setup side side, 4");
+    hosts.end();
+}
+
+#[test]
+fn run_has_the_edited_files_and_replaces_no_run_of_a_deploy() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  migrate: {image: 'box:1', command: sh -c 'cat /sql >>/db/log', volumes: ['./sql:/sql:ro', 'db:/db']}
+  app:
+    <<: *idle
+    restart: 'no'
+    volumes: &common ['./conf:/conf:ro', 'db:/db']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  tool: {image: 'box:1', entrypoint: cat, profiles: [tools], volumes: *common}
+volumes: {db: }",
+    );
+    shop.ok("echo 1 | tee sql conf; wharf compose run migrate id; wharf up -d; echo 2 >sql");
+    assert_eq!(shop.ok("wharf compose run --rm migrate cat /sql"), "2\n");
+    shop.ok("wharf up -d");
+    assert_eq!(shop.ok("wharf compose run tool /db/log"), "1\n2\n");
+    shop.says(
+        "echo 2 >conf; wharf compose run tool /conf",
+        0,
+        &["shop/app has changes that are not deployed"],
+    );
+
+    shop.ok("wharf node drain host-1 --deadline 1s --wait; wharf node uncordon host-1");
+    shop.wait_for("wharf status", "wharf restart shop/app");
+    shop.says("wharf down -v", 0, &["volume shop/db.1 deleted"]);
     hosts.end();
 }
 

@@ -277,6 +277,11 @@ impl Host {
         self.state().sandboxes.get(&replica)?.note()
     }
 
+    /// Returns the notes about the content of a replica's volumes, which can explain a failure.
+    pub(crate) fn volume_notes(&self, replica: ReplicaId) -> Vec<String> {
+        self.state().sandboxes.get(&replica).and_then(|it| it.volume_notes.get().cloned()).unwrap_or_default()
+    }
+
     /// Whether free disk space for images and containers is low.
     pub(crate) fn is_disk_low(&self) -> bool {
         usage::free_disk(&self.config.images_dir()).is_some_and(|free| free < Usage::LOW_DISK)

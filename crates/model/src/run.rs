@@ -127,7 +127,7 @@ pub struct Ending {
     pub result: RunResult,
     /// The exit of the main container, if it ran. A run has that of the attempt that decided its result.
     pub exit: Option<Exit>,
-    /// The reason for any result but success, as text for people.
+    /// The reason for the result, as text for people. A success has at most the notes of its node about files.
     pub reason: Option<String>,
 }
 

@@ -22,7 +22,7 @@ pub fn unpack_entry(entry: &mut Entry<'_, impl Read>, folder: &Path) -> io::Resu
     // Containers that share a volume can have the same process IDs.
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
     let draft = parent.join(format!(".wharf-cp-{}-{now}", std::process::id()));
-    let placed = entry.unpack(&draft).and_then(|_| fs::rename(&draft, parent.join(name)));
+    let placed = entry.unpack(&draft).and_then(|_| replace(&draft, &parent.join(name)));
     placed.map(|()| true).map_err(|error| {
         // The draft does not exist if it could not be created.
         let _missing = fs::remove_file(&draft);
@@ -30,4 +30,15 @@ pub fn unpack_entry(entry: &mut Entry<'_, impl Read>, folder: &Path) -> io::Resu
         let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
         io::Error::new(error.kind(), format!("{}: {}", path.display(), causes.last().unwrap_or(&error)))
     })
+}
+
+fn replace(draft: &Path, path: &Path) -> io::Result<()> {
+    match fs::rename(draft, path) {
+        // A file that is mounted by itself can only get new content.
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+            io::copy(&mut fs::File::open(draft)?, &mut fs::File::create(path)?)?;
+            fs::remove_file(draft)
+        }
+        other => other,
+    }
 }

@@ -50,13 +50,18 @@ impl Agent {
         }
     }
 
-    /// Adds the host's notes to ready replicas that have no message. Other replicas already have one about their
-    /// problem.
+    /// Adds the host's notes to ready replicas without a message. Those with a problem, and completed ones, get only the
+    /// notes about their volumes.
     fn add_notes(&self, mut observed: Vec<Observed>) -> Vec<Observed> {
-        let has_worked =
-            |seen: &Observed| seen.ready_since.is_some() || seen.phase == model::Phase::Completed;
-        for seen in observed.iter_mut().filter(|seen| seen.message.is_none() && has_worked(seen)) {
-            seen.message = self.host.note(seen.replica);
+        for seen in &mut observed {
+            if seen.message.is_some() || seen.phase == model::Phase::Completed {
+                let parts = Vec::from_iter(
+                    seen.message.take().into_iter().chain(self.host.volume_notes(seen.replica)),
+                );
+                seen.message = (!parts.is_empty()).then(|| parts.join("; "));
+            } else if seen.ready_since.is_some() {
+                seen.message = self.host.note(seen.replica);
+            }
         }
         observed
     }

@@ -59,7 +59,12 @@ pub(super) fn open(directory: &Path, id: CopyId) -> Result<LocalVolume, Error> {
         return LocalVolume::open(directory);
     }
     let path = directory.join(LINK);
-    LocalVolume::open_without_links(&path.read_link().map_err(|_| Error::Missing { path })?)
+    let path = path.read_link().map_err(|_| Error::Missing { path })?;
+    if path.is_file() {
+        let source = io::Error::other("it is a single file; mount its folder, or move it into the project");
+        return Err(Error::Io { doing: "copy", path, source });
+    }
+    LocalVolume::open_without_links(&path)
 }
 
 /// Returns a text that identifies the file or folder at a path, unless it has no content.

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use client::volumes;
 use compose::Translation;
-use model::{Declaration, Name, Service, ServiceDeclaration};
+use model::{Declaration, Mode, Name, Service, ServiceDeclaration, ServiceKey};
 
 use crate::{
     args::{self, ComposeVerb, Global, Verb, Waiting},
@@ -63,15 +63,19 @@ pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {
     for project in &input.projects {
         apply::warn_of(&origin::check(project, &input, &deployed)?);
         own.extend(own_volumes(project, &deployed).into_iter().filter(|_| args.volumes));
-        for Service { key, spec, .. } in deployed.orphans(project) {
-            match args.remove_orphans {
-                true => input
-                    .manifests
-                    .objects
-                    .push(Declaration::Service(ServiceDeclaration::new(key.clone(), spec.clone()))),
-                false => apply::warn_of(&[apply::orphan_warning(key)]),
-            }
-        }
+        let (orphans, staying): (Vec<_>, Vec<_>) =
+            deployed.orphans(project).into_iter().partition(|_| args.remove_orphans);
+        apply::warn_of(&Vec::from_iter(staying.iter().map(|it| apply::orphan_warning(&it.key))));
+        // `compose run` declares the services of inactive profiles without replicas.
+        let key = |name: &Name| ServiceKey { namespace: project.namespace.clone(), name: name.clone() };
+        let idle = project
+            .inactive
+            .iter()
+            .filter_map(|name| deployed.service(&key(name)))
+            .filter(|it| it.spec.mode == Mode::Replicated && it.spec.replicas == 0);
+        let declare =
+            |it: &Service| Declaration::Service(ServiceDeclaration::new(it.key.clone(), it.spec.clone()));
+        input.manifests.objects.extend(idle.chain(orphans).map(declare));
     }
     let code = delete::delete(global, args::Delete::of_existing(args.timeout), input.manifests).await?;
     if code != Code::Done {

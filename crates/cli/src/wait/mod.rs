@@ -186,11 +186,12 @@ pub async fn follow(
 fn warnings(answer: &ClusterStatus) -> String {
     let mut messages = BTreeSet::new();
     for service in &answer.services {
-        let observed =
-            service.replicas.iter().chain(&service.attempts).filter_map(|view| view.observed.as_ref());
+        let observed = service.replicas.iter().filter_map(|view| view.observed.as_ref());
         let ready =
             observed.filter(|seen| seen.ready_since.is_some() || seen.phase == model::Phase::Completed);
         let notes = ready.filter_map(|observed| observed.message.as_deref());
+        let run = service.service.runs.last_success().filter(|run| run.revision == service.service.revision);
+        let notes = notes.chain(run.and_then(|run| run.end.as_ref()?.reason.as_deref()));
         messages.extend(notes.map(|text| (&service.service.key, text)));
         let left_out = service.waiting_on.iter().filter(|waiting| waiting.is_skipped_node());
         messages.extend(left_out.map(|waiting| (&service.service.key, waiting.text.as_str())));

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     ContainerObserved, ContainerState, Desired, Event, EventKind, ExitCause, LimitHits, Millis, Observed,
-    OnFailure, Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ServiceKey, Timestamp,
-    waiting::roughly,
+    OnFailure, Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ScriptState, ServiceKey,
+    Timestamp, waiting::roughly,
 };
 
 use super::{critical_if, hosts::LostNodes, workloads::Workload};
@@ -79,7 +79,7 @@ impl Workload<'_> {
             })
             .collect();
         let Some((replica, worst)) = troubles.iter().min_by_key(|(_, it)| (!it.is_out, it.kind)) else {
-            return self.replacement(replaced?);
+            return self.unfinished_script().or_else(|| self.replacement(replaced?));
         };
         let more = match troubles.len() - 1 {
             0 => String::new(),
@@ -100,6 +100,19 @@ impl Workload<'_> {
             problem.command = format!("wharf logs {} --replica {}", service.key, replica.id);
         }
         Some(problem)
+    }
+
+    /// Returns the problem of a slot that stays empty, because its script was removed without having succeeded.
+    fn unfinished_script(&self) -> Option<Problem> {
+        let is_empty = |slot| !self.replicas().any(|it| it.slot == slot && it.fills_slot());
+        let (key, mut spent) = (&self.service.key, self.service.spent_slots().iter());
+        let (slot, _) = spent.find(|(slot, state)| **state == ScriptState::Started && is_empty(**slot))?;
+        let reason = format!(
+            "{}.{slot} has failed or was stopped, and its restart policy starts it only once",
+            key.name
+        );
+        let problem = self.problem(ProblemKind::NotReady, self.severity(), reason);
+        Some(Problem { command: format!("wharf restart {key}"), ..problem })
     }
 
     fn replacement(&self, failure: &Event) -> Option<Problem> {

@@ -154,7 +154,7 @@ fn reported_ending(seen: &Observed, halt: Option<Halt>, now: Timestamp) -> Endin
         reason.unwrap_or_else(|| "its node did not start it in time, or was told to stop it first".to_owned())
     };
     let (result, reason) = match (has_completed, halt, cause) {
-        (true, _, _) => (RunResult::Succeeded, None),
+        (true, _, _) => (RunResult::Succeeded, seen.message.clone()),
         (false, _, Some(ExitCause::Unknown)) => (RunResult::Unknown, Some(message())),
         (false, Some(Halt::Cancelled), _) if seen.phase == Phase::Removed => (RunResult::Cancelled, None),
         (false, _, _) => (RunResult::Failed, Some(message())),

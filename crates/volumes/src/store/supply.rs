@@ -2,7 +2,7 @@
 //!
 //! A record beside the mark of the volume has the last version of each file that a deploy supplied. A file is replaced
 //! or removed only if it still has that version. A volume that has content but no record was moved, restored or
-//! imported: its files take precedence, and later changes apply to those that equal the supplied ones.
+//! imported: its files take precedence, except for those whose [`STAMP`] shows that they are as a deploy wrote them.
 //!
 //! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two versions.
 //! The record is written last. Start at [`VolumeStore::supply`].
@@ -16,14 +16,17 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::folders::{create_parents, existing, give, with_draft};
 use super::{CopyName, Owner, VolumeStore, filling};
 use crate::tree;
 pub use plan::Skipped;
-use plan::{Change, Content, Item, Listing, Record};
+use plan::{Change, Content, Item, Listing, Record, State};
+
+/// An extended attribute of each copied file, with the hash of its content then. It moves with the volume.
+const STAMP: &str = "trusted.wharf.supplied";
 
 /// The files of one mount.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +41,7 @@ pub struct Supply<'a> {
     pub first_id: u32,
     /// The user and the group that get root's files.
     pub user: (u32, u32),
-    /// Whether the files can include uploads and the like. No later supply removes files then.
+    /// Whether the files can include uploads and the like. Those of the first supply are never removed then.
     pub may_be_data: bool,
 }
 
@@ -57,14 +60,17 @@ impl VolumeStore {
             }
             bytes => Record::decode(&bytes?),
         };
-        let Some((changes, skipped)) = record.plan(supply, offered, &|path| look(&volume, path))? else {
-            return Ok(Skipped::default());
-        };
+        let (stored, look) = (record.encode(), &|path: &Path| look(&volume, path));
+        let (changes, mut skipped) = record.plan(supply, offered, look)?;
         if !changes.is_empty() {
             with_draft(&volume, |draft| supply.execute(&changes, draft, &volume))?;
             rustix::fs::syncfs(&volume)?;
         }
-        durable_file::replace(&record_path, record.encode())?;
+        skipped.not_copied.extend(record.open_conflicts(supply.path, look)?);
+        // A restart also works on a full disk.
+        if record.encode() != stored {
+            durable_file::replace(&record_path, record.encode())?;
+        }
         Ok(skipped)
     }
 }
@@ -73,7 +79,7 @@ impl Supply<'_> {
     fn list(self, from: &Path, path: PathBuf, listing: &mut Listing) -> io::Result<()> {
         let found = from.symlink_metadata()?;
         let content = match FileType::from_raw_mode(found.mode()) {
-            FileType::RegularFile => Content::of_file(File::open(from)?)?,
+            FileType::RegularFile => Content::File(hash(&File::open(from)?)?),
             FileType::Symlink => Content::of_link(from.read_link()?.as_os_str().as_bytes()),
             FileType::Directory => Content::Folder,
             _ => return Ok(()),
@@ -113,6 +119,8 @@ impl Supply<'_> {
                 Change::Give(owner) => give(&existing(volume, path, OFlags::NONBLOCK)?, owner)?,
                 Change::Remove => match rustix::fs::unlinkat(&parent, name, AtFlags::empty()) {
                     Err(Errno::NOENT) => {}
+                    // It stays if containers have files in it.
+                    Err(Errno::ISDIR) => drop(rustix::fs::unlinkat(&parent, name, AtFlags::REMOVEDIR)),
                     other => other?,
                 },
             }
@@ -128,21 +136,33 @@ fn copy(from: &Path, folder: &File, name: &str, owner: Owner) -> io::Result<()> 
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     let mut new = File::from(rustix::fs::openat(folder, name, flags, Mode::empty())?);
     io::copy(&mut File::open(from)?, &mut new)?;
+    // Without extended attributes, the file counts as data after a move.
+    let _unsupported =
+        rustix::fs::fsetxattr(&new, STAMP, hash(&File::open(from)?)?.as_bytes(), XattrFlags::empty());
     give(&new, owner)
 }
 
-/// Describes an entry of a volume, and says whether it is empty. No link is followed.
-fn look(volume: &File, path: &Path) -> io::Result<Option<(Item, bool)>> {
+fn hash(file: &File) -> io::Result<blake3::Hash> {
+    Ok(blake3::Hasher::new().update_reader(file)?.finalize())
+}
+
+/// Describes an entry of a volume. No link is followed.
+fn look(volume: &File, path: &Path) -> io::Result<Option<(Item, State)>> {
     let Some(entry) = tree::find(volume, path.as_os_str().as_bytes())? else { return Ok(None) };
-    let stat = &entry.stat;
-    let (content, is_empty) = match entry.file_type() {
-        FileType::RegularFile => (Content::of_file(entry.open(OFlags::RDONLY)?.into())?, stat.stx_size == 0),
-        FileType::Symlink => {
-            (Content::of_link(rustix::fs::readlinkat(&entry, "", Vec::new())?.as_bytes()), false)
+    let (stat, unknown) = (&entry.stat, |is_empty| if is_empty { State::Empty } else { State::Filled });
+    let (content, state) = match entry.file_type() {
+        FileType::RegularFile => {
+            let (file, mut stamp) = (File::from(entry.open(OFlags::RDONLY)?), [0; blake3::OUT_LEN]);
+            let hash = hash(&file)?;
+            let is_stamped = rustix::fs::fgetxattr(&file, STAMP, &mut stamp[..]).is_ok() && hash == stamp;
+            (Content::File(hash), if is_stamped { State::Stamped } else { unknown(stat.stx_size == 0) })
         }
-        FileType::Directory => (Content::Folder, entry.names()?.is_empty()),
-        _ => (Content::Other, false),
+        FileType::Symlink => {
+            (Content::of_link(rustix::fs::readlinkat(&entry, "", Vec::new())?.as_bytes()), State::Filled)
+        }
+        FileType::Directory => (Content::Folder, unknown(entry.names()?.is_empty())),
+        _ => (Content::Other, State::Filled),
     };
     let owner = Owner { uid: stat.stx_uid, gid: stat.stx_gid, mode: u32::from(stat.stx_mode) & 0o7777 };
-    Ok(Some((Item { content, owner }, is_empty)))
+    Ok(Some((Item { content, owner }, state)))
 }

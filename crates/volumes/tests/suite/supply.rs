@@ -100,6 +100,16 @@ fn deploys_change_only_the_files_that_containers_have_left_alone() {
 }
 
 #[test]
+fn every_service_names_a_conflict_until_it_is_resolved() {
+    let volume = Volume::new();
+    volume.deploy("job", "a=1");
+    write(&volume.path, "a=w");
+    assert_eq!(["job", "web", "web"].map(|service| volume.deploy(service, "a=2")), ["a"; 3]);
+    write(&volume.path, "a=2");
+    assert_eq!(volume.deploy("web", "a=2"), "");
+}
+
+#[test]
 fn restart_of_an_older_service_does_not_undo_a_deploy() {
     let volume = Volume::new();
     for (service, files) in [("web", "a=1"), ("worker", "a=1"), ("web", "a=2"), ("worker", "a=1")] {
@@ -109,15 +119,23 @@ fn restart_of_an_older_service_does_not_undo_a_deploy() {
 }
 
 #[test]
-fn fetched_files_and_those_of_large_folders_outlive_a_rollback() {
+fn fetched_files_outlive_a_rollback() {
     let volume = Volume::new();
     volume.deploy("web", "db=1");
     write(&volume.path, "db=w dump=w");
     assert_eq!(volume.deploy("web", "db=w dump=w"), "");
     assert_eq!(volume.deploy("web", "db=1"), "db");
-    volume.deploy("large", "db=1 upload=1");
-    assert_eq!(volume.deploy("web", "db=1 new=1"), "upload");
-    assert_eq!(volume.files(), "db=w dump=w new=1 upload=1");
+    assert_eq!(volume.files(), "db=w dump=w");
+}
+
+#[test]
+fn large_folder_keeps_its_first_files_and_loses_those_of_a_failed_deploy() {
+    let volume = Volume::new();
+    volume.deploy("large", "index=1 upload=1");
+    assert_eq!(volume.deploy("large", "index=1 bad=1 plugin/bad=1"), "upload");
+    assert_eq!(volume.deploy("large", "index=1"), "upload");
+    assert_eq!(volume.files(), "index=1 upload=1");
+    assert!(!volume.path.join("plugin").exists());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Options of other tools that do not exist here, and what to do instead.
 
 /// A command, its options that are not accepted, and the advice about them.
-const OPTIONS: [(&str, &[&str], &str); 22] = [
+const OPTIONS: [(&str, &[&str], &str); 24] = [
     ("apply", &["-k", "--kustomize"], "use 'kustomize build FOLDER | wharf apply -f -'"),
     ("apply", &["-o", "--output"], "use 'wharf diff -f FILE -o json' before, or 'wharf get' afterwards"),
     ("apply", &["--prune"], "delete objects that have no manifest any more with 'wharf delete'"),
@@ -24,6 +24,8 @@ const OPTIONS: [(&str, &[&str], &str); 22] = [
         &["-d", "--detach", "-p", "--publish", "-v", "--volume"],
         "declare a service with 'wharf apply -f FILE'",
     ),
+    ("run", &["--build"], "omit it: only a service that runs keeps its image, until 'wharf up'"),
+    ("run", &["--service-ports"], "omit it: only services publish ports"),
     ("up", &["--force-recreate"], "omit it, and use 'wharf restart SERVICE' afterwards"),
     ("logs", &["--no-color"], "omit it: only terminals get colours, and none with NO_COLOR=1"),
     ("up", &["--no-deps", "--no-recreate"], "omit it: services that have not changed are left alone"),

@@ -1,6 +1,9 @@
 //! An apply of manifests with its application: the planned changes, the new owners and the objects to prune.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
 use client::Client;
 use manifest::Manifests;
@@ -65,9 +68,13 @@ impl Deployment {
         keep_owners(&mut declared, &known);
         let plan = super::plan(client, declared, &mut expected, unbuilt).await;
         let plan = plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
-        let mut origins = options.origins.clone();
-        origins.retain(|key, _| options.takes_over || plan.changes(key));
+        let (mut origins, changed) = (options.origins.clone(), plan.changed_services());
+        origins.retain(|key, _| options.takes_over || changed.contains(key));
         Ok(Deployment { plan, origins, application, known, pruning, expected, warnings: Vec::new() })
+    }
+
+    pub fn changed_services(&self) -> BTreeSet<ServiceKey> {
+        self.plan.changed_services()
     }
 
     /// Describes the changes, the deletions and the notes.

@@ -1,6 +1,6 @@
 //! The answer to an apply or its dry run: each declared object with its result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::{
     status::decoded,
@@ -123,9 +123,15 @@ impl Plan {
         })
     }
 
-    pub(super) fn changes(&self, service: &ServiceKey) -> bool {
-        self.services()
-            .any(|(declared, result)| declared.key == *service && result.outcome() != Outcome::Unchanged)
+    pub(super) fn changed_services(&self) -> BTreeSet<ServiceKey> {
+        let results = self.0.iter().filter_map(|planned| match planned {
+            Planned::Service(_, result) | Planned::Affected(result) => Some(result),
+            Planned::Namespace(..) | Planned::ValueSet(..) => None,
+        });
+        results
+            .filter(|it| it.outcome() != Outcome::Unchanged)
+            .filter_map(|it| it.service.clone()?.try_into().ok())
+            .collect()
     }
 
     /// Describes the volumes of images that services would lose.

@@ -193,8 +193,8 @@ impl Change<'_> {
         let (key, target) = (&self.service.key, old.target());
         let Some(source) = source(self.project, &key.name, old) else { return Ok(None) };
         let files = new.iter().find(|it| it.has_files());
-        // A volume keeps the files of a large folder, and of one that is missing.
-        let stay = source.is_blank || files.is_none() || matches!(old, Mount::Image { .. });
+        // A volume keeps the files of a folder that is missing.
+        let stay = source.is_blank || files.is_none();
         if is_in_volume && stay || files.is_none() && source.is_chosen {
             return Ok(None);
         }

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use model::{FeatureLevel, Mode, Service, ServiceKey, Trigger, volume_names::is_anonymous};
+use model::{FeatureLevel, Mode, ScriptState, Service, ServiceKey, Trigger, volume_names::is_anonymous};
 use proto::v1;
 
 use crate::{
@@ -55,9 +55,21 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
         Mode::Global => true,
         Mode::Job(job) => job.trigger != Trigger::Request,
     };
-    let active: Vec<&Service> =
+    let mut active: Vec<&Service> =
         deployed.services.iter().map(|found| &found.service).filter(is_active).collect();
+    let mut selected = input.clone();
+    selected.select(named)?;
+    // A refusal may concern a change that is not deployed here.
+    let planned = apply::preview(client, selected, &Ownership::default()).await;
+    let changed = planned.map_or_else(|_| [key.clone()].into(), |it| it.changed_services());
+    // A job or script that has ended can get its new version, which the next deploy then runs.
+    active.retain(|it| !(it.key == key && changed.contains(&key) && has_ended(it)));
     let runs = active.iter().any(|service| service.key == key);
+    for Service { key, .. } in active.iter().filter(|it| changed.contains(&it.key)) {
+        apply::warn_of(&[format!(
+            "{key} has changes that are not deployed, and the command runs without them, also in common files"
+        )]);
+    }
     for (_, service) in input.translated_mut().filter(|(_, service)| service.key == key && !runs) {
         let spec = &mut service.spec;
         (spec.replicas, service.keep_replicas) = (0, false);
@@ -78,11 +90,6 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
             mount.target()
         )]);
     }
-    if runs && apply::preview(client, input.clone(), &Ownership::default()).await?.has_changes()? {
-        apply::warn_of(&[format!(
-            "the project has changes that are not deployed, and {key} runs without them; `wharf up` deploys them"
-        )]);
-    }
     input.leave_out(&active);
     if input.manifests.services().next().is_some() && !(runs && args.no_deps) {
         let waiting = Waiting { wait: true, timeout: DEPLOY_TIMEOUT };
@@ -91,4 +98,11 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
         }
     }
     Ok(key)
+}
+
+fn has_ended(service: &Service) -> bool {
+    match service.spec.mode.as_job() {
+        Some(job) => job.trigger == Trigger::Change && service.runs.active().next().is_none(),
+        None => service.spent_slots().values().any(|script| *script == ScriptState::Succeeded),
+    }
 }

@@ -39,13 +39,13 @@ pub(super) async fn list(
     let row = |file: &v1::volume_files::File| {
         let [path, owner, mode, at] = ["path", "owner", "mode", "modifiedAt"]
             .map(|name| one_line(view(file)[name].as_str().unwrap_or_default()));
-        vec![path, display::size(file.size_bytes), owner, mode, at]
+        vec![path, file.size_bytes.to_string(), owner, mode, at]
     };
     options.sort(&mut files, view)?;
     options.print(List {
         names: files.iter().map(|file| one_line(&file.path)).collect(),
         json: Json::Array(files.iter().map(view).collect()),
-        table: Table::new(&["PATH", "SIZE", "OWNER", "MODE", "MODIFIED"], files.iter().map(row).collect()),
+        table: Table::new(&["PATH", "BYTES", "OWNER", "MODE", "MODIFIED"], files.iter().map(row).collect()),
     })
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -26,10 +25,6 @@ pub(super) enum Content {
 }
 
 impl Content {
-    pub(super) fn of_file(file: File) -> io::Result<Content> {
-        Ok(Content::File(blake3::Hasher::new().update_reader(file)?.finalize()))
-    }
-
     pub(super) fn of_link(target: &[u8]) -> Content {
         Content::Link(blake3::hash(target))
     }
@@ -41,13 +36,21 @@ pub(super) struct Item {
     pub(super) owner: Owner,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Empty,
+    /// A file that is as some deploy wrote it.
+    Stamped,
+    Filled,
+}
+
 /// Items by their paths in the volume.
 pub(super) type Listing = BTreeMap<PathBuf, Item>;
 
-/// Returns the item at a path of the volume, and whether it is empty.
-type Look<'a> = &'a dyn Fn(&Path) -> io::Result<Option<(Item, bool)>>;
+/// Returns the item at a path of the volume.
+type Look<'a> = &'a dyn Fn(&Path) -> io::Result<Option<(Item, State)>>;
 
-/// Each folder comes before its content.
+/// In the order of their execution.
 type Changes = Vec<(PathBuf, Change)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,22 +80,27 @@ pub(super) struct Record {
     /// The hash of the last supply of each mount.
     pub(super) mounts: BTreeMap<PathBuf, Hash>,
     pub(super) items: Listing,
+    /// The items that came after the first supply, which alone can have brought data from elsewhere.
+    pub(super) added: BTreeSet<PathBuf>,
+    /// The edits that were not copied. Every replica names them, because the first one may end before anybody looks.
+    pub(super) conflicts: BTreeSet<PathBuf>,
 }
 
 impl Record {
-    /// Returns the changes of the volume, and records the supply. `None` if it is a repetition.
+    /// Returns the changes of the volume, and records the supply.
     pub(super) fn plan(
         &mut self,
         supply: Supply<'_>,
         offered: Listing,
         look: Look<'_>,
-    ) -> io::Result<Option<(Changes, Skipped)>> {
+    ) -> io::Result<(Changes, Skipped)> {
         let hash = blake3::hash(&encode_items(&offered));
         if self.mounts.insert(supply.id.into(), hash) == Some(hash) {
-            return Ok(None);
+            return Ok((Changes::new(), Skipped::default()));
         }
         let (mut changes, mut skipped) = (Changes::new(), Skipped::default());
         let adopts = self.is_adopted && !supply.path.ancestors().any(|path| self.items.contains_key(path));
+        let is_first = !self.items.iter().filter(is_content).any(|(path, _)| path.starts_with(supply.path));
         self.keeps_files |= supply.may_be_data;
         self.plan_removals(supply.path, &offered, look, (&mut changes, &mut skipped))?;
         for (path, new) in offered {
@@ -106,16 +114,20 @@ impl Record {
             }
             let present = look(&path)?;
             let has_content = present.is_some_and(|(item, _)| item.content == new.content);
+            let is_stamped = matches!(present, Some((_, State::Stamped)));
+            if present.is_none() && old.is_none() && !is_first {
+                self.added.insert(path.clone());
+            }
             // A file that was fetched from the volume is still data, which a rollback must not replace.
             let is_news = new.content != Content::Folder && old.is_none_or(|old| old.content != new.content);
-            if has_content && is_news && !adopts && present.is_some_and(|(_, is_empty)| !is_empty) {
+            if has_content && is_news && !adopts && matches!(present, Some((_, State::Filled))) {
                 self.items.remove(&path);
                 continue;
             }
             let change = match present {
                 None if is_below_file(&path, look)? => Err(Conflict),
                 None if is_needed => Ok(Some(Change::Copy(supply.owner(new)))),
-                _ if adopts && !is_needed || is_foreign_journal(&path, &changes) => {
+                _ if adopts && !is_needed && !is_stamped || is_foreign_journal(&path, &changes) => {
                     has_content.then_some(None).ok_or(Conflict)
                 }
                 _ if has_live_journal(&path, &self.items, look)? && !has_content => Err(Conflict),
@@ -126,7 +138,21 @@ impl Record {
                 Err(Conflict) => skipped.not_copied.push(path),
             }
         }
-        Ok(Some((changes, skipped)))
+        if !adopts {
+            self.conflicts.extend(skipped.not_copied.drain(..));
+        }
+        Ok((changes, skipped))
+    }
+
+    /// Forgets the conflicts that are resolved, and returns the others below a path.
+    pub(super) fn open_conflicts(&mut self, top: &Path, look: Look<'_>) -> io::Result<Vec<PathBuf>> {
+        for path in std::mem::take(&mut self.conflicts) {
+            let present = look(&path)?.map(|(item, _)| item.content);
+            if self.items.get(&path).is_some_and(|supplied| Some(supplied.content) != present) {
+                self.conflicts.insert(path);
+            }
+        }
+        Ok(self.conflicts.iter().filter(|path| path.starts_with(top)).cloned().collect())
     }
 
     fn plan_removals(
@@ -136,9 +162,6 @@ impl Record {
         look: Look<'_>,
         (changes, skipped): (&mut Changes, &mut Skipped),
     ) -> io::Result<()> {
-        let is_content = |(path, item): &(&PathBuf, &Item)| {
-            item.content != Content::Folder && !PLACEHOLDERS.iter().any(|name| path.ends_with(name))
-        };
         let filled: BTreeSet<&Path> =
             offered.iter().filter(is_content).flat_map(|(path, _)| path.ancestors()).collect();
         let missing =
@@ -149,7 +172,8 @@ impl Record {
             }
             let is_deleted = !self.keeps_files
                 && old.content != Content::Folder
-                && path.parent().is_some_and(|it| filled.contains(it));
+                && path.parent().is_some_and(|it| filled.contains(it))
+                || !filled.is_empty() && self.added.remove(&path);
             match look(&path)? {
                 None => drop(self.items.remove(&path)),
                 Some((present, _))
@@ -161,6 +185,8 @@ impl Record {
                 Some(_) => skipped.not_removed.push(path),
             }
         }
+        // Folders are removed after their content.
+        changes.reverse();
         Ok(())
     }
 
@@ -169,7 +195,15 @@ impl Record {
         let adopted = self.is_adopted.then(|| pair("adopted", Path::new("")));
         let mounts = self.mounts.iter().map(|(id, hash)| pair(&format!("mount {hash}"), id));
         let keeps = self.keeps_files.then(|| pair("keeps", Path::new("")));
-        adopted.into_iter().chain(keeps).chain(mounts).chain([encode_items(&self.items)]).flatten().collect()
+        adopted
+            .into_iter()
+            .chain(keeps)
+            .chain(mounts)
+            .chain(self.added.iter().map(|path| pair("added", path)))
+            .chain(self.conflicts.iter().map(|path| pair("conflict", path)))
+            .chain([encode_items(&self.items)])
+            .flatten()
+            .collect()
     }
 
     /// Leaves out damaged entries, whose files then count as those of containers.
@@ -179,6 +213,8 @@ impl Record {
             let (text, path) = (String::from_utf8_lossy(text), PathBuf::from(OsStr::from_bytes(path)));
             match text.split(' ').collect::<Vec<_>>()[..] {
                 ["adopted"] => record.is_adopted = true,
+                ["added"] => drop(record.added.insert(path)),
+                ["conflict"] => drop(record.conflicts.insert(path)),
                 ["keeps"] => record.keeps_files = true,
                 ["mount", hash] => record.mounts.extend(hash.parse().map(|hash| (path, hash))),
                 ref words => record.items.extend(decode_item(words).map(|item| (path, item))),
@@ -196,14 +232,15 @@ impl Supply<'_> {
         self,
         old: Option<Item>,
         new: Item,
-        present: Option<(Item, bool)>,
+        present: Option<(Item, State)>,
     ) -> Result<Option<Change>, Conflict> {
         let is_edited = old.is_none_or(|old| old.content != new.content);
-        let Some((present, is_empty)) = present else {
+        let Some((present, state)) = present else {
             let create = if new.content == Content::Folder { Change::Create } else { Change::Copy };
             return Ok(is_edited.then(|| create(self.owner(new))));
         };
-        let is_mount_point = is_empty && old.is_none_or(|old| old.content == Content::Folder && is_edited);
+        let is_mount_point =
+            state == State::Empty && old.is_none_or(|old| old.content == Content::Folder && is_edited);
         // Programs often give their files to their own user.
         let is_as_supplied = old.map_or(present.owner.uid == 0, |old| present.owner == self.owner(old));
         let owner = if is_as_supplied || is_mount_point { self.owner(new) } else { present.owner };
@@ -214,8 +251,8 @@ impl Supply<'_> {
             let is_link = matches!(new.content, Content::Link(_));
             return Ok((owner != present.owner && !is_link).then_some(Change::Give(owner)));
         }
-        let is_unchanged =
-            present.content != Content::Folder && old.is_some_and(|old| old.content == present.content);
+        let is_unchanged = state == State::Stamped && old.is_none()
+            || present.content != Content::Folder && old.is_some_and(|old| old.content == present.content);
         match (is_edited, new.content != Content::Folder && (is_unchanged || is_mount_point)) {
             (false, _) => Ok(None),
             (true, true) => Ok(Some(Change::Copy(owner))),
@@ -227,6 +264,10 @@ impl Supply<'_> {
         let (uid, gid) = self.user;
         if (owner.uid, owner.gid) == (0, 0) { Owner { uid, gid, ..owner } } else { owner }
     }
+}
+
+fn is_content((path, item): &(&PathBuf, &Item)) -> bool {
+    item.content != Content::Folder && !PLACEHOLDERS.iter().any(|name| path.ends_with(name))
 }
 
 /// Whether a container has put a file or a link in the place of one of the folders of a path.
