@@ -266,6 +266,29 @@ volumes: {db: }",
     hosts.end();
 }
 
+#[test]
+fn services_spread_beside_a_reservation_and_changes_name_only_what_differs() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  large: {<<: *idle, mem_reservation: 256m}
+  clock: {<<: *idle, container_name: clock, env_file: clock.env}
+  one: *idle
+  two: *idle",
+    );
+    shop.ok("printf 'LEVEL=1\\nTOKEN=a' >clock.env; wharf up -d large; wharf up -d");
+    assert_eq!(shop.nodes(""), "host-1 host-1 host-2 host-2");
+    shop.says("wharf get services clock -o 'jsonpath={.spec.update.order}'", 0, &["stop-first"]);
+    let changes = shop.ok("sed -i s/1/2/ clock.env; wharf diff -f .");
+    assert!(changes.contains("env.LEVEL") && !changes.contains("TOKEN"), "{changes}");
+    shop.ok("wharf up -d -n default one");
+    let namespaces =
+        "for it in one two; do wharf get services $it -o 'jsonpath={.metadata.namespace}'; done | xargs";
+    assert_eq!(shop.ok(namespaces), "default shop\n");
+    hosts.end();
+}
+
 /// Runs a script of `compose/`, which starts its own hosts.
 fn passes(script: &str, arguments: &[&str]) {
     let mut command = Command::new(format!("{}/compose/{script}", env!("CARGO_MANIFEST_DIR")));

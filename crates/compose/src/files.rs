@@ -16,8 +16,8 @@ pub trait Files {
     /// Returns the names of the entries of a folder, sorted.
     fn list(&self, folder: &Path) -> Result<Vec<String>, FileError>;
 
-    /// Returns a hash of the names, contents, owners and modes of the files of an image, or the reason why they cannot be
-    /// one. Links in a folder are not followed.
+    /// Returns a hash of the names, contents, owners and modes of the files of an image, or the reason why they
+    /// cannot be one. Links in a folder are not followed.
     fn fingerprint(&self, files: &LocalFiles) -> Result<String, FileError>;
 }
 
@@ -32,8 +32,8 @@ pub struct LocalFiles {
 impl LocalFiles {
     /// The name of the file or folder in its image.
     pub const TOP: &str = "files";
-    /// Files by which PostgreSQL, MySQL, MariaDB and MongoDB mark their folders. Those are never sent: a copy of a running
-    /// database is damaged, and so is one that later gets single files.
+    /// Files by which PostgreSQL, MySQL, MariaDB and MongoDB mark their folders. Those are never sent: a copy of a
+    /// running database is damaged, and so is one that later gets single files.
     pub const DATABASE_FILES: [&str; 4] = ["PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger"];
 
     /// Whether a file only keeps its folder in a repository.

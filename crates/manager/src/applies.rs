@@ -118,7 +118,8 @@ pub(crate) fn network_warnings(state: &State, key: &ServiceKey) -> Vec<String> {
         service.spec.networks.iter().filter(|name| state.networks_of(service).all(|own| own != *name));
     let warning = |name| {
         format!(
-            "the network {name} connects no other namespace, until an administrator adds it to `grants.networks` of namespace {}",
+            "the network {name} connects no other namespace, until an administrator adds it to \
+             `grants.networks` of namespace {}",
             key.namespace
         )
     };

@@ -23,7 +23,8 @@ pub enum Mount {
         read_only: bool,
         /// Whether the node creates a directory if the path does not exist. Otherwise the container fails to start.
         create: bool,
-        /// Set if the path is data on one node: the shared volume that stands for it, [`crate::volume_names::of_host_path`].
+        /// Set if the path is data on one node: the shared volume that stands for it,
+        /// [`crate::volume_names::of_host_path`].
         pin: Option<Name>,
     },
     /// A directory that outlives the replica. Each slot of a service has its own data, unless the volume is shared.

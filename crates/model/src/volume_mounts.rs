@@ -54,7 +54,8 @@ impl ReplicaTemplate {
 }
 
 impl Assignment {
-    /// Iterates over the volumes that get the files in the `VOLUME` paths of a stopped replica, which does not mount them.
+    /// Iterates over the volumes that get the files in the `VOLUME` paths of a stopped replica, which does not mount
+    /// them.
     pub fn heirs(&self) -> impl Iterator<Item = &Name> {
         self.volumes
             .keys()

@@ -1,7 +1,7 @@
 //! The names of volumes that stand for a path. Users' data depends on them, so they must never change.
 //!
-//! A name is a kind and the parts of a path, joined by `--`. If that loses characters, `---` and a hash of the whole text
-//! follow. So different paths have different names.
+//! A name is a kind and the parts of a path, joined by `--`. If that loses characters, `---` and a hash of the whole
+//! text follow. So different paths have different names.
 
 use crate::Name;
 

@@ -91,7 +91,8 @@ impl State {
         group
     }
 
-    /// Iterates over the volumes of the pinned host paths that overlap with one, in all namespaces, except converted ones.
+    /// Iterates over the volumes of the pinned host paths that overlap with one, in all namespaces, except converted
+    /// ones.
     pub fn overlapping_folders<'a>(&'a self, folder: HostFolder<'a>) -> impl Iterator<Item = VolumeKey> {
         let all = self.services().flat_map(move |service| {
             let others = self.target_template(service).into_iter().flat_map(|it| it.host_folders());

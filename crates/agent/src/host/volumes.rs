@@ -73,7 +73,8 @@ impl Host {
         Ok(notes)
     }
 
-    /// Creates the [`Assignment::heirs`] of a container from its files. `changes` is the upper layer with its `VOLUME` paths.
+    /// Creates the [`Assignment::heirs`] of a container from its files. `changes` is the upper layer with its
+    /// `VOLUME` paths.
     pub(super) fn hand_over(
         &self,
         assignment: &Assignment,

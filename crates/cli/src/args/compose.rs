@@ -118,7 +118,8 @@ pub struct Up {
 pub struct Down {
     #[command(flatten)]
     pub project: ProjectFiles,
-    /// Also delete the project's named and anonymous volumes with their data. External volumes and those of data folders are kept
+    /// Also delete the project's named and anonymous volumes with their data. External volumes and those of data
+    /// folders are kept
     #[arg(short, long)]
     pub volumes: bool,
     /// Also delete the services that the project no longer contains
@@ -188,7 +189,8 @@ pub struct ComposeRun {
     #[arg(long)]
     pub no_deps: bool,
     /// Accepted for users of Compose: the container is always removed, and has the standard input
-    #[arg(long = "rm", short = 'i', short_alias = 't', aliases = ["interactive", "tty"], hide = true, action = ArgAction::Count)]
+    #[arg(long = "rm", short = 'i', short_alias = 't', aliases = ["interactive", "tty"])]
+    #[arg(hide = true, action = ArgAction::Count)]
     pub implied: u8,
     /// Service or job of the project
     #[arg(value_parser = read_service, add = completion::services())]

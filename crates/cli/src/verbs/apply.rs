@@ -128,10 +128,10 @@ async fn check_allowance(client: &mut Client, declarations: &[Declaration]) -> R
     }
     require_level(client, model::FeatureLevel::RESTRICTED_NAMESPACES, "`grants`, `limits` and `previews`")
         .await?;
-    let is_newer = |one: &Declaration| matches!(one, Declaration::Namespace(it) if it.allowance.needs() > model::FeatureLevel::RESTRICTED_NAMESPACES);
+    let level = model::FeatureLevel::DEFAULT_RESOURCES;
+    let is_newer = |one: &_| matches!(one, Declaration::Namespace(it) if it.allowance.needs() >= level);
     if declarations.iter().any(is_newer) {
-        require_level(client, model::FeatureLevel::DEFAULT_RESOURCES, "`defaults` and `grants.networks`")
-            .await?;
+        require_level(client, level, "`defaults` and `grants.networks`").await?;
     }
     Ok(())
 }

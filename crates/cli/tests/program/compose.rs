@@ -204,6 +204,22 @@ while :; do /bin/sleep 0.05; done
 }
 
 #[test]
+fn podman_is_recognized_as_docker_and_a_push_names_its_tag() {
+    let project = Project::new(
+        Script::default(),
+        &[("compose.yaml", "services: {web: {build: .}}"), ("Dockerfile", "")],
+    );
+    let engine =
+        "#!/bin/sh\ncase \"$*\" in info|*inspect*) echo buildahVersion ;; *) echo \"$*\" >&2; exit 1 ;; esac";
+    for name in ["bin/docker", "bin/podman"] {
+        project.write(name, engine.as_bytes(), 0o755);
+    }
+    project.check("apply -f .", 1, "--format=docker");
+    project.check("image push app", 1, "image save app:latest");
+    project.fake.stop();
+}
+
+#[test]
 fn a_project_with_the_socket_of_docker_is_converted_but_not_applied() {
     let file = format!("{APP}    volumes: [/var/run/docker.sock:/var/run/docker.sock]\n");
     let project = Project::new(Script::default(), &[("compose.yaml", &file)]);

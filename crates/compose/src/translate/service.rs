@@ -184,7 +184,11 @@ fn start_order<'a>(workload: &Workload<'a>) -> (Field<'a>, Vec<Field<'a>>) {
         let role = if member.key == main.key { "the main container" } else { "a sidecar" };
         member.get("network_mode").unwrap_or(*member).warn(
             format!("`{}` is {role} of the service `{}`", member.key, workload.name),
-            format!("both are replaced together, with the `stop_grace_period`, `pull_policy` and `deploy` of `{}`", owner.key),
+            format!(
+                "both are replaced together, with the `stop_grace_period`, `pull_policy` and `deploy` of \
+                `{}`",
+                owner.key
+            ),
         );
     }
     (main, sidecars)

@@ -159,7 +159,8 @@ fn capabilities() -> Record<Capabilities> {
 pub(crate) fn sidecar() -> Record<ContainerSpec> {
     let fields = name().include(program(), whole()).include(resources::fields(), whole());
     let fields = fields.include(health(), whole()).include(rights(), whole());
-    let about = "The restart policy, by default that of the replica. With `once`, the sidecar starts after the main container, and only during a deploy.";
+    let about = "The restart policy, by default that of the replica. With `once`, the sidecar starts after the \
+        main container, and only during a deploy.";
     let fields = fields.optional("restart", about, super::template::WHEN, lens!(restart));
     Record::new("Sidecar", "A container that runs beside the main one.", base_container(no_name()), fields)
 }

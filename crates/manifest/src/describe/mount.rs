@@ -55,7 +55,13 @@ struct HostPath {
 
 pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
     let fields = Fields::<Written>::new()
-        .required("target", "An absolute path in the container. A config, secret or image with the target of a volume is [copied into it](../deploy/volumes.md#files-of-a-deploy).", PATH, lens!(target))
+        .required(
+            "target",
+            "An absolute path in the container. A config, secret or image with the target of a volume is \
+             [copied into it](../deploy/volumes.md#files-of-a-deploy).",
+            PATH,
+            lens!(target),
+        )
         .optional("tmpfs", "An empty file system in memory.", tmpfs(), lens!(tmpfs))
         .optional(
             "hostPath",
@@ -70,7 +76,7 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
             nfs::export(),
             lens!(nfs),
         )
-        .optional("image", "An image whose files are mounted read-only. The mounted ones must be in one layer.", IMAGE, lens!(image))
+        .optional("image", "An image with read-only files, which must be in one layer.", IMAGE, lens!(image))
         .include(value::fields(), lens!(values))
         .optional(
             "owner",
@@ -93,7 +99,8 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
         )
         .field(
             "access",
-            "The files and folders with another owner or mode, by their paths in the mount. `.` is its top. A path that is no key is a folder.",
+            "The files and folders with another owner or mode, by their paths in the mount. `.` is its top. A \
+             path that is no key is a folder.",
             access(),
             lens!(access),
         );
@@ -125,7 +132,8 @@ fn volume() -> Fields<Written> {
         .optional("readOnly", "Whether the container can only read the volume. By default `false`.", BOOLEAN, lens!(read_only))
         .optional(
             "subPath",
-            "A path in the volume or image that is mounted instead of all of it. In a volume, a missing one is created as a folder.",
+            "A path in the volume or image that is mounted instead of all of it. In a volume, a missing one is \
+             created as a folder.",
             SUB_PATH,
             lens!(sub_path),
         )
@@ -306,7 +314,8 @@ fn host_path() -> Record<HostPath> {
         )
         .field(
             "pin",
-            "Whether the path is [data on one node](../deploy/volumes.md#folders-of-hosts), to which it ties the replicas. Write `false` if all nodes have the same files there.",
+            "Whether the path is [data on one node](../deploy/volumes.md#folders-of-hosts), to which it ties \
+             the replicas. Write `false` if all nodes have the same files there.",
             BOOLEAN,
             lens!(pin),
         );

@@ -122,15 +122,16 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
         )
         .field(
             "imageVolumes",
-            "`keep`: an apply adds [a volume](../deploy/volumes.md#volumes-of-images) for each path that an image declares with \
-             `VOLUME`. `discard`: these files are lost with their replica.",
+            "`keep`: an apply adds [a volume](../deploy/volumes.md#volumes-of-images) for each path that an \
+             image declares with `VOLUME`. `discard`: these files are lost with their replica.",
             OneOf(&[("discard", ImageVolumes::Discard), ("keep", ImageVolumes::Keep)]),
             lens!(image_volumes),
         )
         .field(
             "networks",
-            "Services of any namespace with [a common network](../deploy/network.md#networks-between-namespaces) may connect to \
-             each other, and find each other by name.",
+            "Services of any namespace with [a common \
+             network](../deploy/network.md#networks-between-namespaces) may connect to each other, and find \
+             each other by name.",
             List { item: NAME, min: 0, max: 64 },
             lens!(networks),
         )

@@ -212,7 +212,8 @@ fn restart() -> Record<RestartPolicy> {
     let fields = Fields::<RestartPolicy>::new()
         .field(
             "policy",
-            "`always`, `on-failure` (after an exit code other than 0, or a signal) or `never`. `once` is for [scripts](../deploy/jobs.md#scripts), which only a deploy starts.",
+            "`always`, `on-failure` (after an exit code other than 0, or a signal) or `never`. `once` is for \
+             [scripts](../deploy/jobs.md#scripts), which only a deploy starts.",
             WHEN,
             lens!(when),
         )

@@ -4,8 +4,8 @@
 //! or removed only if it still has that version. A volume that has content but no record was moved, restored or
 //! imported: its files take precedence, except for those whose [`STAMP`] shows that they are as a deploy wrote them.
 //!
-//! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two versions.
-//! The record is written last. Start at [`VolumeStore::supply`].
+//! New files are written to a draft folder, flushed, and then renamed, so a crash leaves each with one of its two
+//! versions. The record is written last. Start at [`VolumeStore::supply`].
 
 mod plan;
 

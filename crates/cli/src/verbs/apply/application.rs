@@ -143,7 +143,8 @@ impl Application {
     }
 }
 
-/// Gives all declarations the owner and the origin that their objects have now, so that a plan shows only changes by the user.
+/// Gives all declarations the owner and the origin that their objects have now, so that a plan shows only changes by
+/// the user.
 pub(super) fn keep_owners(declared: &mut [Declaration], known: &Inventory) {
     for declaration in declared {
         set_owner(declaration, known.owner(&declaration.key()));

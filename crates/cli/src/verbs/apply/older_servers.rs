@@ -64,8 +64,8 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
     }
     let unused = &earlier - &used_sets(input);
     input.manifests.objects.retain(|object| !unused.contains(&object.key()));
-    let warning = "the servers are of an earlier version, which loses the files in the VOLUME paths of images, does not keep services \
-     with their folders of hosts, and mounts the files of the project read-only; upgrade them";
+    let warning = "the servers are of an earlier version, which loses the files in the VOLUME paths of images, \
+        does not keep services with their folders of hosts, and mounts the files of the project read-only; upgrade them";
     Ok(warning.to_owned())
 }
 

@@ -131,7 +131,8 @@ pub fn check(project: &Translation, input: &Input, deployed: &Deployed) -> Resul
                 let failure =
                     Failure::new(format!("namespace {namespace} has another project; nothing was changed"));
                 return Err(failure.because(found).help(
-                    "give this project another `name` in its file; if both are the same, run `wharf up --take-over` once",
+                    "give this project another `name` in its file; if both are the same, run `wharf up \
+                     --take-over` once",
                 ));
             }
             Verdict::Doubtful if !is_known && seen.insert(place) => {

@@ -102,7 +102,8 @@ fn keep_volumes(
                 && source(project, &key.name, files).is_some_and(|it| !it.is_chosen)
             {
                 notes.push(format!(
-                    "service {key} keeps the volume {name} at {target}; with --change-mounts, it gets only the local files"
+                    "service {key} keeps the volume {name} at {target}; with --change-mounts, it gets only the \
+                     local files"
                 ));
                 *read_only = true;
                 container.mounts.splice(index + 1..index + 1, old);

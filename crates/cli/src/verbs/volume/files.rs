@@ -34,7 +34,8 @@ pub(super) async fn list(
     let view = |file: &v1::volume_files::File| {
         let at = Timestamp(u64::try_from(file.modified_at_unix_s).unwrap_or(0).saturating_mul(1_000));
         let (owner, mode) = (format!("{}:{}", file.uid, file.gid), format!("{:04o}", file.mode));
-        json!({ "path": file.path, "sizeBytes": file.size_bytes, "owner": owner, "mode": mode, "modifiedAt": display::utc(at) })
+        let (size, at) = (file.size_bytes, display::utc(at));
+        json!({ "path": file.path, "sizeBytes": size, "owner": owner, "mode": mode, "modifiedAt": at })
     };
     let row = |file: &v1::volume_files::File| {
         let [path, owner, mode, at] = ["path", "owner", "mode", "modifiedAt"]

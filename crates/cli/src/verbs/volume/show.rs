@@ -67,7 +67,15 @@ pub(super) fn show_details(key: &VolumeKey, listing: &Listing, output: &Output) 
     if let Some(shown) = listing.volume(key) {
         rows.extend([
             ("Node", shown.node.clone()),
-            ("Directory", key.directory(shown.volume.current.id)),
+            (
+                "Directory",
+                match shown.volume.current.id {
+                    id if id.is_host_folder() => {
+                        format!("{}, with a link to the folder of the host", key.directory(id))
+                    }
+                    id => key.directory(id),
+                },
+            ),
             ("Service", service(shown).unwrap_or_else(|| "none".to_owned())),
             ("State", shown.state()),
             ("Created", clock.time(shown.volume.created_at)),

@@ -15,8 +15,8 @@ use crate::{FileError, FileKind};
 const CHOICES: [&str; 6] = ["volume", "config", "secret", "hostPath", "sharedPath", "none"];
 
 /// The ends of the names of sources that are meant to be files, if they are missing.
-const FILE_ENDS: &str = "conf cnf cfg config ini yml yaml toml json xml properties env hcl sh sql js py rb php lua html css \
-                         txt template pem crt key pub htpasswd vcl db sqlite sqlite3 rdb aof wal";
+const FILE_ENDS: &str = "conf cnf cfg config ini yml yaml toml json xml properties env hcl sh sql js py rb php \
+    lua html css txt template pem crt key pub htpasswd vcl db sqlite sqlite3 rdb aof wal";
 
 /// Returns `None` if nothing is mounted.
 pub(super) fn read<'a>(

@@ -127,7 +127,7 @@ impl<'a, 'w> Folders<'a, 'w> {
                 false => mount.field.warn(
                     message,
                     format!(
-                        "`wharf volume import` copies it once; {} in the service confirms that",
+                        "its volume gets no local changes; {} in the service confirms that",
                         choose("volume")
                     ),
                 ),

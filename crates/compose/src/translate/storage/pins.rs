@@ -44,7 +44,10 @@ pub(super) fn release<'a>(storage: &mut Storage<'a>, context: &Context<'a>) {
                 let (path, target) = (credentials::redact(&own.path, mount.field.node), &mount.target);
                 mount.field.warn(
                     format!("each replica of `{service}` sees the `{path}` of its own node"),
-                    format!("add `x-wharf: {{ as: {{ {target}: sharedPath }} }}` to the service to confirm that; `volume` gives all the same data, and `config` the files of this machine"),
+                    format!(
+                        "add `x-wharf: {{ as: {{ {target}: sharedPath }} }}` to the service to confirm \
+                        that; `volume` gives all the same data, and `config` the files of this machine"
+                    ),
                 );
             }
             if let Source::Other(_, value) = &mut mount.source {
