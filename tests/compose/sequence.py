@@ -78,6 +78,11 @@ class Sequence:
             self.verdicts.excused.add((f"{step.kind} needs --change-mounts", str(len(self.steps))))
             result = self.wharf.compose(*words, "--change-mounts")
         output = result.stdout + result.stderr
+        if result.returncode == 6 and (advice := re.search(r"`wharf (volume move .*?)` brings them together", output)):
+            self.verdicts.excused.add(("new common mount needs a move of volumes", ""))
+            self.wharf.cluster.wharf(*advice[1].split(), "--wait")
+            result = self.wharf.compose(*words)
+            output += result.stdout + result.stderr
         may_fail = self.project.failing and SCRIPT in output and result.returncode != 5
         expect(result.returncode == 0 or may_fail, f"`wharf compose {words[0]}` has the exit code {result.returncode}")
         self.verdicts.read(step.kind, output)

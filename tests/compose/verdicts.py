@@ -107,8 +107,9 @@ class Verdicts:
             return "data outlives the checkout"
         if not wanted and warnings and any(f"{it}/" in mount.source + path[len(mount.target) :] for it in self.emptied):
             return "files of an emptied folder stay"
-        if not wanted and "/large" in mount.files and any(path in it for it in warnings):
-            return "deleted file of a large folder stays"
+        may_be_data = "/large" in mount.files or "/deep/" in path
+        if not wanted and may_be_data and any(path in it for it in warnings):
+            return "deleted file of a large folder or an emptied subfolder stays"
         return None
 
     def compare_runs(self, of_docker: list[tuple[int, str]], of_wharf: list[tuple[int, str]], output: str) -> None:

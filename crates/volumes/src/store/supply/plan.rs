@@ -245,7 +245,7 @@ impl Supply<'_> {
         let is_as_supplied = old.map_or(present.owner.uid == 0, |old| present.owner == self.owner(old));
         let owner = if is_as_supplied || is_mount_point { self.owner(new) } else { present.owner };
         // The checkout of another user must not lock the program out.
-        let is_of_user = self.user.0 != 0 && present.owner.uid == self.user.0 && old.is_some();
+        let is_of_user = self.user.0 != 0 && present.owner.uid == self.user.0 && !is_edited;
         let owner = if is_of_user { Owner { mode: owner.mode, ..present.owner } } else { owner };
         if present.content == new.content {
             let is_link = matches!(new.content, Content::Link(_));
