@@ -32,6 +32,13 @@ fn host_folder_keeps_its_services_until_it_is_converted() {
         shop.ok("wharf exec db -- sh -c 'echo three >>/data/rows; cat /data/rows'"),
         "one\ntwo\nthree\n"
     );
+
+    // The advice for a further folder leads to its node.
+    hosts.host(1).sh("mkdir /srv/seeds; echo seed >/srv/seeds/all");
+    shop.write(&db.replace("/data'", "/data', '/srv/seeds:/seeds'"));
+    shop.says("wharf up -d", 6, &["`wharf volume move shop/host--srv--db.1`"]);
+    shop.ok("wharf volume move shop/host--srv--db.1 --wait; wharf up -d");
+    assert_eq!(shop.ok("wharf exec db -- cat /seeds/all /data/rows"), "seed\none\ntwo\nthree\n");
     shop.ok("wharf down -v; wharf volume rm shop/host--srv--db");
     assert_eq!(hosts.host(3).sh("cat /srv/db/rows"), "one\ntwo\n");
     hosts.end();

@@ -105,6 +105,7 @@ impl<C: Codec> Manager<C> {
         // The move of a host folder to its own node converts it.
         let is_in_place =
             purpose == TransferPurpose::Snapshot || folder.is_some_and(|it| Some(it.node) == to);
+        let to = to.or_else(|| meeting_place(state, &group));
         let included =
             if is_in_place { alone(state, volume)? } else { movable(state, &group, to)? }.into_iter();
         let sources: BTreeMap<VolumeKey, VolumeCopy> =
@@ -234,6 +235,13 @@ impl<C: Codec> Manager<C> {
         let unknown = copies.unknown(&volume).into_iter().map(|unknown| unknown.copy);
         unknown.chain(kept).find(|copy| copy.id == id).ok_or(VolumeError::NoCopy { volume, copy: id })
     }
+}
+
+/// Returns the node of a host folder, if other volumes of its group are elsewhere.
+fn meeting_place(state: &State, group: &VolumeGroup<'_>) -> Option<NodeId> {
+    let copies = || group.volumes.iter().filter_map(|key| Some(state.volumes().get(key)?.current));
+    let node = copies().find(|copy| copy.id.is_host_folder())?.node;
+    copies().any(|copy| copy.node != node).then_some(node)
 }
 
 /// Returns the volumes that a move of a group copies. Host folders stay, so the others can only join them.
