@@ -47,9 +47,9 @@ const DOCKER: &str = "\
   capabilities: {base: docker}
   mounts:
     - {target: /content, volume: whole}
-    - {target: /data, hostPath: {path: HOST/data, create: true, readOnly: false}}
+    - {target: /data, hostPath: {path: HOST/data, create: true, readOnly: false, pin: false}}
     - {target: /etc/localtime, hostPath: {path: HOST/zone, create: true}}
-    - {target: /dev/log, hostPath: {path: HOST/socket, create: true, readOnly: false}}
+    - {target: /dev/log, hostPath: {path: HOST/socket, create: true, readOnly: false, pin: false}}
 ";
 
 #[test]

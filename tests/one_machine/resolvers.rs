@@ -35,7 +35,8 @@ fn all_dns_clients_find_the_same_addresses() {
     let cluster = Cluster::start();
     let built = output_of(Command::new("sh").args(["-ec", BUILD, SOURCES]).current_dir(cluster.folder()));
     assert_eq!(built.code, 0, "{built:#?}");
-    for manifest in [service("shop", "db", ""), service("default", "web", "dualStack: true")] {
+    // For a single replica, the name of its service would lead to itself.
+    for manifest in [service("shop", "db", ""), service("default", "web", "dualStack: true\n  replicas: 2")] {
         let applied = cluster.apply("service", &manifest);
         assert_eq!(applied.code, 0, "{applied:#?}");
     }
