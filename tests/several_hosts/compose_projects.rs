@@ -214,6 +214,13 @@ fn folders_follow_the_data_and_are_not_guessed_while_a_host_is_silent() {
     shop.wait_for("wharf diff -f .", "will be created");
     shop.ok("wharf up -d");
     assert_eq!(shop.nodes("backup db"), "host-3 host-3");
+
+    // The content on host-2 may be outdated, because the service has its other data on the silent host.
+    write("/srv/other:/other");
+    hosts.host(3).stop("agent");
+    shop.says("wharf diff -f .", 1, &["/srv/other may be on node host-3"]);
+    hosts.host(3).start("agent");
+    hosts.wait_until_up();
     hosts.end();
 }
 
@@ -266,6 +273,9 @@ volumes: {db: }",
         0,
         &["shop/app has changes that are not deployed"],
     );
+
+    shop.ok("touch Dockerfile; sed 's/^  app:/&\\n    build: ./' compose.yaml >built.yaml");
+    shop.says("wharf compose -f built.yaml run app id", 0, &["has the deployed image of shop/app"]);
 
     shop.ok("wharf node drain host-1 --deadline 1s --wait; wharf node uncordon host-1");
     shop.wait_for("wharf status", "wharf restart shop/app");

@@ -181,8 +181,9 @@ impl Folder<'_> {
         let (content, nodes) =
             (|node: &Node| survey.with_content.get(&node.info.name), self.candidates(state, survey));
         let (path, service) = (self.mount.path.to_owned(), self.users[0].service.clone());
-        let silent = allowed.iter().find(|node| !survey.answered.contains(&node.info.name));
-        if let Some(node) = silent.filter(|_| nodes.is_empty()) {
+        let mut silent = allowed.iter().filter(|node| !survey.answered.contains(&node.info.name));
+        // Content elsewhere may be left over from an earlier replica.
+        if let Some(node) = silent.find(|node| nodes.is_empty() || self.is_used_on(state, node)) {
             return Err(VolumeError::FolderUnchecked { path, service, node: node.info.name.clone() });
         }
         if let Some(near) = nodes.iter().chain(&allowed).find(|node| neighbours.contains(&node.info.id)) {

@@ -82,6 +82,17 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
         }
     }
     input.select(named)?;
+    // A dry run does not see changes of sources.
+    let image = input
+        .manifests
+        .services()
+        .find(|it| runs && it.key == key)
+        .map(|it| &it.spec.template.main.image.reference);
+    if input.builds().any(|(_, build)| Some(&build.image) == image) {
+        apply::warn_of(&[format!(
+            "the command has the deployed image of {key}; only `wharf up` builds a new one"
+        )]);
+    }
     let mounts =
         input.manifests.services().filter(|it| it.key == key).flat_map(|it| &it.spec.template.main.mounts);
     for mount in mounts.filter(|it| it.volume().is_some_and(is_anonymous)) {
