@@ -12,6 +12,9 @@ mod replica_workers;
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use agent_core::{
+    Action, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Record, ShutdownReason,
+};
 use error_chain::chain;
 use model::{Assignment, Directory, Dispatch};
 use supervision::{KeptSockets, Watchdog};
@@ -30,7 +33,6 @@ use crate::{
         load_balancer::{self, LoadBalancerConfig},
         packet_loss, reachability, resolver,
     },
-    core::{Action, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Record, ShutdownReason},
     error::Error,
     event::{EventSender, LoopEvent},
     history,

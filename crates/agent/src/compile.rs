@@ -19,6 +19,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use agent_core::SIGTERM;
 use image::{ImageConfig, User};
 use model::{Assignment, ContainerSpec, Name};
 use oci_spec::{
@@ -32,8 +33,6 @@ pub(crate) use process::command_line;
 
 /// The number of uids and gids of a replica. Images use ids up to 65,534, which is `nobody`.
 pub(crate) const IDS_PER_REPLICA: u32 = 65_536;
-
-pub(crate) const SIGTERM: u8 = 15;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CompileError {

@@ -2,14 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant, SystemTime},
 };
 
+use agent_core::ProbeKind;
 use metrics::{Counter, Family, Histogram, Labels, Registry, exponential_buckets};
 use model::{Assignment, ExitCause, Name, ServiceKey};
-
-use crate::core::ProbeKind;
+use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Counters {
@@ -109,7 +108,7 @@ impl Counters {
     }
 
     fn begin<'a>(&self, service: &ServiceKey, containers: impl Iterator<Item = &'a Name>) {
-        let mut services = self.services();
+        let mut services = self.services.lock();
         let counters = services.entry(service.clone()).or_default();
         counters.gone_since = None;
         for container in containers.filter(|container| counters.containers.insert((*container).clone())) {
@@ -121,14 +120,14 @@ impl Counters {
 
     /// Notes that the last replica of a service was removed. Its counters remain until Prometheus has read them.
     pub(crate) fn service_gone(&self, service: &ServiceKey) {
-        if let Some(counters) = self.services().get_mut(service) {
+        if let Some(counters) = self.services.lock().get_mut(service) {
             counters.gone_since = Some(Instant::now());
         }
     }
 
     /// Removes the counters of services whose retention has ended.
     pub(crate) fn remove_expired(&self) {
-        self.services().retain(|service, counters| {
+        self.services.lock().retain(|service, counters| {
             let is_kept = counters.gone_since.is_none_or(|since| since.elapsed() < RETENTION);
             if !is_kept {
                 self.remove(service, &counters.containers);
@@ -148,11 +147,6 @@ impl Counters {
                 self.probes.remove(&probe(service, kind, succeeded));
             }
         }
-    }
-
-    fn services(&self) -> MutexGuard<'_, BTreeMap<ServiceKey, ServiceCounters>> {
-        // A panic while the lock is held can only leave some labels missing.
-        self.services.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn exit(&self, service: &ServiceKey, container: &Name, cause: &ExitCause) {

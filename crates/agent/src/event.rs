@@ -1,14 +1,11 @@
 //! The events of the agent's event loop.
 
+use agent_core::{Event, Overview};
 use model::{Observed, ProxyReport, ReplicaId, VolumeReport};
 use proto::v1::ProxyStatus;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{
-    core::{Event, Overview},
-    state::ledger::LedgerError,
-    wanted_image::WantedImage,
-};
+use crate::{state::ledger::LedgerError, wanted_image::WantedImage};
 
 /// Everything that the event loop reacts to, besides time and shutdown.
 #[derive(Debug)]

@@ -3,11 +3,10 @@
 
 use std::{error::Error, io};
 
+use agent_core::{ActionError, Fault};
 use error_chain::chain;
 use runtime::{Failure, StartError, Step};
 use rustix::io::Errno;
-
-use crate::core::{ActionError, Fault};
 
 /// Errors that report a temporary shortage of descriptors, memory, disk space or local ports, or a failing disk.
 /// Source: errno(3).

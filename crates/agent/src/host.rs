@@ -49,24 +49,25 @@ use std::{
     collections::{BTreeSet, HashMap},
     net::Ipv4Addr,
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use ::volumes::VolumeStore;
+use agent_core::ContainerId;
 use image::{Prepared, Store};
 use model::{
     Bytes, ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, Usage, VolumeOrders,
 };
 use network::{Addresses, Network};
 use oci_spec::runtime::Spec;
+use parking_lot::Mutex;
 use runtime::Runtime;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use crate::{
     config::Config,
-    core::ContainerId,
     counters::Counters,
     state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
 };
@@ -253,33 +254,33 @@ impl Host {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, HostState> {
-        // No critical section leaves inconsistent data if it panics: each makes one or two changes for one replica.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn sandbox(&self, replica: ReplicaId) -> Option<Arc<Sandbox>> {
-        self.state().sandboxes.get(&replica).cloned()
+        self.state.lock().sandboxes.get(&replica).cloned()
     }
 
     /// Notes a successful probe. Returns whether it is the first one of the container that this agent has seen.
     pub(crate) fn is_first_answer(&self, id: &ContainerId) -> bool {
-        self.state().answered.insert(id.clone())
+        self.state.lock().answered.insert(id.clone())
     }
 
     pub(crate) fn forget_answers(&self, id: &ContainerId) {
-        self.state().answered.remove(id);
+        self.state.lock().answered.remove(id);
     }
 
     /// Returns a note for users about a replica that runs normally, for example about data in volumes that are not
     /// mounted.
     pub(crate) fn note(&self, replica: ReplicaId) -> Option<String> {
-        self.state().sandboxes.get(&replica)?.note()
+        self.state.lock().sandboxes.get(&replica)?.note()
     }
 
     /// Returns the notes about the content of a replica's volumes, which can explain a failure.
     pub(crate) fn volume_notes(&self, replica: ReplicaId) -> Vec<String> {
-        self.state().sandboxes.get(&replica).and_then(|it| it.volume_notes.get().cloned()).unwrap_or_default()
+        self.state
+            .lock()
+            .sandboxes
+            .get(&replica)
+            .and_then(|it| it.volume_notes.get().cloned())
+            .unwrap_or_default()
     }
 
     /// Whether free disk space for images and containers is low.

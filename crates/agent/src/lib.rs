@@ -1,6 +1,6 @@
 //! The node agent: runs the replicas that the control plane assigns to this host.
 //!
-//! [`core`] makes all decisions and does no I/O. The other modules execute its actions and report events to it.
+//! [`agent_core`] makes all decisions and does no I/O. This crate executes its actions and reports events to it.
 //!
 //! Invariants outside of the core:
 //! - Only the event loop (`agent.rs`) calls the core. Everything else sends it an event (`event.rs`).
@@ -10,10 +10,8 @@
 //! - This crate never forks containers or creates a namespace. The runtime's launcher does, and exists before any
 //!   thread.
 //!
-//! Start reading at [`core`], then `startup.rs`, `agent.rs` and `agent/replica_workers.rs`. `host.rs` has all changes
+//! Start reading at [`agent_core`], then `startup.rs`, `agent.rs` and `agent/replica_workers.rs`. `host.rs` has all changes
 //! to the host, `session.rs` the connection to the control plane.
-
-pub mod core;
 
 mod agent;
 mod error;

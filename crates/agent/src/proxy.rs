@@ -27,6 +27,7 @@ pub(crate) mod metrics;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use agent_core::ServiceEndpoints;
 use model::{Directory, NodeId, ServiceKey};
 use proto::v1;
 use tokio::{
@@ -35,7 +36,6 @@ use tokio::{
 };
 
 use crate::{
-    core::ServiceEndpoints,
     event::{EventSender, LoopEvent},
     host::Host,
 };

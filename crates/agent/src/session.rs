@@ -18,6 +18,8 @@ mod renewal;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use agent_core::Event;
+use backoff::Backoff;
 use dial::{DialError, Timeouts, dial};
 use error_chain::chain;
 use model::{
@@ -38,7 +40,6 @@ use tonic::{Streaming, transport::Channel};
 use trust::tunnel_key::TunnelKeyPair;
 
 use crate::{
-    core::Event,
     event::{EventSender, LoopEvent},
     host::{Host, Meter},
     relay,
@@ -190,7 +191,7 @@ impl Session {
     }
 
     async fn run(mut self) {
-        let mut pause = RETRY_FIRST;
+        let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
         let mut lost_at = Instant::now();
         let mut logged_reasons = BTreeSet::new();
         loop {
@@ -201,7 +202,7 @@ impl Session {
             };
             let first = RETRY_FIRST.max(self.scatter / SCATTER_SHARE);
             if started_at.elapsed() > RETRY_MAX {
-                pause = first;
+                retry = Backoff::new(first, RETRY_MAX);
                 lost_at = Instant::now();
             }
             if std::mem::take(&mut self.has_leader) {
@@ -213,14 +214,14 @@ impl Session {
                 tracing::warn!(error = reason, "no session with the server; replicas keep running");
                 logged_reasons.insert(reason);
             }
-            let now = if self.endpoints.has_untried_leader() { first } else { pause };
-            sleep(self.random_pause(now, first)).await;
             let max_pause = if lost_at.elapsed() < ELECTION_PERIOD {
                 RETRY_MAX_IN_ELECTION.max(self.scatter)
             } else {
                 RETRY_MAX
             };
-            pause = (pause * 2).min(max_pause.min(RETRY_MAX));
+            let pause = retry.next_pause().min(max_pause);
+            let pause = if self.endpoints.has_untried_leader() { first } else { pause };
+            sleep(self.random_pause(pause, first)).await;
         }
     }
 

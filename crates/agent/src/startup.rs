@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use agent_core::{ContainerStatus, Inventory, Record};
 use model::{Directory, NodeId, NodeInfo, Subnet, Timestamp};
 
 use crate::{
     config::Config,
-    core::{ContainerStatus, Inventory, Record},
     descriptor_limit,
     error::Error,
     host::{self, Host},
@@ -84,8 +84,5 @@ pub(crate) fn recover(
 }
 
 pub(crate) fn random() -> std::io::Result<u64> {
-    let mut bytes = [0; 8];
-    // The kernel never returns a part of so few bytes. Source: getrandom(2).
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(u64::from_ne_bytes(bytes))
+    Ok(getrandom::u64()?)
 }

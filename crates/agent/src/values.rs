@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use agent_core::ActionError;
 use model::{Assignment, ContentId, Values};
 use proto::{
     v1::{GetValuesRequest, agents_client::AgentsClient},
@@ -9,7 +10,7 @@ use proto::{
 };
 use tokio::{task::spawn_blocking, time::timeout};
 
-use crate::{core::ActionError, fault::node_error, host::Host};
+use crate::{fault::node_error, host::Host};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit of a set is 1 MiB with its keys, to which the encoding adds little.

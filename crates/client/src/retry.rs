@@ -21,6 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use backoff::Backoff;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use proto::{
@@ -49,9 +50,7 @@ use crate::{
 
 /// Enough for several elections, also on slow hosts.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-/// The pause before the first retry. It doubles with each further one, up to [`MAX_BACKOFF`].
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::from_millis(50, 1_000);
 /// Shorter waits are not reported to the user.
 const REPORT_WAITS_AFTER: Duration = Duration::from_secs(1);
 /// How long a server may take to answer before another one is asked as well.
@@ -152,7 +151,7 @@ async fn send_with_retries(
     // The request is encoded already, so reading it cannot fail.
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
     let (began, limit) = (Instant::now(), if is_patient { RECONNECT_TIMEOUT } else { RETRY_TIMEOUT });
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF;
     let mut reported = String::new();
     let mut ambiguous = None;
     loop {
@@ -162,7 +161,8 @@ async fn send_with_retries(
         };
         let may_succeed =
             is_retryable(&answer, idempotency, pool.has_several()) || is_patient && is_outage(&answer);
-        if !may_succeed || began.elapsed() + backoff > limit {
+        let pause = backoff.next_pause();
+        if !may_succeed || began.elapsed() + pause > limit {
             // That no server is reachable now must not hide that an earlier attempt may have been executed.
             return ambiguous
                 .filter(|_| matches!(answer, Err(RequestError::Unreachable(_))))
@@ -178,8 +178,7 @@ async fn send_with_retries(
             Ok((Some(Reason::OutcomeUnknown), answer)) => ambiguous = Some(answer),
             Ok(_) | Err(_) => {}
         }
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(MAX_BACKOFF);
+        sleep(pause).await;
     }
 }
 

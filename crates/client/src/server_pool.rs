@@ -6,12 +6,13 @@
 use std::{
     error::Error as StdError,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
 use dial::{DialError, ServerEndpoint, Timeouts, dial};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use tonic::transport::Channel;
 
 use crate::error::Error;
@@ -139,8 +140,8 @@ impl ServerPool {
     /// connection.
     pub fn with_other_server(&self) -> ServerPool {
         let current = self.current_server();
-        let mut shared = lock(&self.connection.other);
-        if let Some(connection) = shared.upgrade().filter(|other| lock(&other.active).first != current) {
+        let mut shared = self.connection.other.lock();
+        if let Some(connection) = shared.upgrade().filter(|other| other.active.lock().first != current) {
             return ServerPool { connection, ..self.clone() };
         }
         let other = self.starting_at((current + 1) % self.count());
@@ -162,7 +163,7 @@ impl ServerPool {
 
     /// Replaces the learned addresses of servers. A pool with a socket has no credentials for other servers.
     pub fn learn(&self, addresses: Vec<String>) {
-        let mut endpoints = lock(&self.endpoints);
+        let mut endpoints = self.endpoints.lock();
         let Some(ServerEndpoint::Tls { name, config, .. }) = endpoints.first().cloned() else { return };
         endpoints.truncate(self.named);
         for address in addresses {
@@ -175,7 +176,7 @@ impl ServerPool {
 
     /// Returns the first connection that succeeds, with the index of its endpoint.
     async fn connect(&self, first: usize) -> Result<(usize, Channel), Unreachable> {
-        let endpoints = lock(&self.endpoints).clone();
+        let endpoints = self.endpoints.lock().clone();
         let count = endpoints.len();
         let mut untried = (0..count).map(|offset| (first + offset) % count);
         let mut dialling = FuturesUnordered::new();
@@ -196,17 +197,12 @@ impl ServerPool {
     }
 
     fn count(&self) -> usize {
-        lock(&self.endpoints).len()
+        self.endpoints.lock().len()
     }
 
     fn active(&self) -> MutexGuard<'_, Active> {
-        lock(&self.connection.active)
+        self.connection.active.lock()
     }
-}
-
-/// The values are consistent even after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Unreachable {

@@ -2,13 +2,14 @@
 
 use std::{error::Error, future::Future, time::Duration};
 
+use backoff::Backoff;
 use model::Timestamp;
 use tokio::{sync::watch, time::Instant};
 
 /// The maximum time between two checks. Clocks can be changed and hosts suspended, so do not sleep until the renewal.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(600);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(600);
+const RETRY: Backoff = Backoff::from_secs(2, 600);
 /// A change of the wall clock by more than this is a jump.
 const MIN_JUMP: Duration = Duration::from_secs(3_600);
 /// The pause after a jump. If the clock is wrong only for a moment, a renewal would replace a valid certificate by one
@@ -25,19 +26,18 @@ where
     Done: Future<Output = Result<Timestamp, E>>,
     E: Error + 'static,
 {
-    let (mut pause, mut failed) = (MIN_PAUSE, 0);
+    let (mut retry, mut failed) = (RETRY, 0);
     loop {
         let wait = match step(failed).await {
             Ok(due) => {
-                pause = MIN_PAUSE;
+                retry.reset();
                 Duration::from_millis(due.since(now()).0).clamp(MIN_PAUSE, MAX_CHECK_INTERVAL)
             }
             Err(error) => {
                 let error: &(dyn Error + 'static) = &error;
                 tracing::warn!(error, "this host's certificate could not be renewed");
                 failed += 1;
-                pause = (pause * 2).min(MAX_PAUSE);
-                pause
+                retry.next_pause()
             }
         };
         let (before, began) = (now(), Instant::now());

@@ -12,8 +12,9 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
 use crate::blob::read_document;
@@ -277,7 +278,7 @@ impl Inner {
 impl UnpackTasks {
     /// Returns the shared result for a layer, and whether the caller has to unpack it.
     fn join(&self, layer: &Digest) -> (Arc<UnpackTask>, bool) {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         if let Some(task) = running.get(layer) {
             return (Arc::clone(task), false);
         }
@@ -289,11 +290,11 @@ impl UnpackTasks {
 
 impl UnpackTask {
     fn wait(&self) -> Result<(), Arc<Error>> {
-        let mut outcome = lock(&self.outcome);
+        let mut outcome = self.outcome.lock();
         loop {
             match &*outcome {
                 Some(outcome) => return outcome.clone(),
-                None => outcome = self.finished.wait(outcome).unwrap_or_else(PoisonError::into_inner),
+                None => self.finished.wait(&mut outcome),
             }
         }
     }
@@ -309,15 +310,15 @@ struct CompletionGuard<'a> {
 
 impl CompletionGuard<'_> {
     fn with(self, outcome: Result<(), Arc<Error>>) {
-        *lock(&self.task.outcome) = Some(outcome);
+        *self.task.outcome.lock() = Some(outcome);
     }
 }
 
 impl Drop for CompletionGuard<'_> {
     fn drop(&mut self) {
         let panicked = || Err(Arc::new(Error::Panicked { layer: self.layer.clone() }));
-        lock(&self.task.outcome).get_or_insert_with(panicked);
-        lock(&self.unpack_tasks.running).remove(self.layer);
+        self.task.outcome.lock().get_or_insert_with(panicked);
+        self.unpack_tasks.running.lock().remove(self.layer);
         self.task.finished.notify_all();
     }
 }
@@ -333,11 +334,6 @@ impl Drop for Pin {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each lock holder makes a single assignment, so a panic cannot leave an inconsistent value.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn chain_id(diff_ids: &[Digest]) -> Digest {

@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use crate::blob::{StageError, Staged, StagedFile, Staging, read_document};
@@ -177,7 +178,7 @@ impl Inner {
             Ok(Box::new(Tee { input: self.fetch_layer(image, layer, origin)?, copy: &copy }))
         };
         self.unpack_once(image, layer, &open)?;
-        let staged = copy.into_inner().unwrap_or_else(PoisonError::into_inner).finish();
+        let staged = copy.into_inner().finish();
         match staged.digest == layer.blob {
             true => self.store_blob(staged),
             // The layer was already unpacked, possibly by another caller, so it was not read here.
@@ -222,7 +223,7 @@ struct Tee<'a, 'b> {
 impl Read for Tee<'_, '_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let n = self.input.read(buffer)?;
-        let written = self.copy.lock().unwrap_or_else(PoisonError::into_inner).take(&buffer[..n]);
+        let written = self.copy.lock().take(&buffer[..n]);
         written.map_err(|error| match error {
             StageError::Input(source) => source,
             StageError::Disk(error) => error.source,
@@ -248,7 +249,7 @@ fn for_missing_layers(
     let work = || {
         while let Some(layer) = missing.get(next.fetch_add(1, Ordering::Relaxed)) {
             if let Err(error) = bring(layer) {
-                failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+                failure.lock().get_or_insert(error);
                 // The other threads stop after their current layer.
                 next.store(missing.len(), Ordering::Relaxed);
             }
@@ -257,11 +258,11 @@ fn for_missing_layers(
     thread::scope(|scope| {
         for _ in 1..MAX_CONCURRENT_LAYERS.min(missing.len()) {
             // If no thread can be started, this one processes all layers.
-            let _ = thread::Builder::new().name("image-pull".to_owned()).spawn_scoped(scope, work);
+            let _ = thread::Builder::new().name("image-pull-scoped".to_owned()).spawn_scoped(scope, work);
         }
         work();
     });
-    failure.into_inner().unwrap_or_else(PoisonError::into_inner).map_or(Ok(()), Err)
+    failure.into_inner().map_or(Ok(()), Err)
 }
 
 /// The kind of content behind a digest, according to the document that refers to it.

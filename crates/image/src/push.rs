@@ -17,7 +17,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 pub use self::budget::Budget;
@@ -27,6 +27,7 @@ use crate::error::Error;
 use crate::platforms::{Platforms, host_platform, without_attestations};
 use crate::pull::{Fetched, Origin, PullError};
 use crate::store::{Inner, Store};
+use parking_lot::{Mutex, MutexGuard};
 use reference::{Digest, Platform};
 
 /// The time for which a complete part without an image is kept.
@@ -283,7 +284,7 @@ impl Drop for Upload {
 impl Uploads {
     /// Each lock holder makes a single change, so the map is consistent even after a panic.
     fn lock(&self) -> MutexGuard<'_, HashMap<UploadId, Progress>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

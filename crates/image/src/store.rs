@@ -17,11 +17,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::FlockOperation;
 
 use crate::blob::{Blobs, Staging};
@@ -226,7 +227,7 @@ impl Store {
 impl Inner {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         // A panic cannot leave an inconsistent state: each change is one assignment, after the write to disk.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Replaces the index, on disk and then in memory.

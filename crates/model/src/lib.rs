@@ -126,10 +126,10 @@ pub use service::{ImagePolicy, OnFailure, Service, ServiceSpec, SessionAffinity,
 pub use settings::{HeartbeatReply, Settings};
 pub use severity::Severity;
 pub use stage::{BlueGreen, CanaryStep, Split, Stage, StageProgress, Strategy};
-pub use subnet::{AddressRange, Ipv6Subnet, Subnet, SubnetError, ipv4_address, ipv6_address, is_link_local};
-pub use template::{
-    Backoff, HostAddress, Port, Protocol, ReplicaTemplate, RestartPolicy, RestartWhen, port_range,
+pub use subnet::{
+    AddressRange, Ipv6Subnet, Protocol, Subnet, SubnetError, ipv4_address, ipv6_address, is_link_local,
 };
+pub use template::{Backoff, HostAddress, Port, ReplicaTemplate, RestartPolicy, RestartWhen, port_range};
 pub use token::{
     AccessRole, AccessToken, HostRole, JoinToken, RemainingUses, RoleBinding, Scope, SecretHash,
 };

@@ -13,6 +13,12 @@ pub struct Timestamp(pub u64);
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Millis(pub u64);
 
+impl From<std::time::Duration> for Millis {
+    fn from(duration: std::time::Duration) -> Millis {
+        Millis(duration.as_millis().try_into().unwrap_or(u64::MAX))
+    }
+}
+
 impl Millis {
     pub const ZERO: Millis = Millis(0);
 

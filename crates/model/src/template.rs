@@ -8,6 +8,8 @@ use std::{
     str::FromStr,
 };
 
+use subnet::Protocol;
+
 use crate::{
     Bytes, ContainerSpec, FeatureLevel, ImageRef, Millis, Mount, Name, OnPartition, PreDeploy, ValueRef,
 };
@@ -237,21 +239,6 @@ pub fn port_range(first: u16, count: u16) -> RangeInclusive<u16> {
     first..=first.saturating_add(count.saturating_sub(1))
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-}
-
-impl Protocol {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-        }
-    }
-}
-
 /// When a node restarts a container that ended, and after which pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestartPolicy {
@@ -282,13 +269,7 @@ pub struct Backoff {
 impl Backoff {
     /// Returns the pause before restart number `restart`, counted from 1 since the last reset.
     pub fn delay(&self, restart: u32) -> Millis {
-        match restart {
-            0 | 1 => Millis::ZERO,
-            n => {
-                let doublings = (n - 2).min(63);
-                Millis(self.base.0.saturating_mul(1 << doublings).min(self.max.0))
-            }
-        }
+        backoff::Backoff::from_millis(self.base.0, self.max.0).pause_after(restart.saturating_sub(1)).into()
     }
 }
 

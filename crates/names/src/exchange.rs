@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use rustix::rand::{GetRandomFlags, getrandom};
 use tokio::{
     net::{TcpStream, UdpSocket},
     time::timeout,
@@ -82,6 +81,6 @@ async fn ask_over_tcp(server: SocketAddr, query: &Query) -> io::Result<Vec<u8>> 
 
 fn random_id() -> io::Result<u16> {
     let mut id = [0; 2];
-    getrandom(&mut id, GetRandomFlags::empty())?;
+    getrandom::fill(&mut id)?;
     Ok(u16::from_ne_bytes(id))
 }

@@ -14,13 +14,14 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use error_chain::chain;
+use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -33,7 +34,7 @@ use crate::{
         reply::{Code, Query},
         resolv_conf::DNS_PORT,
     },
-    exchange, lock,
+    exchange,
     upstreams::Upstreams,
 };
 
@@ -86,7 +87,7 @@ impl Failover {
             asked.spawn(async move { (turn, server, exchange::ask(server, &query, transport).await) });
             let patience = if turn + 1 == turns {
                 conf.timeout
-            } else if turn + 1 < count && is_silent(lock(&self.health).get(&server)) {
+            } else if turn + 1 < count && is_silent(self.health.lock().get(&server)) {
                 HEAD_START
             } else {
                 conf.timeout * 9 / 10
@@ -121,7 +122,7 @@ impl Failover {
 
     fn note_timeout(&self, server: SocketAddr, sent_at: Instant) {
         tracing::debug!(%server, "a DNS resolver of the host does not answer in time");
-        let mut health = lock(&self.health);
+        let mut health = self.health.lock();
         let has_answered = matches!(health.get(&server), Some(Health::AnsweredAt(at)) if *at > sent_at);
         if !has_answered && !is_silent(health.get(&server)) {
             health.insert(server, Health::SilentSince(Instant::now()));
@@ -131,7 +132,7 @@ impl Failover {
     /// Returns the answer, if the result is one.
     fn note_result(&self, server: SocketAddr, result: io::Result<Vec<u8>>) -> Option<Vec<u8>> {
         match &result {
-            Ok(_) => drop(lock(&self.health).insert(server, Health::AnsweredAt(Instant::now()))),
+            Ok(_) => drop(self.health.lock().insert(server, Health::AnsweredAt(Instant::now()))),
             Err(error) => {
                 tracing::debug!(%server, error = chain(error), "cannot ask a DNS resolver of the host")
             }

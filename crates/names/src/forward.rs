@@ -4,16 +4,16 @@ use std::{
     collections::HashMap,
     net::{IpAddr, Ipv4Addr, SocketAddrV4},
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
     core::{self, cache::Cache, reply::Query},
     failover::Failover,
-    lock,
     queue::Queue,
     upstreams::Upstreams,
 };
@@ -67,7 +67,7 @@ impl Forwarder {
     async fn find(&self, address: Ipv4Addr, servers: &[IpAddr], query: &Query) -> Option<(Arc<[u8]>, u32)> {
         // Clients share only the answers of the same servers.
         let key = [format!("{servers:?}").into_bytes(), query.key()].concat();
-        let cached = || lock(&self.cache).get(&key, self.started.elapsed());
+        let cached = || self.cache.lock().get(&key, self.started.elapsed());
         if let Some(found) = cached() {
             return Some(found);
         }
@@ -76,7 +76,7 @@ impl Forwarder {
             tracing::debug!(client = %address, "too many DNS queries wait for the host's resolvers");
             return None;
         };
-        let pending = lock(&self.pending).get(&key).cloned();
+        let pending = self.pending.lock().get(&key).cloned();
         let mut shared = match pending {
             Some(shared) => shared,
             None => {
@@ -99,7 +99,7 @@ impl Forwarder {
 
     async fn ask(&self, request: Request<'_>, servers: &[IpAddr], query: &Query) -> Option<Arc<[u8]>> {
         let answer: Arc<[u8]> = self.failover.ask(servers, query).await?.into();
-        lock(&self.cache).insert(request.key, &answer, self.started.elapsed());
+        self.cache.lock().insert(request.key, &answer, self.started.elapsed());
         request.answer.send_replace(Some(Arc::clone(&answer)));
         Some(answer)
     }
@@ -115,7 +115,7 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     /// Fails with the channel of an equal request, if there is one.
     fn start(pending: &'a Pending, key: &'a [u8]) -> Result<Request<'a>, Shared> {
-        let mut requests = lock(pending);
+        let mut requests = pending.lock();
         if let Some(shared) = requests.get(key) {
             return Err(shared.clone());
         }
@@ -127,6 +127,6 @@ impl<'a> Request<'a> {
 
 impl Drop for Request<'_> {
     fn drop(&mut self) {
-        lock(self.pending).remove(self.key);
+        self.pending.lock().remove(self.key);
     }
 }

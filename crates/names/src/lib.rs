@@ -24,11 +24,5 @@ mod server;
 mod tcp;
 mod upstreams;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use core::zone::{Caller, ServicePort, ServiceRecords, Zone};
 pub use server::{Server, Sockets, serve};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

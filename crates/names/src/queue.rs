@@ -3,19 +3,13 @@
 //! Each client has a queue of its own, so the backlog of one delays no other. A few places and turns of each client do
 //! not count against the limits of the node, so that even many flooding clients together cannot starve the others.
 
-use std::{
-    collections::HashMap,
-    net::Ipv4Addr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, net::Ipv4Addr, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::timeout,
 };
-
-use crate::lock;
 
 /// A limit for each client and for the node.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +74,7 @@ impl Queue {
 
     pub fn client(&self, address: Ipv4Addr) -> Client<'_> {
         let new = || Arc::new(Shares { places: Share::new(PLACES), turns: Share::new(TURNS) });
-        let shares = Arc::clone(lock(&self.clients).entry(address).or_insert_with(new));
+        let shares = Arc::clone(self.clients.lock().entry(address).or_insert_with(new));
         Client { queue: self, address, shares: Some(shares) }
     }
 }
@@ -127,7 +121,7 @@ impl Client<'_> {
 
 impl Drop for Client<'_> {
     fn drop(&mut self) {
-        let mut clients = lock(&self.queue.clients);
+        let mut clients = self.queue.clients.lock();
         // References appear and disappear under the lock only, so the count is exact.
         if self.shares.take().is_some_and(|shares| Arc::strong_count(&shares) == 2) {
             clients.remove(&self.address);
@@ -166,6 +160,6 @@ mod tests {
             assert_eq!(counts.iter().sum::<usize>(), 8 * limit.reserved + limit.of_node);
         }
         drop(clients);
-        assert!(lock(&queue.clients).is_empty());
+        assert!(queue.clients.lock().is_empty());
     }
 }

@@ -5,14 +5,15 @@ use std::{
     net::{SocketAddr, SocketAddrV4},
     os::unix::fs::MetadataExt,
     path::PathBuf,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant, SystemTime},
 };
 
 use error_chain::chain;
 use nix::net::if_::if_nametoindex;
+use parking_lot::Mutex;
 
-use crate::{core::resolv_conf::ResolvConf, lock};
+use crate::core::resolv_conf::ResolvConf;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -44,7 +45,7 @@ impl Upstreams {
     ///
     /// Reading blocks, but only briefly: the file is small, and the kernel has it in memory.
     pub fn get(&self) -> Arc<ResolvConf> {
-        let mut current = lock(&self.current);
+        let mut current = self.current.lock();
         if current.checked_at.is_none_or(|checked_at| checked_at.elapsed() >= CHECK_INTERVAL) {
             let is_first = current.checked_at.replace(Instant::now()).is_none();
             // The previous resolvers stay after an error, because programs may replace the file in two steps.

@@ -6,7 +6,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use ::subnet::{IPV6_PREFIX, ipv4_address, ipv6_address};
+use ::subnet::{IPV6_PREFIX, ipv6_address};
+pub(crate) use subnet::sandbox_address;
 
 use crate::Subnet;
 
@@ -92,14 +93,6 @@ impl IpVersion {
 pub(crate) fn parse_address(octets: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(octets).map(IpAddr::from);
     ipv4.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
-}
-
-/// Returns an IPv4 address, or that of the sandbox or gateway with this IPv6 address. `None` for others.
-pub(crate) fn sandbox_address(address: IpAddr) -> Option<Ipv4Addr> {
-    match address {
-        IpAddr::V4(address) => Some(address),
-        IpAddr::V6(address) => ipv4_address(address),
-    }
 }
 
 /// Returns the Internet checksum of a header whose own checksum is zero. Source: RFC 1071.

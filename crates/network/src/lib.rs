@@ -36,7 +36,6 @@ mod pool;
 mod addresses;
 mod config;
 mod ip;
-mod policy;
 mod published;
 
 mod challenge;
@@ -48,7 +47,10 @@ mod sockets;
 mod doctor;
 mod error;
 
-pub use ::subnet::{AddressRange, Subnet, SubnetError, ipv6_address};
+pub use ::subnet::{
+    AddressRange, Policies, Policy, PolicyRule, PolicySource, Protocol, Share, Subnet, SubnetError,
+    ipv6_address,
+};
 pub use addresses::{AddressError, Addresses};
 pub use config::{Config, ConfigError, NewSandboxes, Overlay, Peer};
 pub use conntrack::lost::Abandon;
@@ -62,6 +64,5 @@ pub use namespace::NamespaceError;
 pub use netlink::Error as NetlinkError;
 pub use network::{Ipv6, Network, Sandbox};
 pub use pin::pinned_sandboxes;
-pub use policy::{Policies, Policy, PolicyRule, PolicySource};
-pub use published::{Affinity, Protocol, Published, Share, VirtualService, loopback_stand_in};
+pub use published::{Affinity, Published, VirtualService, loopback_stand_in};
 pub use sockets::{Listener, listeners};

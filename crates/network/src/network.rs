@@ -13,8 +13,10 @@ use std::{
     fs::File,
     net::Ipv4Addr,
     os::fd::{AsFd, OwnedFd},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard},
+    sync::Arc,
 };
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::{
     Config, Encryption, Peer, Subnet, adopted,
@@ -159,11 +161,11 @@ impl Network {
     ///
     /// Waits until running operations of other threads are finished, and refuses new ones.
     pub fn teardown(&self) -> Result<(), Error> {
-        let mut lifecycle = self.lifecycle.write().unwrap_or_else(PoisonError::into_inner);
+        let mut lifecycle = self.lifecycle.write();
         *lifecycle = Lifecycle::TornDown;
         self.pool.stop();
         let failed = |source| Error::StateDir { path: self.config.state_dir.clone(), source };
-        let known = std::mem::take(&mut *self.pins());
+        let known = std::mem::take(&mut *self.sandboxes.lock());
         let known = known.values().map(|held| &held.pin);
         for pin in known.chain(&pin::files(&self.config.state_dir).unwrap_or_default()) {
             unpin(&pin.path(&self.config.state_dir)).map_err(failed)?;
@@ -174,8 +176,8 @@ impl Network {
             Ok(()) | Err(Error::NameTaken { .. }) => {}
             Err(error) => return Err(error),
         }
-        *self.connected() = None;
-        self.firewall().remove()?;
+        *self.connected.lock() = None;
+        self.firewall.lock().remove()?;
         // The directory is kept if it contains other files.
         if let Err(error) = std::fs::remove_dir(&self.config.state_dir) {
             tracing::debug!(%error, "the directory of sandboxes is not empty and is kept");
@@ -185,27 +187,11 @@ impl Network {
 
     /// Returns a guard that delays teardown, or an error after it.
     fn require_open(&self) -> Result<RwLockReadGuard<'_, Lifecycle>, Error> {
-        let lifecycle = self.lifecycle.read().unwrap_or_else(PoisonError::into_inner);
+        let lifecycle = self.lifecycle.read();
         match *lifecycle {
             Lifecycle::Open => Ok(lifecycle),
             Lifecycle::TornDown => Err(Error::TornDown),
         }
-    }
-
-    fn pins(&self) -> MutexGuard<'_, BTreeMap<String, LiveSandbox>> {
-        self.sandboxes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn connected(&self) -> MutexGuard<'_, Option<Connected>> {
-        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn firewall(&self) -> MutexGuard<'_, Firewall> {
-        self.firewall.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn balancer(&self) -> MutexGuard<'_, Balancer> {
-        self.balancer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,12 +7,12 @@
 use std::{
     net::Ipv4Addr,
     os::fd::AsFd,
-    sync::{Arc, Condvar, Mutex, PoisonError},
+    sync::Arc,
     thread::{self, JoinHandle},
     time::{Duration, Instant},
 };
 
-use rustix::rand::{GetRandomFlags, getrandom};
+use parking_lot::{Condvar, Mutex};
 
 use crate::{
     Config, Subnet,
@@ -68,8 +68,8 @@ impl NamespaceFactory {
         self.versions
     }
 
-    pub(crate) fn bridge(&self) -> std::sync::MutexGuard<'_, Bridge> {
-        self.bridge.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn bridge(&self) -> parking_lot::MutexGuard<'_, Bridge> {
+        self.bridge.lock()
     }
 
     /// Repairs the bridge. Returns whether it was recreated, in which case it has no ports.
@@ -97,8 +97,8 @@ impl NamespaceFactory {
     }
 
     /// The netlink socket in the host's namespace.
-    pub(crate) fn host(&self) -> std::sync::MutexGuard<'_, Socket> {
-        self.host.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn host(&self) -> parking_lot::MutexGuard<'_, Socket> {
+        self.host.lock()
     }
 
     pub(crate) fn make(&self) -> Result<AttachedNamespace, Error> {
@@ -184,7 +184,7 @@ pub(crate) fn add_ipv6_neighbours(
 fn port_name() -> Result<String, Error> {
     const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
     let mut random = [0u8; 13];
-    getrandom(&mut random, GetRandomFlags::empty()).map_err(|errno| Error::Random(errno.into()))?;
+    getrandom::fill(&mut random).map_err(|error| Error::Random(error.into()))?;
     let digits = random.iter().map(|byte| char::from(DIGITS[usize::from(byte % 32)]));
     Ok("wh".chars().chain(digits).collect())
 }
@@ -208,8 +208,8 @@ struct State {
 }
 
 impl PoolShared {
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> parking_lot::MutexGuard<'_, State> {
+        self.state.lock()
     }
 
     /// Waits until a namespace is to be created. Returns `false` if the pool was stopped.
@@ -217,13 +217,13 @@ impl PoolShared {
         let mut state = self.state();
         while state.wanted > 0 {
             let fill_at = state.fill_at.filter(|_| state.ready.len() < state.wanted);
-            state = match fill_at.map(|at| at.saturating_duration_since(Instant::now())) {
+            match fill_at.map(|at| at.saturating_duration_since(Instant::now())) {
                 Some(Duration::ZERO) => return true,
                 Some(left) => {
-                    self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
+                    self.changed.wait_for(&mut state, left);
                 }
-                None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
-            };
+                None => self.changed.wait(&mut state),
+            }
         }
         false
     }
@@ -273,7 +273,7 @@ impl Pool {
             state.wanted = 0;
             self.shared.changed.notify_all();
         }
-        let filler = self.filler.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let filler = self.filler.lock().take();
         if filler.is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread that fills the pool of sandboxes has panicked");
         }

@@ -1,10 +1,8 @@
 //! Published ports of the host and virtual addresses, with their backends.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use subnet::{Protocol, Share};
 
 use crate::{
     error::Error,
@@ -14,32 +12,6 @@ use crate::{
     },
     ip::IpVersion,
 };
-
-/// The transport protocol of a published port.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-}
-
-impl Protocol {
-    /// The protocol number in the IP header.
-    pub(crate) fn number(self) -> u8 {
-        match self {
-            Protocol::Tcp => 6,
-            Protocol::Udp => 17,
-        }
-    }
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-        })
-    }
-}
 
 /// How connections are distributed over the backends of a published port or a virtual address.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,17 +23,6 @@ pub enum Affinity {
     /// backends moves only the clients of the backend that is removed, or that the new one takes over. Kernels without
     /// the nf_tables expression `hash` distribute the connections round-robin.
     ClientAddress,
-}
-
-/// The part of the new connections that some backends get together, however many they are. The other backends get the
-/// rest. A share has no effect unless there are backends of both kinds.
-///
-/// With [`Affinity::ClientAddress`], it is a part of the clients, and they stay in it when it grows.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Share {
-    /// 1 to 99. Other numbers count as the nearest of these.
-    pub percent: u8,
-    pub addresses: BTreeSet<Ipv4Addr>,
 }
 
 /// A published port of the host. Without backends, connections are refused immediately, unless it holds them.

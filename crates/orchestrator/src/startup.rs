@@ -1,7 +1,7 @@
 //! Startup order: the services that a rollout waits for, and exits that are tolerated while other services start.
 //!
 //! Many programs exit while the services that they need are unreachable. Their nodes restart them quickly
-//! (`agent/src/core/restart.rs`), and the rollout tolerates such exits:
+//! (`agent_core/src/restart.rs`), and the rollout tolerates such exits:
 //! - The first rollout of a service tolerates them until `healthyDeadline`, because there is no revision to roll back
 //!   to.
 //! - A later rollout tolerates them while another service of the namespace is starting, and for a short time after

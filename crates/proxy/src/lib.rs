@@ -38,7 +38,7 @@ use std::{
     fmt, io,
     net::{Ipv4Addr, TcpListener},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::JoinHandle,
@@ -49,6 +49,7 @@ use arc_swap::ArcSwap;
 use counters::Counters;
 pub use limits::Limits;
 use model::{ProxyConfig, Responses};
+use parking_lot::Mutex;
 use replicas::Replicas;
 pub use report::{AccessRecord, LATENCY_BOUNDS_US, RouteTraffic, Status};
 use table::{Builder, Table};
@@ -125,7 +126,7 @@ impl Proxy {
         });
         let owner = Owner { shared, state: Mutex::default(), threads: Mutex::default() };
         for events in receivers {
-            lock(&owner.threads).push(worker::spawn(owner.shared.clone(), events)?);
+            owner.threads.lock().push(worker::spawn(owner.shared.clone(), events)?);
         }
         Ok(Proxy(Arc::new(owner)))
     }
@@ -141,7 +142,7 @@ impl Proxy {
 
     /// Replaces the configuration, and returns its problems. On return, no new request goes to a removed replica.
     pub fn configure(&self, config: ProxyConfig) -> Vec<String> {
-        let (shared, (replicas, counters)) = (&self.0.shared, &mut *lock(&self.0.state));
+        let (shared, (replicas, counters)) = (&self.0.shared, &mut *self.0.state.lock());
         let table = Builder::new(&config, &shared.table.load_full(), replicas, counters).build();
         let problems = table.problems.clone();
         shared.table.store(Arc::new(table));
@@ -155,12 +156,12 @@ impl Proxy {
     /// Returns the removed replicas that still have requests or idle connections. WebSockets and event streams do not
     /// count.
     pub fn draining(&self) -> BTreeSet<Ipv4Addr> {
-        lock(&self.0.state).0.draining()
+        self.0.state.lock().0.draining()
     }
 
     /// Returns the numbers of responses since the previous call, for the revisions that had any.
     pub fn take_responses(&self) -> Vec<Responses> {
-        lock(&self.0.state).1.take_responses()
+        self.0.state.lock().1.take_responses()
     }
 
     pub fn status(&self) -> Status {
@@ -178,7 +179,7 @@ impl Proxy {
                 .sites()
                 .filter_map(|site| Some(site.challenge.as_ref()?.0.token.clone()))
                 .collect(),
-            traffic: lock(&self.0.state).1.traffic(),
+            traffic: self.0.state.lock().1.traffic(),
             connections: shared.connections() as u64,
         }
     }
@@ -203,7 +204,7 @@ impl Proxy {
 impl Owner {
     fn stop(&self) {
         self.shared.broadcast(|| Event::Stop);
-        for thread in lock(&self.threads).drain(..) {
+        for thread in self.threads.lock().drain(..) {
             drop(thread.join());
         }
     }
@@ -244,8 +245,4 @@ impl fmt::Debug for Proxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Proxy").finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

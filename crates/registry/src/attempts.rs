@@ -3,11 +3,11 @@
 
 use std::{
     collections::{HashMap, VecDeque},
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use error_chain::chain;
+use parking_lot::Mutex;
 
 use crate::{
     access::Access,
@@ -28,12 +28,12 @@ pub(crate) struct Outages(Mutex<HashMap<String, Instant>>);
 
 impl Outages {
     fn begin(&self, mirror: &Endpoint) {
-        let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.0.lock();
         since.insert(mirror.authority.clone(), Instant::now());
     }
 
     fn contains(&self, mirror: &Endpoint) -> bool {
-        let since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = self.0.lock();
         since.get(&mirror.authority).is_some_and(|since| since.elapsed() < MIRROR_OUTAGE)
     }
 }

@@ -3,13 +3,9 @@
 //! A server may also present a trusted certificate itself, as with Go and OpenSSL. `openssl req -x509` marks its
 //! self-signed certificates as authorities, and the path validation of rustls refuses those as servers.
 
-use std::{
-    collections::BTreeSet,
-    env, fs,
-    path::PathBuf,
-    sync::{Arc, PoisonError, RwLock},
-};
+use std::{collections::BTreeSet, env, fs, path::PathBuf, sync::Arc};
 
+use parking_lot::RwLock;
 use reference::Digest;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
@@ -47,13 +43,13 @@ impl Authorities {
     }
 
     pub(crate) fn config(&self) -> Arc<ClientConfig> {
-        self.config.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.config.read().clone()
     }
 
     /// Reads the system's bundle again, in case an administrator has added an authority.
     pub(crate) fn reload(&self) {
         if let Ok(config) = client_config(&self.extra) {
-            *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
+            *self.config.write() = config;
         }
     }
 }

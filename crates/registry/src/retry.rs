@@ -2,11 +2,12 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant, SystemTime},
 };
 
+use backoff::Backoff;
 use hyper::{Method, StatusCode};
+use parking_lot::Mutex;
 
 use crate::{Problem, Reason, tokens::Key};
 
@@ -78,9 +79,10 @@ impl Retries {
         if self.failures >= self.timeouts.attempts {
             return None;
         }
-        let doubled = self.timeouts.first_pause.saturating_mul(1 << (self.failures - 1).min(16));
+        let pause =
+            Backoff::new(self.timeouts.first_pause, self.timeouts.max_pause).pause_after(self.failures);
         // Many nodes lose a registry at the same moment. Jitter spreads their retries.
-        let back_off = doubled.min(self.timeouts.max_pause).mul_f64(0.5 + fastrand::f64() / 2.0);
+        let back_off = pause.mul_f64(0.5 + fastrand::f64() / 2.0);
         match retry {
             Retry::Never => None,
             Retry::BackOff => Some(back_off),
@@ -119,7 +121,7 @@ impl Embargoes {
         if let Problem::Status { server, status, reason, retry_after: Some(wait) } = problem
             && *status == StatusCode::TOO_MANY_REQUESTS
         {
-            let (now, mut all) = (Instant::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+            let (now, mut all) = (Instant::now(), self.0.lock());
             all.retain(|_, embargo| embargo.until > now);
             let until = now + MAX_EMBARGO.min(*wait);
             all.insert(request, Embargo { until, server: server.clone(), reason: reason.clone() });
@@ -128,7 +130,7 @@ impl Embargoes {
 
     /// Repeats the server's refusal until the time that it named.
     pub(crate) fn check(&self, request: &(Method, Key)) -> Result<(), Problem> {
-        let (now, all) = (Instant::now(), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let (now, all) = (Instant::now(), self.0.lock());
         let Some(embargo) = all.get(request).filter(|embargo| embargo.until > now) else { return Ok(()) };
         Err(Problem::Status {
             server: embargo.server.clone(),

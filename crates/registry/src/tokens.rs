@@ -5,7 +5,6 @@
 
 use std::{
     collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -14,6 +13,7 @@ use hyper::{
     HeaderMap, Method, StatusCode, Uri,
     header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue},
 };
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
@@ -52,7 +52,7 @@ pub(crate) struct Token {
 
 impl Tokens {
     pub(crate) fn get(&self, key: &Key) -> Option<HeaderValue> {
-        let tokens = self.lock();
+        let tokens = self.0.lock();
         tokens
             .get(key)
             .filter(|token| token.expires > Instant::now())
@@ -60,13 +60,9 @@ impl Tokens {
     }
 
     pub(crate) fn put(&self, key: Key, token: Token) {
-        let mut tokens = self.lock();
+        let mut tokens = self.0.lock();
         tokens.retain(|_, token| token.expires > Instant::now());
         tokens.insert(key, token);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Key, Token>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -339,7 +339,5 @@ fn open(
 
 /// Returns a random number, for new ids and for the seed of the manager.
 fn random() -> std::io::Result<u64> {
-    let mut bytes = [0; 8];
-    rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())?;
-    Ok(u64::from_ne_bytes(bytes))
+    Ok(getrandom::u64()?)
 }

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use agent::core::{Action, Change, Core, Event, Published, Record, ShutdownReason};
+use agent_core::{Action, Change, Core, Event, Published, Record, ShutdownReason};
 use manager::{Report, SessionId};
 use model::{Directory, EventKind, Millis, Name, NodeId, NodeInfo, ReplicaId, Timestamp, VolumeOrders};
 

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use agent::core::{ContainerId, ContainerStatus, Inventory, Published};
+use agent_core::{ContainerId, ContainerStatus, Inventory, Published};
 use model::{
     Assignment, Bytes, Directory, Exit, ExitCause, MilliCpu, ReplicaId, ReplicaTemplate, ServiceKey, Slot,
     Subnet, Timestamp,

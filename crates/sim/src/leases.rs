@@ -3,7 +3,7 @@
 //! Checked invariant: of the replicas in a slot with `onPartition: stop`, at most one has running processes at any
 //! time, on any node.
 
-use agent::core::{ContainerId, ContainerStatus, Event as AgentEvent};
+use agent_core::{ContainerId, ContainerStatus, Event as AgentEvent};
 use manager::SessionId;
 use model::{Assignment, ExitCause, HeartbeatReply, Millis, OnPartition, Settings, Timestamp};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use agent::core::{Change, Record};
+use agent_core::{Change, Record};
 use model::ReplicaId;
 
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use agent::core::Event as AgentEvent;
+use agent_core::Event as AgentEvent;
 use manager::{Event, Hello, Report, SessionId};
 use model::{DirectoryUpdate, Dispatch, FeatureLevel, Millis, Observed, Phase, Timestamp};
 

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use agent::core::Published;
+use agent_core::Published;
 use model::{Assignment, EnvValue, ListedService, ProxyReport, ReplicaTemplate, Responses, RevisionNumber};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent::core::{ActionError, ContainerId};
+use agent_core::{ActionError, ContainerId};
 use manager::View;
 use model::{
     Assignment, ContentId, Declaration, Desired, EnvValue, Millis, ReplicaTemplate, Service, ServiceKey,

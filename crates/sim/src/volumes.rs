@@ -10,7 +10,7 @@ mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent::core::ContainerId;
+use agent_core::ContainerId;
 use model::{Assignment, CopyHistory, CopyId, Millis, Mount, Slot, Timestamp, VolumeKey, VolumeUse};
 
 use crate::{

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use agent::core::{ContainerId, Event as AgentEvent, ProbeKind};
+use agent_core::{ContainerId, Event as AgentEvent, ProbeKind};
 use consensus::{MemberId, Membership, PeerMessage, Recovered};
 use manager::{Hello, Report, SessionId};
 use model::{

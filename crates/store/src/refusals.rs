@@ -4,13 +4,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use backoff::Backoff;
 use model::{
     Millis, NodeId, Observed, ReplicaId, RevisionNumber, Service, ServiceKey, Timestamp, Unplaceable,
 };
 
-/// The backoff after the first refusal of a node. It doubles with each refusal after its end.
-const BACKOFF_FIRST: Millis = Millis::from_secs(30);
-const BACKOFF_MAX: Millis = Millis::from_secs(600);
+/// The time for which a node is avoided. It grows with each refusal after its end.
+const BACKOFF: Backoff = Backoff::from_secs(30, 600);
 
 /// The last failure of a node to prepare a replica of a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,11 +87,11 @@ impl Refusals {
         }
         // Further refusals during the backoff have the same cause.
         let times = known.map_or(1, |known| known.times + u32::from(known.is_over));
-        let backoff = BACKOFF_FIRST.0.saturating_mul(1 << (times - 1).min(20)).min(BACKOFF_MAX.0);
+        let backoff = BACKOFF.pause_after(times);
         let refusal = Refusal {
             reason: reason(seen),
             rollout: service.tried_at(),
-            until: now + Millis(backoff),
+            until: now + Millis::from(backoff),
             is_over: false,
             times,
             replica: seen.replica,

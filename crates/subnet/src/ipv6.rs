@@ -1,6 +1,6 @@
 //! The IPv6 addresses of sandboxes and gateways. Each is a constant prefix, followed by the IPv4 address.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// A unique local prefix, in which the letters `wharf` are the 40 bits that identify a network. Source: RFC 4193.
 pub const IPV6_PREFIX: [u8; 12] = [0xfd, b'w', b'h', b'a', b'r', b'f', 0, 0, 0, 0, 0, 0];
@@ -18,6 +18,14 @@ pub fn ipv4_address(address: Ipv6Addr) -> Option<Ipv4Addr> {
     let octets = address.octets();
     let own: [u8; 4] = octets.strip_prefix(&IPV6_PREFIX)?.try_into().ok()?;
     Some(own.into())
+}
+
+/// Returns an IPv4 address, or that of the sandbox or gateway with this IPv6 address. `None` for others.
+pub fn sandbox_address(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(address) => ipv4_address(address),
+    }
 }
 
 #[cfg(test)]

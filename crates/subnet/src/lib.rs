@@ -1,9 +1,14 @@
 //! A range of IPv4 addresses. Clusters assign one to each host, and hosts assign its addresses to sandboxes.
-//! [`AddressRange`] is a range of IPv4 or IPv6 addresses, as used in network policies.
+//! [`AddressRange`] is a range of IPv4 or IPv6 addresses, as used in network [`Policies`].
+//!
+//! These types are the common language of the crates that decide about traffic, and of the one that programs the kernel.
 
 mod ipv6;
 mod link_local;
+mod policy;
+mod protocol;
 mod range;
+mod share;
 
 use std::{
     fmt,
@@ -11,9 +16,12 @@ use std::{
     str::FromStr,
 };
 
-pub use ipv6::{IPV6_PREFIX, ipv4_address, ipv6_address};
+pub use ipv6::{IPV6_PREFIX, ipv4_address, ipv6_address, sandbox_address};
 pub use link_local::{is_link_local, link_local_ranges};
+pub use policy::{Policies, Policy, PolicyRule, PolicySource};
+pub use protocol::Protocol;
 pub use range::{AddressRange, Ipv6Subnet};
+pub use share::Share;
 
 /// A network address and its prefix length, such as `10.201.0.0/16`. Invariant: the bits after the prefix are zero.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

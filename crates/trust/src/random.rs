@@ -1,6 +1,5 @@
 //! Random bytes from the operating system: the only source of randomness in this crate.
 
-use ring::rand::{SecureRandom, SystemRandom};
 use zeroize::Zeroizing;
 
 /// The operating system's random number generator failed. Every operation that needs a secret fails with it.
@@ -9,7 +8,7 @@ use zeroize::Zeroizing;
 pub struct RandomError;
 
 pub(crate) fn fill(bytes: &mut [u8]) -> Result<(), RandomError> {
-    SystemRandom::new().fill(bytes).map_err(|_| RandomError)
+    getrandom::fill(bytes).map_err(|_| RandomError)
 }
 
 /// Returns random bytes that are wiped when dropped.

@@ -27,9 +27,10 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::error::{At, Error};
@@ -123,7 +124,7 @@ impl VolumeStore {
         if self.marks.read(name)?.is_some_and(|mark| mark.is_removing) {
             self.remove(name)?;
         }
-        let _changes = self.lock();
+        let _changes = self.changes.lock();
         let path = self.path(name);
         let mut mark = Mark::default();
         match (self.marks.read(name)?, is_there(&path)?) {
@@ -160,7 +161,7 @@ impl VolumeStore {
     /// Returns all directories, including missing ones and those without a mark, sorted by name. Those that are being
     /// deleted are omitted.
     pub fn list(&self) -> Result<Vec<Listed>, Error> {
-        let _changes = self.lock();
+        let _changes = self.changes.lock();
         let marks = self.marks.all()?;
         let present = self.directories()?;
         let names: BTreeSet<&CopyName> = marks.keys().chain(&present).collect();
@@ -183,11 +184,6 @@ impl VolumeStore {
             }
         }
         Ok(found)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ()> {
-        // The mutex protects files, whose changes can be interrupted anyway.
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn check_disk(&self) -> Result<(), Error> {

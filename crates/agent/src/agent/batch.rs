@@ -5,10 +5,11 @@
 
 use std::{pin::pin, time::Duration};
 
+use agent_core::Event;
 use tokio::time::timeout;
 
 use super::Agent;
-use crate::{core::Event, error::Error, event::LoopEvent};
+use crate::{error::Error, event::LoopEvent};
 
 const DELAY_PER_REPLICA: Duration = Duration::from_millis(1);
 /// After this time, an urgent event ends a batch.

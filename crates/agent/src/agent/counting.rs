@@ -1,9 +1,9 @@
 //! Counts the events of replicas for the node's metrics.
 
+use agent_core::Event;
 use model::Assignment;
 
 use super::Agent;
-use crate::core::Event;
 
 impl Agent {
     /// Must be called before the core handles the event, which can remove the replica's assignment.

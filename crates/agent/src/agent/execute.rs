@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
+use agent_core::Action;
 use model::Observed;
 use proto::session::ContainerExit;
 use tokio::task::spawn_blocking;
 
 use super::{Agent, journal::Deferred};
 use crate::{
-    connectivity::load_balancer::LoadBalancerConfig,
-    core::{self, Action},
-    images::garbage,
-    proxy::used_by_routes,
+    connectivity::load_balancer::LoadBalancerConfig, images::garbage, proxy::used_by_routes,
     session::ToServer,
 };
 
@@ -93,7 +91,7 @@ impl Agent {
     }
 }
 
-fn to_wire(exit: core::ContainerExit) -> ContainerExit {
-    let core::ContainerExit { replica, service, slot, container, exit, restarts, stop } = exit;
+fn to_wire(exit: agent_core::ContainerExit) -> ContainerExit {
+    let agent_core::ContainerExit { replica, service, slot, container, exit, restarts, stop } = exit;
     ContainerExit { replica, slot, service, container, exit, restarts, stop }
 }

@@ -9,9 +9,8 @@
 
 use std::collections::VecDeque;
 
+use agent_core::{Action, Change};
 use model::Observed;
-
-use crate::core::{Action, Change};
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
@@ -145,7 +144,7 @@ mod tests {
         Action::Clean {
             replica: ReplicaId(1),
             service: None,
-            volumes: crate::core::Volumes::Removed,
+            volumes: agent_core::Volumes::Removed,
             has_failed: false,
         }
     }

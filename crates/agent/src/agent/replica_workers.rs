@@ -6,6 +6,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
+use agent_core::{Action, ActionError, ContainerId, Event, Fault};
 use error_chain::chain;
 use model::{Assignment, ContainerSpec, Name, ReplicaId};
 use tokio::{
@@ -15,7 +16,6 @@ use tokio::{
 
 use crate::{
     containers::{ipv6, monitor, probe, stop},
-    core::{Action, ActionError, ContainerId, Event, Fault},
     event::{EventSender, LoopEvent},
     host::Host,
     images::{copy::Copier, fetch::Fetcher},

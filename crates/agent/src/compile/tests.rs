@@ -1,7 +1,7 @@
-//! Golden files for whole specs, and tables for the rules that users depend on. `UPDATE_GOLDENS=1` writes the golden
+//! Golden files for whole specs, and tables for the rules that users depend on. `UPDATE_EXPECT=1` writes the golden
 //! files.
 
-use std::{collections::BTreeMap, fs, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     Bytes, Capabilities, Desired, ImageRef, MilliCpu, Mount, NfsExport, ReplicaId, ReplicaTemplate,
@@ -75,10 +75,7 @@ fn check(name: &str, container: &ContainerSpec, user: &User) {
     }
     let text = serde_json::to_string_pretty(&json).unwrap() + "\n";
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/compile/{name}.json"));
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        fs::write(&path, &text).unwrap();
-    }
-    assert_eq!(text, fs::read_to_string(&path).unwrap_or_default(), "see {}", path.display());
+    expect_test::expect_file![path].assert_eq(&text);
 }
 
 #[test]

@@ -17,11 +17,11 @@ use std::{
     time::Duration,
 };
 
+use agent_core::Published;
 use model::{AddressRange, ListedRule, ListedService, ListedSource, Protocol};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use super::load_balancer::LoadBalancerConfig;
-use crate::core::Published;
 
 /// The pause after which ports that another program used are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);

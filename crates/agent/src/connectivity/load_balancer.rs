@@ -11,13 +11,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use agent_core::{Event, Published, ServiceEndpoints};
 use error_chain::chain;
 use model::{Directory, ServiceKey};
 use network::Policies;
 use tokio::{sync::watch, task::spawn_blocking, time::timeout};
 
 use crate::{
-    core::{Event, Published, ServiceEndpoints},
     event::{EventSender, LoopEvent},
     host::Host,
     proxy::{Order, ProxyHandle},

@@ -19,6 +19,7 @@ use std::{
     time::Instant,
 };
 
+use agent_core::Event;
 use error_chain::chain;
 use model::{Directory, NodeId, Subnet};
 use network::Echo;
@@ -27,7 +28,6 @@ use tokio::{io::Interest, sync::watch, time::sleep_until};
 use crate::{
     async_fd,
     connectivity::load_balancer::LoadBalancerConfig,
-    core::Event,
     event::{EventSender, LoopEvent},
     host::Host,
 };

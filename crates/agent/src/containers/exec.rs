@@ -1,5 +1,6 @@
 //! Runs additional processes in a container, for probes and for users.
 
+use agent_core::{ActionError, ContainerId};
 use error_chain::chain;
 use proto::v1::{ExecSettings, file_operation::Operation};
 use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, FileOperation, StartError};
@@ -7,7 +8,6 @@ use tokio::io::Interest;
 
 use crate::{
     async_fd,
-    core::{ActionError, ContainerId},
     fault::{classify_start, node_error},
     host::Host,
 };

@@ -3,28 +3,27 @@
 //! Many programs listen on IPv4 addresses only. The load balancer sends IPv6 clients directly to replicas that accept
 //! them; for others, the agent forwards the connections (`connectivity/ipv6_ports.rs`).
 
-use std::{collections::BTreeSet, convert::Infallible, net::Ipv4Addr, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, net::Ipv4Addr};
 
+use agent_core::{ContainerId, Event};
+use backoff::Backoff;
 use error_chain::chain;
 use model::{ObservedIpv6, ipv6_address};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
-    core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::Host,
 };
 
-/// The first pause. It doubles after each observation, because most programs open their ports when they start.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LAST_PAUSE: Duration = Duration::from_secs(60);
+/// The pauses between observations grow, because most programs open their ports when they start.
+const PAUSES: Backoff = Backoff::from_millis(50, 60_000);
 
 /// Reports the state, and repeats that for a replica with published ports until the future is dropped.
 pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
-    let mut pause = FIRST_PAUSE;
+    let mut pauses = PAUSES;
     loop {
-        sleep(pause).await;
-        pause = (pause * 2).min(LAST_PAUSE);
+        sleep(pauses.next_pause()).await;
         observe(host, id, events).await;
         if without_published_ports(host, id).is_some() {
             return std::future::pending().await;

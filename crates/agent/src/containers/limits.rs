@@ -5,12 +5,12 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use agent_core::{ContainerId, Event};
 use error_chain::chain;
 use model::LimitHits;
 use tokio::time::sleep;
 
 use crate::{
-    core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::{Host, runtime_id},
 };

@@ -4,12 +4,12 @@
 
 use std::{convert::Infallible, net::SocketAddr, path::Path, time::Duration};
 
+use agent_core::{ContainerId, Event};
 use model::Protocol;
 use network::Listener;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
-    core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::{Host, runtime_id},
 };
@@ -46,10 +46,6 @@ fn listeners(runtime: &runtime::Runtime, id: &ContainerId) -> Option<Vec<Listene
 /// Removes the ports that callers can reach. Returns a loopback address for each other port that has a listener.
 fn remove_open_ports(awaited: &mut Vec<(Protocol, u16)>, found: &[Listener]) -> Vec<SocketAddr> {
     let addresses = |&(protocol, port): &(Protocol, u16)| {
-        let protocol = match protocol {
-            Protocol::Tcp => network::Protocol::Tcp,
-            Protocol::Udp => network::Protocol::Udp,
-        };
         let of_port = found.iter().filter(move |found| (found.protocol, found.port) == (protocol, port));
         of_port.map(move |found| SocketAddr::new(found.address.to_canonical(), port))
     };

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use agent_core::{ContainerId, Event};
 use error_chain::chain;
 use model::Exit;
 use tokio::{io::Interest, task::spawn_blocking, time::sleep};
@@ -10,7 +11,6 @@ use tokio::{io::Interest, task::spawn_blocking, time::sleep};
 use crate::{
     async_fd,
     containers::{ipv6, limits, loopback, storage},
-    core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::{Host, exit_of, runtime_id, unknown_exit},
 };

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use agent_core::{ActionError, ContainerId, ProbeTarget};
 use bytes::Bytes;
 use error_chain::chain;
 use http_body_util::Empty;
@@ -13,12 +14,7 @@ use hyper_util::rt::TokioIo;
 use model::Millis;
 use tokio::net::TcpStream;
 
-use crate::{
-    containers::exec,
-    core::{ActionError, ContainerId, ProbeTarget},
-    fault::classify,
-    host::Host,
-};
+use crate::{containers::exec, fault::classify, host::Host};
 
 /// Runs the probe. Returns within `timeout`, unless a backup freezes the replica: the probe then runs afterwards.
 pub(crate) async fn run(
@@ -141,6 +137,6 @@ mod tests {
         drop(listener);
         let refused = connect(&[address]).await.unwrap_err();
         assert!(refused.reason.contains("Connection refused"), "{refused}");
-        assert_eq!(refused.fault, crate::core::Fault::Replica);
+        assert_eq!(refused.fault, agent_core::Fault::Replica);
     }
 }

@@ -5,15 +5,12 @@
 
 use std::{io, time::Duration};
 
+use agent_core::{ContainerId, StopSignal};
 use error_chain::chain;
 use runtime::{Error, Stop, StopLook};
 use tokio::{io::Interest, task::spawn_blocking, time::timeout};
 
-use crate::{
-    async_fd,
-    core::{ContainerId, StopSignal},
-    host::Host,
-};
+use crate::{async_fd, host::Host};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 

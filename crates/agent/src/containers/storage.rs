@@ -5,12 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use agent_core::{ContainerId, Event};
+use backoff::Backoff;
 use error_chain::chain;
 use model::Bytes;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
 use crate::{
-    core::{ContainerId, Event},
     event::{EventSender, LoopEvent},
     host::Host,
 };
@@ -33,7 +34,8 @@ static MEASUREMENTS: Semaphore = Semaphore::const_new(2);
 /// Reports changes until the future is dropped.
 pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
     let mut reported = None;
-    let mut pause = FIRST_PAUSE;
+    let mut pauses = Backoff::new(FIRST_PAUSE, INTERVAL_WITHOUT_LIMIT);
+    let mut pause = pauses.next_pause();
     loop {
         sleep(pause).await;
         let permit = MEASUREMENTS.acquire().await;
@@ -58,7 +60,7 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
             Err(panic) => tracing::warn!(%id, %panic, "the measurement of a writable layer panicked"),
         }
         let usual = if limit.is_some() { INTERVAL } else { INTERVAL_WITHOUT_LIMIT };
-        pause = usual.min(pause * 2).max(started_at.elapsed() * PAUSE_FACTOR);
+        pause = usual.min(pauses.next_pause()).max(started_at.elapsed() * PAUSE_FACTOR);
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, fs, net::Ipv4Addr};
 
+use agent_core::{ContainerId, ContainerStatus, Inventory, Record};
 use model::{ReplicaId, Timestamp};
 use runtime::Status;
 
 use super::{Host, HostError, exit_of, unknown_exit};
-use crate::core::{ContainerId, ContainerStatus, Inventory, Record};
 
 impl Host {
     /// Returns the inventory, and reserves the addresses that are in use.
@@ -20,7 +20,7 @@ impl Host {
             self.reserve_address(&name, address);
         }
         for record in records {
-            self.state().present.insert(record.id());
+            self.state.lock().present.insert(record.id());
             if let Some(address) = record.address {
                 self.reserve_address(&record.id().to_string(), address);
                 if found.sandboxes.contains(&record.id()) {
@@ -50,7 +50,7 @@ impl Host {
         if is_former && !self.subnet.is_usable(address) {
             return;
         }
-        if let Err(error) = self.state().addresses.reserve(id, address) {
+        if let Err(error) = self.state.lock().addresses.reserve(id, address) {
             // The replica gets another address when it is prepared again.
             tracing::warn!(%id, %error, "cannot reserve the address of an existing replica");
         }

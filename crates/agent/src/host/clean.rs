@@ -2,6 +2,7 @@
 
 use std::{fs, io, path::Path};
 
+use agent_core::{ContainerId, ShutdownReason, Volumes};
 use error_chain::chain;
 use model::ReplicaId;
 
@@ -9,7 +10,6 @@ use super::{
     Host, HostError,
     run::{has_kept_volumes, kept_volumes},
 };
-use crate::core::{ContainerId, ShutdownReason, Volumes};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -55,7 +55,7 @@ impl Host {
         remove_dir(&self.values_dir(replica))?;
         remove_dir(&self.etc_dir(replica))?;
         remove_dir(&self.config.former_replicas_dir().join(&name))?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let address = state.addresses.get(&name);
         state.addresses.release(&name);
         state.sandboxes.remove(&replica);

@@ -1,12 +1,9 @@
 //! Keeps the users of a copy apart: starts of containers, backups, passes that fill it, and its deletion.
 
-use std::{
-    collections::HashMap,
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use model::CopyId;
+use parking_lot::{Condvar, Mutex};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
@@ -59,19 +56,13 @@ impl CopyLocks {
         let is_taken = |copies: &mut HashMap<CopyId, Holders>| {
             copies.get(&id).is_some_and(|holders| holders.all.iter().any(|holder| !holder.allows(access)))
         };
-        let waited = self.released.wait_timeout_while(self.copies(), timeout, is_taken);
-        let (mut copies, wait) = waited.unwrap_or_else(PoisonError::into_inner);
-        if wait.timed_out() {
+        let mut copies = self.copies.lock();
+        if self.released.wait_while_for(&mut copies, is_taken, timeout).timed_out() {
             return None;
         }
         let holders = copies.entry(id).or_default();
         holders.all.push(access);
         Some(CopyLock { locks: self, id, access, ended_starts: holders.ended_starts })
-    }
-
-    fn copies(&self) -> MutexGuard<'_, HashMap<CopyId, Holders>> {
-        // Each critical section adds or removes one holder.
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -81,13 +72,13 @@ impl CopyLock<'_> {
         let has_seen = |holders: &Holders| {
             holders.ended_starts != self.ended_starts || holders.all.contains(&Access::Start)
         };
-        self.locks.copies().get(&self.id).is_some_and(has_seen)
+        self.locks.copies.lock().get(&self.id).is_some_and(has_seen)
     }
 }
 
 impl Drop for CopyLock<'_> {
     fn drop(&mut self) {
-        let mut copies = self.locks.copies();
+        let mut copies = self.locks.copies.lock();
         let Some(holders) = copies.get_mut(&self.id) else { return };
         holders.ended_starts += u64::from(self.access == Access::Start);
         if let Some(index) = holders.all.iter().position(|holder| *holder == self.access) {

@@ -2,12 +2,12 @@
 
 use std::{io, path::PathBuf};
 
+use agent_core::ActionError;
 use error_chain::chain;
 use model::Name;
 
 use crate::{
     compile::CompileError,
-    core::ActionError,
     fault::{classify, node_error},
     state::value_store::ValueStoreError,
 };

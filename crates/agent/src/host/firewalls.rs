@@ -3,12 +3,12 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
 use error_chain::chain;
 use network::BlockingChain;
+use parking_lot::Mutex;
 use tokio::{sync::Notify, task::spawn_blocking, time::timeout};
 
 use super::Host;
@@ -69,16 +69,12 @@ struct ChainState {
     proxy_ports: Option<BTreeSet<u16>>,
 }
 
-impl Firewalls {
-    fn state(&self) -> MutexGuard<'_, ChainState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Firewalls {}
 
 impl Host {
     /// Opens other firewalls for exactly these ports of the proxy, soon. Does not block.
     pub(crate) fn set_proxy_ports(&self, ports: BTreeSet<u16>) {
-        if self.firewalls.state().proxy_ports.replace(ports.clone()) != Some(ports) {
+        if self.firewalls.state.lock().proxy_ports.replace(ports.clone()) != Some(ports) {
             self.firewalls.new_ports.notify_one();
         }
     }
@@ -87,7 +83,7 @@ impl Host {
     /// to be recognized.
     fn find_blocking(&self) -> Result<Vec<BlockingChain>, network::Error> {
         let mut blocking = self.network.blocking_chains()?;
-        let ports = self.firewalls.state().proxy_ports.clone();
+        let ports = self.firewalls.state.lock().proxy_ports.clone();
         if let Some(ports) = ports.filter(|_| self.config.open_firewalls) {
             blocking.extend(self.network.select_proxy_ports(&ports)?);
         }
@@ -99,7 +95,7 @@ impl Host {
     fn open_firewalls(&self) -> Result<(), network::Error> {
         let blocking = self.find_blocking()?;
         let is_due = {
-            let mut state = self.firewalls.state();
+            let mut state = self.firewalls.state.lock();
             let is_news = blocking != state.blocking;
             let is_due = is_news || state.tried_at.is_none_or(|at| at.elapsed() >= OPEN_RETRY_INTERVAL);
             state.blocking.clone_from(&blocking);
@@ -110,7 +106,7 @@ impl Host {
         }
         blocking.iter().for_each(|found| self.open_chain(found));
         let blocking = self.find_blocking()?;
-        let mut state = self.firewalls.state();
+        let mut state = self.firewalls.state.lock();
         (state.blocking, state.tried_at) = (blocking, Some(Instant::now()));
         Ok(())
     }
@@ -135,7 +131,7 @@ impl Host {
 
     /// Returns the chains that still drop packets.
     pub(crate) fn blocking_chains(&self) -> Vec<BlockingFirewall> {
-        let state = self.firewalls.state();
+        let state = self.firewalls.state.lock();
         let blocking = |found: &BlockingChain| BlockingFirewall {
             name: found.to_string(),
             refuses: found.refuses(),

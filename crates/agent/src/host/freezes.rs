@@ -1,17 +1,14 @@
 //! Freezes the containers that use a copy, and tells probes about it.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
+use agent_core::ContainerId;
 use model::{CopyId, ReplicaId};
+use parking_lot::{Mutex, MutexGuard};
 use runtime::{Freeze, FreezeError};
 use tokio::{sync::watch, time::timeout};
 
 use super::Host;
-use crate::core::ContainerId;
 
 /// The longest time for which a replica is frozen.
 pub(crate) const MAX_FREEZE: Duration = Duration::from_secs(60);
@@ -50,7 +47,7 @@ impl Host {
     /// Freezes all running containers with a copy, after other freezes have ended. The caller holds
     /// [`Host::lock_exclusively`].
     pub(crate) fn freeze_users(&self, id: CopyId) -> Result<Frozen<'_>, FreezeError> {
-        let turn = self.freezes.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = self.freezes.turn.lock();
         let containers = self.containers_with(id)?;
         let replicas = containers.iter().filter_map(|id| id.as_str().parse::<ContainerId>().ok());
         let announcement = self.freezes.announce(replicas.map(|id| id.replica).collect());

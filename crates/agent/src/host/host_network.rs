@@ -5,19 +5,12 @@
 //! replica like any other. In the other direction, the host has routes to the virtual addresses of all services. They
 //! serve every program of the host, so they exist only as long as such a replica does.
 
-use std::{
-    borrow::Cow,
-    collections::BTreeSet,
-    fs,
-    net::Ipv4Addr,
-    path::PathBuf,
-    sync::{Arc, PoisonError},
-};
+use std::{borrow::Cow, collections::BTreeSet, fs, net::Ipv4Addr, path::PathBuf, sync::Arc};
 
 use error_chain::chain;
 use model::{Assignment, ReplicaId};
 
-use super::{Host, error::Failure, make_dir, networking::protocol};
+use super::{Host, error::Failure, make_dir};
 
 /// The routes of the host to virtual addresses.
 #[derive(Debug, Default)]
@@ -37,7 +30,7 @@ impl Host {
         assignment: &Assignment,
     ) -> Result<(), Failure> {
         let ports = assignment.template.ports.iter();
-        let ports = ports.flat_map(|port| port.numbers().map(|number| (protocol(port.protocol), number)));
+        let ports = ports.flat_map(|port| port.numbers().map(|number| (port.protocol, number)));
         self.network.forward_to_host(sandbox, &ports.collect())?;
         make_dir(&self.host_network_marks().join(assignment.replica.to_string()))?;
         Ok(self.change_routes(|routes| routes.routed = None)?)
@@ -56,7 +49,7 @@ impl Host {
     }
 
     fn change_routes(&self, change: impl FnOnce(&mut ServiceRoutes)) -> Result<(), network::Error> {
-        let mut routes = self.service_routes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.service_routes.lock();
         change(&mut routes);
         let is_needed = fs::read_dir(self.host_network_marks()).is_ok_and(|mut marks| marks.next().is_some());
         let wanted = if is_needed { routes.listed.clone() } else { Some(BTreeSet::new()) };

@@ -17,6 +17,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use agent_core::ContainerId;
 use error_chain::chain;
 use model::{Assignment, Name, ReplicaId, ServiceKey};
 use tokio::{
@@ -25,7 +26,6 @@ use tokio::{
 };
 
 use super::{Host, HostError, clean::remove_dir, make_dir};
-use crate::core::ContainerId;
 
 use label::{Kind, ReplicaLabel};
 use retention::expired;
@@ -107,7 +107,7 @@ impl Host {
 
     /// Returns whether the end of a replica may cause a sweep now.
     fn claim_sweep(&self) -> bool {
-        let last = &mut self.state().last_log_sweep;
+        let last = &mut self.state.lock().last_log_sweep;
         let is_due = last.is_none_or(|last| last.elapsed() >= MIN_SWEEP_INTERVAL);
         if is_due {
             *last = Some(Instant::now());
@@ -137,7 +137,7 @@ impl Host {
         }
         // This must follow the listing of the directories, or a new replica could be mistaken for a removed one. An
         // agent without a ledger knows its replicas only by their containers.
-        removed.retain(|log| !self.state().present.contains(&log.replica));
+        removed.retain(|log| !self.state.lock().present.contains(&log.replica));
         let candidates: BTreeSet<ReplicaId> = removed.iter().map(|log| log.replica).collect();
         let replica_of = |id: &runtime::ContainerId| Some(id.as_str().parse::<ContainerId>().ok()?.replica);
         let containers =

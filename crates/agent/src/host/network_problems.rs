@@ -1,6 +1,6 @@
 //! Detected reasons why clients or other hosts cannot reach the replicas of this host.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 use super::Host;
 
@@ -31,11 +31,7 @@ impl ProblemKind {
 #[derive(Debug, Default)]
 pub(super) struct PacketLoss(Mutex<Vec<String>>);
 
-impl PacketLoss {
-    fn names(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl PacketLoss {}
 
 impl Host {
     /// Returns all detected problems, each with a description and a remedy.
@@ -45,7 +41,7 @@ impl Host {
         let unreachable =
             self.network.unreachable_peers().into_iter().map(|peer| (ProblemKind::Addresses, peer));
         let mut network_problems: Vec<_> = firewalls.chain(unreachable).collect();
-        let losing = self.packet_loss.names();
+        let losing = self.packet_loss.0.lock();
         if !losing.is_empty() {
             let reason = format!(
                 "packets of {} bytes do not reach {}, and smaller ones do: a network between the hosts has a smaller \
@@ -71,6 +67,6 @@ impl Host {
     }
 
     pub(crate) fn set_packet_loss(&self, hosts: Vec<String>) {
-        *self.packet_loss.names() = hosts;
+        *self.packet_loss.0.lock() = hosts;
     }
 }

@@ -2,15 +2,13 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 
+use agent_core::{Published, ServiceEndpoints};
 use error_chain::chain;
 use model::{Directory, DirectoryEntry, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity};
 use network::VirtualService;
 
 use super::Host;
-use crate::{
-    core::{Published, ServiceEndpoints},
-    state::directory_file,
-};
+use crate::state::directory_file;
 
 impl Host {
     /// Stores the directory. Returns whether that succeeded.
@@ -46,15 +44,9 @@ impl Host {
 
     /// Returns how others reach a replica over IPv6.
     pub(crate) fn ipv6(&self, replica: ReplicaId) -> Result<Option<ObservedIpv6>, network::Error> {
-        let port = |(protocol, port)| match protocol {
-            network::Protocol::Tcp => (model::Protocol::Tcp, port),
-            network::Protocol::Udp => (model::Protocol::Udp, port),
-        };
         let found = self.network.ipv6(&replica.to_string())?;
-        Ok(found.map(|found| ObservedIpv6 {
-            address: found.address,
-            ports: found.ports.into_iter().map(port).collect(),
-        }))
+        Ok(found
+            .map(|found| ObservedIpv6 { address: found.address, ports: found.ports.into_iter().collect() }))
     }
 
     /// Replaces all published ports, virtual addresses and names.
@@ -69,7 +61,7 @@ impl Host {
         };
         let published = self.without_server_ports(ports).into_iter().map(|port| network::Published {
             port: port.port,
-            protocol: protocol(port.protocol),
+            protocol: port.protocol,
             count: port.count,
             address: port.address,
             backends: port.backends.iter().map(|backend| (*backend.ip(), backend.port())).collect(),
@@ -93,7 +85,7 @@ impl Host {
         let mut balanced: BTreeMap<Ipv4Addr, VirtualService> = balanced.collect();
         let listed = balanced.keys().copied().collect();
         {
-            let known = &mut self.state().virtual_addresses;
+            let known = &mut self.state.lock().virtual_addresses;
             known.extend(balanced.keys());
             for address in known.iter() {
                 balanced.entry(*address).or_insert_with(|| VirtualService::new(*address, Vec::new()));
@@ -105,12 +97,5 @@ impl Host {
         self.network.publish(&published.collect::<Vec<_>>(), &virtual_services)?;
         self.route_to_services(listed);
         Ok(())
-    }
-}
-
-pub(super) fn protocol(protocol: model::Protocol) -> network::Protocol {
-    match protocol {
-        model::Protocol::Tcp => network::Protocol::Tcp,
-        model::Protocol::Udp => network::Protocol::Udp,
     }
 }

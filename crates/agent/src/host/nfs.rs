@@ -3,11 +3,12 @@
 //! The runtime mounts each directory during the start, which has one of a few permits. A server that is gone is
 //! therefore found here, where it delays only its own replicas.
 
+use agent_core::ActionError;
 use model::{Name, ReplicaId};
 use runtime::{NfsSource, Trial};
 
 use super::Host;
-use crate::{core::ActionError, fault::classify_start};
+use crate::fault::classify_start;
 
 impl Host {
     /// Tries the NFS mounts of one container, or of all. Creates missing directories on the servers. Takes up to ten

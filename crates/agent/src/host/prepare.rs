@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, net::Ipv4Addr, path::Path, sync::Arc, time::Duration};
 
+use agent_core::ActionError;
 use image::{Prepared, User};
 use model::{
     Assignment, ContainerSpec, ImageRef, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, probe::ProbePort,
@@ -11,10 +12,7 @@ use super::{
     Host, Sandbox, Startable, devices, error::Failure, granted_folders, host_network, host_paths, ulimits,
     users::UserMapping, volumes::Moment,
 };
-use crate::{
-    compile::{self, entrypoint},
-    core::{self, ActionError},
-};
+use crate::compile::{self, entrypoint};
 
 /// The data that the containers of a replica have in common.
 struct Shared<'a> {
@@ -30,7 +28,7 @@ impl Host {
         &self,
         assignment: &Assignment,
         address: Option<Ipv4Addr>,
-    ) -> Result<core::Prepared, ActionError> {
+    ) -> Result<agent_core::Prepared, ActionError> {
         let restriction = assignment.restriction.as_deref();
         granted_folders::check(&assignment.template, restriction)
             .map_err(|error| Failure::from(error).action_error())?;
@@ -45,7 +43,7 @@ impl Host {
             compile::image_probe(startable.image.config.healthcheck.as_ref()?)
         };
         let image_probes = assignment.template.containers().map(probe).collect();
-        Ok(core::Prepared { address: sandbox.address, image_probes })
+        Ok(agent_core::Prepared { address: sandbox.address, image_probes })
     }
 
     /// Returns the data for starting the replica's containers. Computes it if this agent does not have it yet.
@@ -126,7 +124,7 @@ impl Host {
             ports,
         };
         let sandbox = Arc::new(sandbox);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.present.insert(replica);
         state.sandboxes.insert(replica, Arc::clone(&sandbox));
         Ok(sandbox)
@@ -185,7 +183,7 @@ impl Host {
             self.reserve_address(&id, address);
             return Ok(address);
         }
-        let addresses = &mut self.state().addresses;
+        let addresses = &mut self.state.lock().addresses;
         // The replica gets a new address if the previous one is in use, or outside of the current subnet.
         match address.filter(|address| addresses.reserve(&id, *address).is_ok()) {
             Some(address) => Ok(address),

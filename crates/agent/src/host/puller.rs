@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use agent_core::ActionError;
 use error_chain::chain;
 use image::{LoadError, PullError};
 use model::Digest;
@@ -19,7 +20,6 @@ use tokio::{
 
 use crate::{
     config::Registries,
-    core::ActionError,
     fault::{causes, classify, is_full_disk},
 };
 
@@ -201,7 +201,7 @@ impl Puller {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::Fault;
+    use agent_core::Fault;
 
     #[test]
     fn temporary_errors_of_registries_do_not_count_against_replicas() {

@@ -7,10 +7,10 @@
 
 use std::{collections::HashMap, net::Ipv4Addr};
 
+use agent_core::{ContainerId, ContainerRecord, ContainerStatus, Inventory, Record, Stage};
 use model::{Assignment, Name, Phase, ReplicaId, RestartWhen, Timestamp};
 
 use super::{Host, HostError};
-use crate::core::{ContainerId, ContainerRecord, ContainerStatus, Inventory, Record, Stage};
 
 impl Host {
     /// Returns the rebuilt records, and the inventory of [`Host::inspect`].

@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
+use agent_core::ActionError;
 use model::{ReplicaId, Restriction};
 use network::LinkLocal;
 use tokio::{sync::watch, time::timeout};
 
 use super::{Host, HostError, Sandbox, error::Failure, granted_folders, make_dir};
-use crate::core::ActionError;
 
 /// The time in which the restriction that precedes a command arrives from the server and takes effect.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(15);

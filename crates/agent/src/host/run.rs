@@ -2,6 +2,7 @@
 
 use std::{net::Ipv4Addr, path::Path, time::Duration};
 
+use agent_core::{ActionError, ContainerId, SIGTERM, StopSignal};
 use error_chain::chain;
 use model::{Assignment, Name, OnPartition, ReplicaId};
 use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
@@ -11,8 +12,7 @@ use super::{
     volumes::Moment,
 };
 use crate::{
-    compile::{SIGTERM, command_line},
-    core::{ActionError, ContainerId, StopSignal},
+    compile::command_line,
     fault::{classify, classify_start, node_error},
 };
 

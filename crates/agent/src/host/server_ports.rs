@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use agent_core::Published;
 use error_chain::chain;
 use model::reserved_ports;
 use network::{Listener, Protocol};
 
-use super::{Host, networking::protocol};
-use crate::{config::Config, core::Published, listening};
+use super::Host;
+use crate::{config::Config, listening};
 
 #[derive(Debug, Default)]
 pub(super) struct ServerPorts {
@@ -42,7 +43,7 @@ impl Host {
             Vec::new()
         });
         listeners.retain(|listener| ports.iter().any(|port| would_capture(port, listener)));
-        let known = &mut self.state().server_ports;
+        let known = &mut self.state.lock().server_ports;
         known.update_owners(ports, &listeners);
         known.update_ports(&listeners, |port| is_unknown || self.lists_server_with(port));
         ports.iter().flat_map(|port| port.without(&known.excluded(port, &listeners))).collect()
@@ -59,7 +60,7 @@ impl Host {
 /// Whether the port would take connections from the listener.
 fn would_capture(port: &Published, listener: &Listener) -> bool {
     let bound = listener.address.to_canonical();
-    protocol(port.protocol) == listener.protocol
+    port.protocol == listener.protocol
         && port.numbers().contains(&listener.port)
         && port.address.is_none_or(|address| bound.is_unspecified() || address == bound)
 }
@@ -68,7 +69,7 @@ impl ServerPorts {
     fn excluded(&self, port: &Published, listeners: &[Listener]) -> BTreeSet<u16> {
         let rivals = self.owned_by(Owner::OtherProgram, listeners);
         let rivals = rivals.filter(|rival| port.yields && would_capture(port, rival));
-        let of_servers = self.ports.iter().filter(|_| protocol(port.protocol) == Protocol::Tcp);
+        let of_servers = self.ports.iter().filter(|_| port.protocol == Protocol::Tcp);
         rivals.map(|rival| rival.port).chain(of_servers.copied()).collect()
     }
 

@@ -5,10 +5,9 @@
 //! other nodes at the same time. A node that has no session then keeps the earlier key, and cannot reach this node
 //! until it has one again.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use model::{NodeEncryption, TunnelKey};
 use network::{Encryption, PrivateKey, PublicKey};
+use parking_lot::Mutex;
 use trust::tunnel_key::TunnelKeyPair;
 
 #[derive(Debug, Default)]
@@ -23,19 +22,15 @@ struct Keys {
 }
 
 impl TunnelKeys {
-    fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Uses a key that other nodes know from an earlier agent.
     pub(crate) fn resume(&self, key: TunnelKeyPair) {
-        self.keys().used = Some(key);
+        self.0.lock().used = Some(key);
     }
 
     /// Notes the key that the next message to the leader contains, and returns its public half.
     pub(crate) fn announce(&self, key: TunnelKeyPair) -> TunnelKey {
         let public = TunnelKey(key.public());
-        let mut keys = self.keys();
+        let mut keys = self.0.lock();
         keys.announced.retain(|earlier| earlier.public() != key.public());
         keys.announced.push(key);
         public
@@ -43,7 +38,7 @@ impl TunnelKeys {
 
     /// Uses an announced key as soon as the leader lists it.
     pub(crate) fn listed(&self, own: NodeEncryption) {
-        let mut keys = self.keys();
+        let mut keys = self.0.lock();
         let is_listed = |key: &TunnelKeyPair| own == NodeEncryption::With(TunnelKey(key.public()));
         if let Some(index) = keys.announced.iter().position(is_listed) {
             let key = keys.announced.drain(..=index).next_back();
@@ -52,7 +47,7 @@ impl TunnelKeys {
     }
 
     pub(super) fn encryption(&self) -> Option<Encryption> {
-        let keys = self.keys();
+        let keys = self.0.lock();
         let used = keys.used.as_ref()?;
         Some(Encryption { key: PrivateKey::new(*used.private()), public: PublicKey::new(used.public()) })
     }

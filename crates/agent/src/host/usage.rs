@@ -2,11 +2,11 @@
 
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
+use agent_core::ContainerId;
 use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Usage, VolumeKey};
 use runtime::Runtime;
 
 use super::{Host, Sandbox};
-use crate::core::ContainerId;
 
 /// Values are rounded down to these steps, so that an idle host reports constant values.
 const CPU_STEP: u64 = 10;

@@ -206,7 +206,7 @@ impl Host {
 
     /// Whether a replica on this host has a copy, even if none of its containers runs now.
     pub(crate) fn uses_copy(&self, id: CopyId) -> bool {
-        let is_prepared = self.state().sandboxes.values().any(|sandbox| sandbox.copies.contains(&id));
+        let is_prepared = self.state.lock().sandboxes.values().any(|sandbox| sandbox.copies.contains(&id));
         is_prepared || self.runs_with_copy(id)
     }
 

@@ -6,12 +6,11 @@ use std::{
     sync::Arc,
 };
 
+use agent_core::ServiceEndpoints;
 use model::{Assignment, ServiceKey, Slot};
 use names::{Caller, ServicePort, ServiceRecords, Zone};
 use network::Network;
 use tokio::sync::watch;
-
-use crate::core::ServiceEndpoints;
 
 /// The names that the resolver knows.
 #[derive(Debug, Default)]

@@ -13,15 +13,17 @@ pub(crate) mod serve;
 use std::{
     io::{self, Read},
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
+use agent_core::{ActionError, Fault};
 use bytes::Bytes;
 use dial::{ServerEndpoint, dial};
 use error_chain::chain;
 use image::{Keep, Origin, Store};
 use model::{Digest, HostRole, NodeId};
+use parking_lot::Mutex;
 use proto::v1::{self, agents_client::AgentsClient, copies_client::CopiesClient};
 use tokio::{
     runtime::Handle,
@@ -33,7 +35,6 @@ use tonic::{Code, Streaming, transport::Channel};
 use trust::identity::Identity;
 
 use crate::{
-    core::{ActionError, Fault},
     fault::classify,
     host::Host,
     images::chunks::{self, Chunks},
@@ -191,11 +192,11 @@ struct RemoteParts {
 
 impl RemoteParts {
     fn kind(&self) -> RefusalKind {
-        *self.kind.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.kind.lock()
     }
 
     fn refused(&self, kind: RefusalKind, reason: &str) -> io::Error {
-        let mut best = self.kind.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut best = self.kind.lock();
         *best = kind.max(*best);
         io::Error::other(reason.to_owned())
     }

@@ -5,16 +5,17 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use agent_core::{ActionError, Fault};
 use error_chain::chain;
 use image::{Keep, Store};
 use model::{Assignment, Digest};
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 use crate::{
-    core::{ActionError, Fault},
     host::{Host, puller::PullFailure},
     images::{
         copy::{Copier, Extent, Patience},
@@ -117,7 +118,7 @@ impl Fetcher {
 
     /// Returns the lock of an image. Concurrent transfers of an image would each count against a registry's limit.
     fn lock_for(&self, image: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut in_progress = self.in_progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_progress = self.in_progress.lock();
         in_progress.retain(|_, lock| lock.strong_count() > 0);
         let known = in_progress.get(image).and_then(Weak::upgrade);
         known.unwrap_or_else(|| {

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use backoff::Backoff;
 use error_chain::chain;
 use model::{ContentId, ListedRoute, ListedService, ProxyConfig, Values};
 use tokio::{
@@ -19,9 +20,7 @@ use tokio::{
 
 use crate::{host::Host, values};
 
-/// The pause after a failed request doubles between these.
-const RETRY_FIRST: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY: Backoff = Backoff::from_millis(100, 5_000);
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A new node needs the certificates of all routes at once.
 const MAX_REQUESTS: usize = 8;
@@ -113,7 +112,7 @@ async fn fetch(
     requests: Arc<Semaphore>,
     results: mpsc::UnboundedSender<Fetched>,
 ) {
-    let (mut uplink, mut pause) = (host.uplink.subscribe(), RETRY_FIRST);
+    let (mut uplink, mut retry) = (host.uplink.subscribe(), RETRY);
     // Sending fails only while the agent ends.
     let values = loop {
         // `host` holds the sender, and the semaphore is never closed.
@@ -127,8 +126,7 @@ async fn fetch(
             }
         }
         drop(permit);
-        sleep(pause).await;
-        pause = RETRY_MAX.min(pause * 2);
+        sleep(retry.next_pause()).await;
     };
     let _ = results.send((content, Ok(values.clone())));
     for attempt in 0_u64.. {

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use agent_core::Event;
 use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Responses, Route};
 use prost::Message as _;
 use proto::v1;
@@ -26,7 +27,6 @@ use super::{
     sockets::Sockets,
 };
 use crate::{
-    core::Event,
     event::{EventSender, LoopEvent},
     host::Host,
 };

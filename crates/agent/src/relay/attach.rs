@@ -1,13 +1,11 @@
 //! The claim of a client on an attached attempt, whose result is the exit of the client's command.
 
+use agent_core::Event;
 use model::{ExitCause, ReplicaId};
 use tokio::sync::oneshot;
 
 use super::StreamError;
-use crate::{
-    core::Event,
-    event::{EventSender, LoopEvent},
-};
+use crate::event::{EventSender, LoopEvent};
 
 /// Ends the attempt when it is dropped.
 #[derive(Debug)]

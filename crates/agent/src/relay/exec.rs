@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use agent_core::{ActionError, ContainerId};
 use error_chain::chain;
 use model::{ExitCause, Name, ReplicaId};
 use proto::v1::{
@@ -26,7 +27,6 @@ use super::{RelayStream, StreamError, attach::Attachment};
 use crate::{
     async_fd,
     containers::exec::{self, Command, NotStarted},
-    core::{ActionError, ContainerId},
     event::EventSender,
     host::Host,
 };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ::metrics::{Labels, Page};
+use agent_core::Overview;
 use error_chain::chain;
 use model::{Bytes, ContainerState, Name, ReplicaId};
 use proto::v1::{ProxyStatus, relay_frame::Frame};
@@ -11,7 +12,6 @@ use tokio::{sync::oneshot, task::spawn_blocking};
 
 use super::{RelayStream, StreamError};
 use crate::{
-    core::Overview,
     counters::of_service,
     event::{EventSender, LoopEvent},
     host::{Host, network_problems::ProblemKind},

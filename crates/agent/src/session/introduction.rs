@@ -3,8 +3,7 @@
 //!
 //! It uses a session of its own, because the hello of a normal session needs the node's network.
 
-use std::time::Duration;
-
+use backoff::Backoff;
 use dial::dial;
 use error_chain::chain;
 use model::{NodeInfo, Subnet};
@@ -25,7 +24,7 @@ pub(crate) async fn introduce(
     identity: &Identity,
     node: &NodeInfo,
 ) -> Subnet {
-    let (mut pause, mut logged_reason): (Duration, String) = (RETRY_FIRST, String::new());
+    let (mut retry, mut logged_reason) = (Backoff::new(RETRY_FIRST, RETRY_MAX), String::new());
     loop {
         match request_subnet(endpoints, identity, node).await {
             Ok(subnet) => return subnet,
@@ -37,8 +36,7 @@ pub(crate) async fn introduce(
                 }
             }
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(RETRY_MAX);
+        sleep(retry.next_pause()).await;
     }
 }
 

@@ -8,10 +8,10 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::Mutex,
 };
 
 use model::{ClusterId, NodeId, Subnet};
+use parking_lot::Mutex;
 
 /// The name of the file in the agent's data directory.
 pub(crate) const FILE: &str = "identity";
@@ -117,8 +117,8 @@ impl Identity {
         }
     }
 
-    fn stored(&self) -> std::sync::MutexGuard<'_, IdentityRecord> {
-        self.stored.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    fn stored(&self) -> parking_lot::MutexGuard<'_, IdentityRecord> {
+        self.stored.lock()
     }
 }
 

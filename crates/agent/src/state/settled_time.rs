@@ -6,9 +6,10 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant, SystemTime},
 };
+
+use parking_lot::Mutex;
 
 /// The time for which the wall clock must have shown a later time before files are deleted by it.
 const SETTLING: Duration = Duration::from_secs(600);
@@ -27,7 +28,7 @@ impl SettledTime {
 
     fn read(&self, now: Instant, wall: SystemTime) -> Option<SystemTime> {
         // The readings are consistent after each single change.
-        let mut readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut readings = self.readings.lock();
         readings.push_back((now, wall));
         let is_old = |(at, _): &(Instant, SystemTime)| now.duration_since(*at) >= SETTLING;
         while readings.get(1).is_some_and(is_old) {

@@ -10,11 +10,11 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
 use model::{ContentId, Values};
+use parking_lot::Mutex;
 use prost::Message as _;
 use proto::{v1::GetValuesResponse, values_from_wire, values_to_wire};
 use trust::{
@@ -87,7 +87,7 @@ impl ValueStore {
 
     pub(crate) fn put(&self, content: ContentId, values: &Values) -> Result<(), ValueStoreError> {
         // The lock protects no data, so a panic of another writer does not matter.
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         if self.keep(content) {
             return Ok(());
         }

@@ -3,17 +3,13 @@
 //! The file has a line `node ID`, and then a line `DIRECTORY GENERATION` for each volume. The history of another node
 //! id is ignored, because it can be that of another cluster.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    path::PathBuf,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, fs, io, path::PathBuf};
 
 use error_chain::chain;
 use model::{
     CopyHistory, CopyId, CurrentCopy, HeldCopy, NodeId, VolumeGeneration, VolumeInventory, VolumeKey,
 };
+use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Inventory {
@@ -48,7 +44,7 @@ impl Inventory {
 
     /// Records the current copies that a leader names. If the disk is full, the next call tries to save them again.
     pub(crate) fn learn(&self, current: &BTreeMap<VolumeKey, CurrentCopy>) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let is_new = known.history.learn(current);
         if !is_new && !known.is_unsaved {
             return;
@@ -61,7 +57,7 @@ impl Inventory {
     }
 
     pub(crate) fn set_removal_problems(&self, problems: BTreeMap<CopyId, String>) {
-        self.known().removal_problems = problems;
+        self.known.lock().removal_problems = problems;
     }
 
     /// Returns the inventory for a listing of the directories. If the listing failed, the last one counts, because an
@@ -70,7 +66,7 @@ impl Inventory {
         &self,
         listed: Result<Vec<volumes::Listed>, volumes::Error>,
     ) -> Result<VolumeInventory, volumes::Error> {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let listed = match (listed, &known.listed) {
             (Ok(listed), _) => known.listed.insert(listed).clone(),
             (Err(error), Some(last)) => {
@@ -88,11 +84,6 @@ impl Inventory {
             copies.entry(volume).or_default().push(HeldCopy { id, is_partial: listed.is_partial, problem });
         }
         Ok(VolumeInventory { copies, history: known.history.clone() })
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        // Each critical section leaves valid values.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -131,7 +122,7 @@ mod tests {
         fs::create_dir(folder.path().join("late")).unwrap();
         inventory.learn(&BTreeMap::new());
         assert_eq!(fs::read_to_string(&path).unwrap(), TEXT);
-        assert_eq!(Inventory::open(path, NodeId(5)).known().history, history);
+        assert_eq!(Inventory::open(path, NodeId(5)).known.lock().history, history);
     }
 
     #[test]

@@ -12,12 +12,13 @@
 mod pace;
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use error_chain::chain;
 use model::{CopyProgress, CopyState, IncomingCopy};
+use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
     sync::{Notify, watch},
@@ -80,7 +81,7 @@ impl Incoming {
     }
 
     pub(super) fn progress(&self) -> CopyProgress {
-        let current = self.status.current();
+        let current = self.status.current.lock();
         let counters = current.counters.as_deref();
         CopyProgress {
             state: current.state,
@@ -101,13 +102,8 @@ impl Incoming {
 }
 
 impl Status {
-    fn current(&self) -> MutexGuard<'_, Current> {
-        // Each critical section sets independent fields.
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn set(&self, next: &Next) {
-        let mut current = self.current();
+        let mut current = self.current.lock();
         (current.state, current.problem, current.has_failed) = match next {
             Next::Continue { state, problem, .. } => (*state, problem.clone(), false),
             Next::Fail { problem } => (CopyState::Copying, Some(problem.clone()), true),
@@ -137,7 +133,7 @@ impl Copy {
                 Err(Error::Cancelled) => continue,
                 Err(error) => {
                     tracing::warn!(volume = %order.volume, error = chain(&error), "cannot copy a volume");
-                    let progressed = progressed.into_inner().unwrap_or_else(PoisonError::into_inner);
+                    let progressed = progressed.into_inner();
                     pace.failed(writers, &error, Attempt { begun, progressed, ended: Instant::now() })
                 }
             };
@@ -182,7 +178,7 @@ impl Copy {
             Some(copying) => copying,
             None => copying.insert(Copying::new(&path)?),
         };
-        self.status.current().counters = Some(copying.progress());
+        self.status.current.lock().counters = Some(copying.progress());
         let (local, remote);
         let source: &dyn Source = if self.peers.node == order.from.node {
             local = host.open_source(volume, order.from.id, writers)?;
@@ -195,7 +191,7 @@ impl Copy {
             if self.order.has_changed().unwrap_or(true) {
                 return Err(Error::Cancelled);
             }
-            *progressed.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            *progressed.lock() = Instant::now();
             match (stage, activity) {
                 (Stage::Complete, Activity::Writing) => host.set_stage(volume, order.id, Stage::Partial),
                 _ => Ok(()),

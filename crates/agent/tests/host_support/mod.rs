@@ -181,7 +181,7 @@ impl TestHost {
     /// Returns the replica of each container, sorted.
     pub(crate) fn container_replicas(&self) -> Vec<ReplicaId> {
         let all = self.runtime.list().unwrap();
-        let ids = all.iter().map(|container| container.id.as_str().parse::<agent::core::ContainerId>());
+        let ids = all.iter().map(|container| container.id.as_str().parse::<agent_core::ContainerId>());
         let mut replicas: Vec<ReplicaId> = ids.map(|id| id.unwrap().replica).collect();
         replicas.sort();
         replicas

@@ -113,16 +113,12 @@ pub fn local_conflicts<'a>(
         })
     });
     let published: Vec<_> = published.collect();
-    let network = |protocol| match protocol {
-        Protocol::Tcp => network::Protocol::Tcp,
-        Protocol::Udp => network::Protocol::Udp,
-    };
-    let ports = published.iter().map(|(_, port, protocol)| (network(*protocol), *port)).collect();
+    let ports = published.iter().map(|(_, port, protocol)| (*protocol, *port)).collect();
     // Without a list of listeners there is nothing to warn about.
     let mut listening = listening::on(&ports).unwrap_or_default();
     listening.retain(|one| !one.program.as_ref().is_some_and(Program::is_child_of_this_process));
     let find = |(service, port, protocol): (&ServiceKey, u16, Protocol)| {
-        let found = listening.iter().find(|one| (one.port, one.protocol) == (port, network(protocol)))?;
+        let found = listening.iter().find(|one| (one.port, one.protocol) == (port, protocol))?;
         let by = found.program.as_ref().map(|program| (program.name.clone(), program.pid));
         Some(PortConflict { service: service.clone(), port, protocol, by, node: None, is_for_proxy: false })
     };

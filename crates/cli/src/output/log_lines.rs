@@ -10,9 +10,9 @@ use std::{
     fs::File,
     io::{self, Write},
     os::{fd::AsFd, unix::fs::FileTypeExt},
-    sync::{Mutex, PoisonError},
 };
 
+use parking_lot::Mutex;
 use rustix::{
     fs::{Mode, OFlags},
     net::SendFlags,
@@ -89,7 +89,7 @@ pub struct Line<'a>(&'a LogLines);
 
 impl Write for Line<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).write(line);
+        self.0.0.lock().write(line);
         Ok(line.len())
     }
 

@@ -8,7 +8,6 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::{Client, text::one_line, views};
 use model::{Millis, Name, Reach, Receiver, ReceiverFormat, ReceiverKey, SecretText, Timestamp};
 use proto::v1;
-use rustix::rand::{GetRandomFlags, getrandom};
 
 use crate::{
     args::{Global, ListOptions, NewReceiver, Notify, NotifyFormat as Format},
@@ -133,7 +132,7 @@ fn format_of(new: &NewReceiver, address: &SecretText) -> Result<ReceiverFormat, 
 
 fn new_signing_secret() -> Result<SecretText, Failure> {
     let mut key = [0; 32];
-    getrandom(&mut key, GetRandomFlags::empty()).or_fail("cannot generate a random signing secret")?;
+    getrandom::fill(&mut key).or_fail("cannot generate a random signing secret")?;
     Ok(SecretText(format!("whsec_{}", STANDARD.encode(key))))
 }
 

@@ -13,7 +13,7 @@
 use std::{
     io::{self, ErrorKind},
     net::{Ipv4Addr, Ipv6Addr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use axum::{
@@ -26,6 +26,7 @@ use axum::{
 };
 use client::{Client, Error};
 use maud::html;
+use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 use tokio::net::TcpListener;
 
@@ -101,7 +102,7 @@ impl Loopback {
     pub fn ticket_for(&self, user: u32) -> Result<String, Error> {
         let ticket = random_word()?;
         let address = format!("http://127.0.0.1:{}/open/{ticket}", self.port());
-        *self.entrance.ticket.lock().unwrap_or_else(PoisonError::into_inner) = Some((ticket, user));
+        *self.entrance.ticket.lock() = Some((ticket, user));
         Ok(address)
     }
 
@@ -159,7 +160,7 @@ async fn redeem(
     Path(shown): Path<String>,
     Extension(ends): Extension<Ends>,
 ) -> Response {
-    let unused = || entrance.ticket.lock().unwrap_or_else(PoisonError::into_inner);
+    let unused = || entrance.ticket.lock();
     let Some((_, user)) = unused().clone().filter(|(ticket, _)| is_same(&shown, ticket)) else {
         return locked();
     };
@@ -193,9 +194,9 @@ fn is_same(shown: &str, secret: &str) -> bool {
 
 /// Returns 128 random bits as hexadecimal digits.
 fn random_word() -> Result<String, Error> {
-    let random = ring::rand::generate(&ring::rand::SystemRandom::new());
-    let random = random.map_err(|_| Error::new(trust::RandomError.to_string()))?;
-    Ok(format!("{:032x}", u128::from_ne_bytes(random.expose())))
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(|_| Error::new(trust::RandomError.to_string()))?;
+    Ok(format!("{:032x}", u128::from_ne_bytes(random)))
 }
 
 async fn listen(port: Port) -> Result<(u16, Vec<TcpListener>), Error> {

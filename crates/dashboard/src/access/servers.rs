@@ -1,11 +1,9 @@
 //! Keeps the addresses of servers up to date, so that the dashboard outlives those that it was started with.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use client::Client;
+use parking_lot::Mutex;
 
 const INTERVAL: Duration = Duration::from_secs(30);
 
@@ -16,7 +14,7 @@ pub(super) struct ServerDiscovery(Mutex<Option<Instant>>);
 impl ServerDiscovery {
     /// Asks for the servers in the background, unless that has happened recently.
     pub(super) fn refresh(&self, client: &Client) {
-        let mut asked_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked_at = self.0.lock();
         if asked_at.is_some_and(|at| at.elapsed() < INTERVAL) {
             return;
         }

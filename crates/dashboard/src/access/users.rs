@@ -6,14 +6,11 @@
 //!
 //! No answer is cached: a server checks the token for each request. Start at [`Users::admit`].
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use client::{Client, Error, caller::Caller};
 use model::{ClusterId, Pin};
+use parking_lot::Mutex;
 use proto::v1;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Code;
@@ -86,13 +83,13 @@ impl Users {
             return Err(Refusal::Token(reason.to_owned()));
         }
         let hash = token.token.hash().0;
-        let known = self.known().get(&hash).map(|user| user.client.clone());
+        let known = self.known.lock().get(&hash).map(|user| user.client.clone());
         let mut client =
             known.map_or_else(|| self.shared.with_token(token), Ok).map_err(Refusal::Unchecked)?;
         let caller = match client.get_caller(v1::GetCallerRequest {}).await {
             Ok(answer) => answer.into_inner().try_into().map_err(Refusal::Unchecked)?,
             Err(status) if status.code() == Code::Unauthenticated => {
-                self.known().remove(&hash);
+                self.known.lock().remove(&hash);
                 return Err(Refusal::Token(status.message().to_owned()));
             }
             Err(status) => return Err(Refusal::Unchecked(status.into())),
@@ -104,12 +101,12 @@ impl Users {
 
     /// Closes all connections after their running requests.
     pub(super) fn disconnect(&self) {
-        self.known().clear();
+        self.known.lock().clear();
         self.shared.disconnect();
     }
 
     fn remember(&self, hash: [u8; 32], client: &Client) -> User {
-        let (mut known, seen_at) = (self.known(), Instant::now());
+        let (mut known, seen_at) = (self.known.lock(), Instant::now());
         let new = || User {
             client: client.with_own_connection(),
             requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
@@ -122,9 +119,5 @@ impl Users {
             known.remove(&oldest);
         }
         user
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<[u8; 32], User>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

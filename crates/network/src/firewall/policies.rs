@@ -31,12 +31,7 @@ use super::{
     table::{Element, FORWARD, Hook, PREROUTING, SetShape, Table, Value},
     uapi::datatype::VERDICT,
 };
-use crate::{
-    AddressRange, Protocol,
-    config::Names,
-    ip::IpVersion,
-    policy::{Policies, PolicyRule, PolicySource},
-};
+use crate::{AddressRange, Policies, PolicyRule, PolicySource, Protocol, config::Names, ip::IpVersion};
 
 const UNDECIDED: &str = "undecided";
 const GUARDED: &str = "guarded";

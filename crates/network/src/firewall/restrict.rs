@@ -6,10 +6,9 @@ use rustix::io::Errno;
 
 use super::{Firewall, chains, policies, table::Family};
 use crate::{
-    NewSandboxes,
+    NewSandboxes, Policies,
     ip::IpVersion,
     netlink::{Error, message::Batch},
-    policy::Policies,
 };
 
 impl Firewall {

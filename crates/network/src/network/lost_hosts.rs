@@ -24,7 +24,7 @@ impl Network {
     /// again are translated to another sandbox. Returns the number of connections that were dropped by this call. Each
     /// further call resets the connections of earlier ones again.
     pub fn abandon(&self, hosts: &BTreeMap<Subnet, Abandon>) -> Result<usize, Error> {
-        let mut balancer = self.balancer();
+        let mut balancer = self.balancer.lock();
         let found = lost::find(&mut balancer.flows, self.factory.versions(), hosts)?;
         for lost in &found {
             balancer.dropped.entry(lost.host).or_default().extend(lost.connection);
@@ -33,7 +33,7 @@ impl Network {
         let dropped = all.filter_map(|(host, _)| balancer.dropped.get(host)).flatten();
         let ends: Vec<ConnectionEnd> = dropped.map(|connection| connection.remaining).collect();
         // Without the resets, new connections still go elsewhere. So this must not prevent step 3.
-        if let Err(error) = self.firewall().reset(&ends) {
+        if let Err(error) = self.firewall.lock().reset(&ends) {
             tracing::warn!(%error, "cannot reset the connections with an unreachable host");
         }
         let deleted = lost::delete_all(&mut balancer.flows, &found);
@@ -44,16 +44,16 @@ impl Network {
 
     /// Resets both ends of the dropped connections with hosts that answer again. Returns the number of connections.
     pub fn reset_returned(&self, hosts: &BTreeSet<Subnet>) -> Result<usize, Error> {
-        let balancer = self.balancer();
+        let balancer = self.balancer.lock();
         let dropped = hosts.iter().filter_map(|host| balancer.dropped.get(host)).flatten();
         let ends: Vec<_> = dropped.flat_map(|connection| [connection.lost, connection.remaining]).collect();
-        self.firewall().reset(&ends)?;
+        self.firewall.lock().reset(&ends)?;
         balancer.challenger.send(&ends);
         Ok(ends.len() / 2)
     }
 
     /// Forgets the dropped connections with these hosts.
     pub fn forget_dropped(&self, hosts: &BTreeSet<Subnet>) {
-        self.balancer().dropped.retain(|host, _| !hosts.contains(host));
+        self.balancer.lock().dropped.retain(|host, _| !hosts.contains(host));
     }
 }

@@ -1,7 +1,5 @@
 //! Connects this host with the other hosts of the overlay.
 
-use std::sync::{MutexGuard, PoisonError};
-
 use super::{Connected, Network};
 use crate::{
     Encryption, Overlay, Peer,
@@ -27,7 +25,7 @@ impl Network {
         if self.config.overlay.is_none() && !peers.is_empty() {
             return Err(Error::NoOverlay);
         }
-        let mut known = self.connected();
+        let mut known = self.connected.lock();
         let wanted = Connected { peers: peers.to_vec(), encryption: encryption.cloned() };
         if known.as_ref() == Some(&wanted) {
             return Ok(());
@@ -47,11 +45,11 @@ impl Network {
             overlay::usable(&mut self.factory.host(), &self.names, (own, overlay), &wanted.peers)?;
         let encryption = self.encrypted_tunnel.as_ref().zip(wanted.encryption.as_ref());
         let tunnels = Tunnels::to(&usable, encryption.is_some());
-        self.balancer().sandbox_subnets.extend(usable.iter().map(|peer| peer.subnet));
+        self.balancer.lock().sandbox_subnets.extend(usable.iter().map(|peer| peer.subnet));
         let addresses = tunnels.plain.iter().map(|peer| peer.address).collect();
         let are_moved = tunnels.vxlan_port() != Overlay::PORT;
-        self.firewall().set_peers(VxlanPeers { addresses, are_moved })?;
-        *self.excluded() = excluded.iter().map(ToString::to_string).collect();
+        self.firewall.lock().set_peers(VxlanPeers { addresses, are_moved })?;
+        *self.excluded.lock() = excluded.iter().map(ToString::to_string).collect();
         let versions = self.factory.versions();
         let end = LocalEnd { names: &self.names, own, versions, overlay, mtu: self.config.mtu };
         overlay::connect(&mut self.factory.host(), encryption, end, &tunnels)?;
@@ -60,15 +58,11 @@ impl Network {
 
     /// Returns the reasons why hosts of the overlay are excluded, for people.
     pub fn unreachable_peers(&self) -> Vec<String> {
-        self.excluded().clone()
+        self.excluded.lock().clone()
     }
 
     /// Returns the configured packet size of sandboxes in bytes; `None` if the kernel's default applies.
     pub fn mtu(&self) -> Option<u32> {
         self.config.mtu
-    }
-
-    fn excluded(&self) -> MutexGuard<'_, Vec<String>> {
-        self.excluded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps the network working when other programs remove its objects or drop its packets.
 
-use std::{collections::BTreeSet, os::fd::AsFd as _, sync::PoisonError};
+use std::{collections::BTreeSet, os::fd::AsFd as _};
 
 use super::{Lifecycle, Network};
 use crate::{
@@ -24,7 +24,7 @@ impl Network {
         if self.has_ipv6() && forwarding::is_ipv6_disabled() {
             return Err(Error::Ipv6Disabled);
         }
-        let pins = self.pins();
+        let pins = self.sandboxes.lock();
         for held in pins.values() {
             let path = held.pin.path(&self.config.state_dir);
             if !is_pinned(&path) {
@@ -45,7 +45,7 @@ impl Network {
             }
             self.pool.refill();
         }
-        match &*self.connected() {
+        match &*self.connected.lock() {
             Some(connected) => self.update_tunnels(connected).map(drop),
             None => Ok(()),
         }
@@ -56,7 +56,7 @@ impl Network {
     pub fn restore_routes(&self) -> Result<(), Error> {
         let _open = self.require_open()?;
         let (versions, bridge) = (self.factory.versions(), *self.factory.bridge());
-        for held in self.pins().values() {
+        for held in self.sandboxes.lock().values() {
             if self.has_lost_routes(&held.pin)? {
                 adopted::configure(versions, bridge, [(&held.pin, held.namespace.as_fd())].into_iter())?;
             }
@@ -91,7 +91,7 @@ impl Network {
     /// [`Network::open_chain`] for all its other ports.
     pub fn select_proxy_ports(&self, ports: &BTreeSet<u16>) -> Result<Vec<BlockingChain>, Error> {
         let _open = self.require_open()?;
-        self.firewall().close_ports_except(ports)?;
+        self.firewall.lock().close_ports_except(ports)?;
         Ok(firewall::blocking_ports(
             &mut Socket::open(netlink::Protocol::Netfilter)?,
             &self.config.name,
@@ -103,7 +103,7 @@ impl Network {
     pub fn open_chain(&self, chain: &BlockingChain) -> Result<(), OpenError> {
         match self.require_open() {
             Ok(_open) => {
-                self.firewall().firewalld_ports.extend(chain.firewalld_port());
+                self.firewall.lock().firewalld_ports.extend(chain.firewalld_port());
                 chain.open(&self.config.name)
             }
             // The network was torn down and has no packets.
@@ -113,8 +113,8 @@ impl Network {
 
     /// Reverts [`Network::open_chain`] for all chains, and prevents further calls.
     pub fn close_chains(&self) -> Result<(), Error> {
-        let mut lifecycle = self.lifecycle.write().unwrap_or_else(PoisonError::into_inner);
+        let mut lifecycle = self.lifecycle.write();
         *lifecycle = Lifecycle::TornDown;
-        Ok(self.firewall().remove_foreign_rules()?)
+        Ok(self.firewall.lock().remove_foreign_rules()?)
     }
 }

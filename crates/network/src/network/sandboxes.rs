@@ -69,12 +69,12 @@ impl Network {
         address: Ipv4Addr,
     ) -> Result<Sandbox, Error> {
         let pin = Pin { id: id.to_string(), address, port: connected.port.clone() };
-        self.firewall().allow_port(&pin.port, address)?;
+        self.firewall.lock().allow_port(&pin.port, address)?;
         self.factory.assign_address(&mut connected, address, self.config.subnet)?;
         connected.namespace.pin(&pin.path(&self.config.state_dir))?;
         let sandbox = self.sandbox(&pin);
         let namespace = connected.namespace.into_fd();
-        self.pins().insert(pin.id.clone(), LiveSandbox { pin, namespace });
+        self.sandboxes.lock().insert(pin.id.clone(), LiveSandbox { pin, namespace });
         Ok(sandbox)
     }
 
@@ -89,7 +89,7 @@ impl Network {
         if !self.has_ipv6() {
             return Ok(None);
         }
-        let Some(pin) = self.pins().get(id).map(|held| held.pin.clone()) else { return Ok(None) };
+        let Some(pin) = self.sandboxes.lock().get(id).map(|held| held.pin.clone()) else { return Ok(None) };
         let ports = call_in_namespace(&pin.path(&self.config.state_dir), sockets::ipv6_ports);
         Ok(Some(Ipv6 { address: ipv6_address(pin.address), ports: ports.map_err(Error::Visit)?? }))
     }
@@ -97,27 +97,27 @@ impl Network {
     /// Decides whether a sandbox reaches link-local addresses, as new ones do. Does nothing for a missing sandbox.
     pub fn set_link_local(&self, id: &str, access: LinkLocal) -> Result<(), Error> {
         let _open = self.require_open()?;
-        let Some(pin) = self.pins().get(id).map(|held| held.pin.clone()) else { return Ok(()) };
+        let Some(pin) = self.sandboxes.lock().get(id).map(|held| held.pin.clone()) else { return Ok(()) };
         let write = || link_local::write(self.factory.versions(), access);
         Ok(call_in_namespace(&pin.path(&self.config.state_dir), write).map_err(Error::Visit)??)
     }
 
     /// Returns the ids and addresses of all sandboxes, including those of earlier processes.
     pub fn sandboxes(&self) -> Result<Vec<(String, Ipv4Addr)>, Error> {
-        Ok(self.pins().values().map(|held| (held.pin.id.clone(), held.pin.address)).collect())
+        Ok(self.sandboxes.lock().values().map(|held| (held.pin.id.clone(), held.pin.address)).collect())
     }
 
     /// Removes a sandbox; succeeds if there is none. Its namespace and link disappear some milliseconds after its last
     /// process.
     pub fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
-        let Some(held) = self.pins().remove(id) else { return Ok(()) };
+        let Some(held) = self.sandboxes.lock().remove(id) else { return Ok(()) };
         let path = held.pin.path(&self.config.state_dir);
         if let Err(source) = unpin(&path) {
-            self.pins().insert(held.pin.id.clone(), held);
+            self.sandboxes.lock().insert(held.pin.id.clone(), held);
             return Err(Error::StateDir { path, source });
         }
         let pin = held.pin;
-        Ok(self.firewall().revoke_port(&pin.port, pin.address)?)
+        Ok(self.firewall.lock().revoke_port(&pin.port, pin.address)?)
     }
 
     /// Returns the number of sandboxes in the pool for [`Network::create_sandbox`].
@@ -126,7 +126,7 @@ impl Network {
     }
 
     fn existing(&self, id: &str, address: Ipv4Addr) -> Result<Option<Pin>, Error> {
-        let pins = self.pins();
+        let pins = self.sandboxes.lock();
         match pins.get(id) {
             Some(held) if held.pin.address == address => return Ok(Some(held.pin.clone())),
             Some(held) => {

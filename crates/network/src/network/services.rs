@@ -22,8 +22,8 @@ impl Network {
     /// that no port leads to a sandbox before its policy exists.
     pub fn restrict(&self, policies: &Policies) -> Result<(), Error> {
         let _open = self.require_open()?;
-        let mut balancer = self.balancer();
-        balancer.has_new_rules |= self.firewall().restrict(policies)?;
+        let mut balancer = self.balancer.lock();
+        balancer.has_new_rules |= self.firewall.lock().restrict(policies)?;
         if balancer.has_new_rules {
             self.delete_refused_flows(&mut balancer, policies)?;
             balancer.has_new_rules = false;
@@ -40,8 +40,8 @@ impl Network {
     pub fn publish(&self, published: &[Published], virtual_services: &[VirtualService]) -> Result<(), Error> {
         let _open = self.require_open()?;
         let services = published::services(published, virtual_services)?;
-        let mut balancer = self.balancer();
-        let publication = self.firewall().publish(services.clone())?;
+        let mut balancer = self.balancer.lock();
+        let publication = self.firewall.lock().publish(services.clone())?;
         balancer.stale_scopes.extend(affected_flows(publication));
         if !balancer.stale_scopes.is_empty() {
             self.delete_stale_flows(&mut balancer, &services)?;

@@ -8,11 +8,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddrV4,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
     thread,
     time::{Duration, SystemTime},
 };
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::{LocalEnd, bring_up, delete, find, routes};
@@ -105,7 +106,7 @@ impl EncryptedTunnel {
         let link = ensure_link(socket, end)?;
         let wanted = wanted(end, peers);
         let (has_port, changed) = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             let device = state.control.device(link.index)?;
             let has_new_key = device.key != Some(encryption.public);
             if has_new_key {
@@ -152,7 +153,7 @@ fn wanted(end: LocalEnd<'_>, peers: &[(Peer, PublicKey)]) -> BTreeMap<PublicKey,
 impl Prepared<'_> {
     /// Takes the port, and starts the handshakes with changed peers.
     pub(super) fn start(&self) -> Result<(), Error> {
-        let mut state = lock(&self.tunnel.state);
+        let mut state = self.tunnel.state.lock();
         if !self.has_port {
             state.control.set_port(self.link, Overlay::PORT)?;
         }
@@ -188,12 +189,12 @@ fn repeat_handshakes(shared: &Weak<Mutex<State>>) {
     loop {
         thread::sleep(pause);
         let Some(shared) = shared.upgrade() else { return };
-        let missing = lock(&shared).missing_handshakes();
+        let missing = shared.lock().missing_handshakes();
         // One by one, because each takes some milliseconds, and others wait for the lock.
         let repeated = missing.and_then(|missing| {
-            missing.into_iter().try_for_each(|peer| lock(&shared).repeat_handshake(peer))
+            missing.into_iter().try_for_each(|peer| shared.lock().repeat_handshake(peer))
         });
-        let mut state = lock(&shared);
+        let mut state = shared.lock();
         if let Err(error) = repeated {
             // The interface was deleted; the next connection creates it again.
             tracing::debug!(%error, "cannot repeat handshakes with other hosts");
@@ -247,8 +248,4 @@ fn ensure_link(socket: &mut Socket, end: LocalEnd<'_>) -> Result<link::Link, Err
     wireguard::add(&mut batch, name, end.names.tunnel_group, end.mtu);
     socket.execute(&mut batch)?;
     find(socket, name)?.ok_or_else(|| Error::LinkLost { name: name.clone() })
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

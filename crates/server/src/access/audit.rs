@@ -30,11 +30,12 @@ use std::{
     net::SocketAddr,
     os::unix::fs::{FileExt as _, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use model::Name;
+use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status};
 
@@ -200,8 +201,8 @@ impl AuditLog {
     }
 
     /// A panic while the lock is held leaves at worst a truncated line.
-    fn lines(&self) -> std::sync::MutexGuard<'_, LogFile> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lines(&self) -> parking_lot::MutexGuard<'_, LogFile> {
+        self.0.lock()
     }
 }
 

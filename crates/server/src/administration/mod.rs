@@ -19,11 +19,12 @@ mod registry_logins;
 mod settings;
 pub(crate) mod tokens;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use error_chain::chain;
 use manager::MemberRequest;
 use model::{ClusterId, MemberId};
+use parking_lot::Mutex;
 use proto::v1;
 use tonic::{Request, Response, Status};
 
@@ -132,7 +133,7 @@ impl ClusterService {
     ) -> Result<v1::RotateDataKeyResponse, Status> {
         let keys = self.keys.clone();
         // Writes a file, and may derive a key from a passphrase.
-        let rotate = move || keys.lock().unwrap_or_else(PoisonError::into_inner).rotate();
+        let rotate = move || keys.lock().rotate();
         let rotated = tokio::task::spawn_blocking(rotate).await;
         let rotated = rotated.map_err(|error| Status::internal(error.to_string()))?;
         let key = rotated.map_err(|error| Status::internal(chain(&error)))?;

@@ -8,13 +8,14 @@
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use model::{Name, NodeId};
+use parking_lot::Mutex;
 use proto::{
     reason::refuse,
     v1::{
@@ -84,18 +85,13 @@ pub struct Relay {
     health: watch::Receiver<AgentHealth>,
 }
 
-/// Each critical section is one insertion or removal, so the map is consistent even after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Relays {
     pub fn agent_opened(&self, node: NodeId, session: AgentSession) {
-        lock(&self.inner.agents).entry(node).or_default().push(session);
+        self.inner.agents.lock().entry(node).or_default().push(session);
     }
 
     pub fn agent_closed(&self, node: NodeId, session: u64) {
-        let mut agents = lock(&self.inner.agents);
+        let mut agents = self.inner.agents.lock();
         let Some(sessions) = agents.get_mut(&node) else { return };
         sessions.retain(|open| open.number != session);
         if sessions.is_empty() {
@@ -105,19 +101,19 @@ impl Relays {
 
     /// Returns the number of the agent's session, if it has one.
     pub fn session_of(&self, node: NodeId) -> Option<u64> {
-        lock(&self.inner.agents).get(&node)?.first().map(|agent| agent.number)
+        self.inner.agents.lock().get(&node)?.first().map(|agent| agent.number)
     }
 
     /// Returns whether the agent has a session and does not hang.
     pub fn is_responsive(&self, node: NodeId) -> bool {
-        let agents = lock(&self.inner.agents);
+        let agents = self.inner.agents.lock();
         let session = agents.get(&node).and_then(|sessions| sessions.first());
         session.is_some_and(|agent| *agent.health.borrow() == AgentHealth::Responsive)
     }
 
     /// Returns the nodes with a session, by name. With `only`, fails unless that node has one.
     pub fn nodes(&self, only: Option<&str>) -> Result<Vec<(NodeId, Name)>, Status> {
-        let agents = lock(&self.inner.agents);
+        let agents = self.inner.agents.lock();
         let current = agents.iter().filter_map(|(id, sessions)| Some((id, sessions.first()?)));
         let wanted = current.filter(|(_, agent)| only.is_none_or(|name| agent.name.as_str() == name));
         let nodes: Vec<_> = wanted.map(|(id, agent)| (*id, agent.name.clone())).collect();
@@ -133,13 +129,13 @@ impl Relays {
 
     /// Requests a stream from the agent of `node`, and waits until the agent has opened it.
     pub async fn open(&self, node: NodeId, request: v1::open::Request) -> Result<Relay, Status> {
-        let agent = lock(&self.inner.agents).get(&node).and_then(|sessions| sessions.first().cloned());
+        let agent = self.inner.agents.lock().get(&node).and_then(|sessions| sessions.first().cloned());
         let Some(AgentSession { name, to_agent, mut health, .. }) = agent else {
             return Err(refuse(Reason::NodeSilent, format!("the agent of node {node} has no session")));
         };
         let stream = self.inner.next_stream.fetch_add(1, Ordering::Relaxed) + 1;
         let (stream_opened, waiting) = oneshot::channel();
-        lock(&self.inner.requested).insert(stream, (node, stream_opened));
+        self.inner.requested.lock().insert(stream, (node, stream_opened));
         let _removes_request = PendingRequest { relays: self, stream };
         let open = v1::Open { stream, request: Some(request) };
         let message = v1::ServerMessage { message: Some(v1::server_message::Message::Open(open)) };
@@ -219,7 +215,7 @@ impl Relays {
         to_agent: mpsc::Sender<Result<v1::RelayFrame, Status>>,
     ) -> Result<(), Status> {
         let gone = || Status::not_found(format!("no request waits for stream {stream}"));
-        let mut requested = lock(&self.inner.requested);
+        let mut requested = self.inner.requested.lock();
         let (node, _) = requested.get(&stream).ok_or_else(gone)?;
         caller.check_is_agent_of(*node)?;
         let (_, waiting) = requested.remove(&stream).ok_or_else(gone)?;
@@ -236,7 +232,7 @@ struct PendingRequest<'a> {
 
 impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
-        lock(&self.relays.inner.requested).remove(&self.stream);
+        self.relays.inner.requested.lock().remove(&self.stream);
     }
 }
 

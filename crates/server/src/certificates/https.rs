@@ -3,12 +3,7 @@
 //! The errors of instant-acme contain neither the status nor `Retry-After`. So each job has its own connection, which
 //! remembers both from the latest response.
 
-use std::{
-    future::Future,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::SystemTime,
-};
+use std::{future::Future, pin::Pin, sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use error_chain::chain;
@@ -16,6 +11,7 @@ use http_body_util::BodyExt as _;
 use hyper::{Method, Request, StatusCode, header::RETRY_AFTER};
 use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use model::{Millis, ProxySettings};
+use parking_lot::Mutex;
 use registry::{ConnectError, Reason};
 
 use super::{
@@ -71,11 +67,11 @@ impl Connection {
     }
 
     fn latest(&self) -> Option<Head> {
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.latest.lock()
     }
 
     fn set_latest(&self, head: Option<Head>) {
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = head;
+        *self.latest.lock() = head;
     }
 
     /// Interprets the error of the latest request.

@@ -3,9 +3,10 @@
 use std::{
     collections::HashMap,
     hash::Hash,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// Clones share the limits.
@@ -33,7 +34,7 @@ impl<K: Eq + Hash> PerClientLimit<K> {
 
     /// Returns the semaphore of a client. It exists as long as a permit is held or awaited.
     pub(crate) fn client(&self, client: K) -> Arc<Semaphore> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if let Some(semaphore) = clients.semaphores.get(&client).and_then(Weak::upgrade) {
             return semaphore;
         }
@@ -62,6 +63,6 @@ mod tests {
         let clients: Vec<_> = (0..100).map(|client| semaphores.client(client)).collect();
         drop(clients);
         (100..300).for_each(|client| drop(semaphores.client(client)));
-        assert!(semaphores.clients.lock().unwrap().semaphores.len() < 100, "what nobody holds is forgotten");
+        assert!(semaphores.clients.lock().semaphores.len() < 100, "what nobody holds is forgotten");
     }
 }

@@ -17,13 +17,14 @@ use std::{
     net::{IpAddr, Ipv6Addr},
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::Context,
     time::{Duration, Instant},
 };
 
+use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
     time::{Sleep, sleep},
@@ -81,7 +82,7 @@ impl UnauthenticatedConnections {
     /// Admits a connection. Closes another one if there are too many.
     pub(crate) fn admit(&self, from: IpAddr) -> (AuthenticationStatus, AuthenticationDeadline) {
         let (keeps_open, closed) = oneshot::channel();
-        let mut places = self.places();
+        let mut places = self.places.lock();
         places.make_room(network(from));
         let number = places.next;
         places.next += 1;
@@ -91,11 +92,6 @@ impl UnauthenticatedConnections {
         let status = AuthenticationStatus(Arc::new(client));
         let at = Box::pin(sleep(self.timeout));
         (status.clone(), AuthenticationDeadline { status, closed, at, expiry_reason: None })
-    }
-
-    /// The counts are consistent even after a panic.
-    fn places(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -156,7 +152,7 @@ impl AuthenticationStatus {
         if is_authenticated.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let mut places = connections.places();
+        let mut places = connections.places.lock();
         if places.users >= connections.users {
             return Err(TooManyUsers);
         }
@@ -205,7 +201,7 @@ impl AuthenticationDeadline {
 impl Drop for AuthenticationDeadline {
     fn drop(&mut self) {
         let Client { number, is_authenticated, connections } = &*self.status.0;
-        let mut places = connections.places();
+        let mut places = connections.places.lock();
         if places.unauthenticated.remove(number).is_none() && is_authenticated.load(Ordering::Relaxed) {
             places.users -= 1;
         }
@@ -273,7 +269,11 @@ mod tests {
         }
         assert_eq!(ended, 1);
         drop(all);
-        assert_eq!(connections.places().unauthenticated.len(), 2, "closed connections free their places");
+        assert_eq!(
+            connections.places.lock().unauthenticated.len(),
+            2,
+            "closed connections free their places"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -288,7 +288,7 @@ mod tests {
         drop((one, first));
         two.set_authenticated().unwrap();
         drop((two, second));
-        let places = connections.places();
+        let places = connections.places.lock();
         assert_eq!((places.users, places.unauthenticated.len()), (0, 0));
     }
 

@@ -8,12 +8,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use manager::ImageError;
 use model::{Declaration, Digest, FeatureLevel, Name, NodeId, Platforms, ServiceKey};
+use parking_lot::Mutex;
 use proto::{
     reason::refuse,
     v1::{
@@ -55,13 +56,13 @@ impl<K, V> Default for Recent<K, V> {
 
 impl<K: Ord, V: Clone> Recent<K, V> {
     pub(super) fn put(&self, wanted: K, answer: V) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.retain(|_, (at, _)| at.elapsed() < ANSWER_LIFETIME);
         known.insert(wanted, (Instant::now(), answer));
     }
 
     pub(super) fn get(&self, wanted: &K) -> Option<V> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         let (_, answer) = known.get(wanted).filter(|(at, _)| at.elapsed() < ANSWER_LIFETIME)?;
         Some(answer.clone())
     }

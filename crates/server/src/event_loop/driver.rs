@@ -22,12 +22,14 @@ use std::{
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError,
+        Arc, OnceLock,
         atomic::{AtomicU32, Ordering},
     },
     thread::Thread,
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 use super::{Input, Stopped, worker::Worker};
 
@@ -89,7 +91,7 @@ impl Inbox {
     }
 
     fn push(&self, inputs: impl IntoIterator<Item = Input>) -> Result<(), Stopped> {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         if queue.is_closed {
             return Err(Stopped);
         }
@@ -106,11 +108,11 @@ impl Inbox {
 
     /// Takes all inputs, and leaves `empty` in their place.
     pub(super) fn swap(&self, empty: &mut VecDeque<Input>) {
-        std::mem::swap(&mut self.queue().inputs, empty);
+        std::mem::swap(&mut self.queue.lock().inputs, empty);
     }
 
     fn backlog(&self) -> Backlog {
-        let queue = self.queue();
+        let queue = self.queue.lock();
         match queue.inputs.len() {
             0 => Backlog::Empty,
             few if few <= MAX_INLINE_INPUTS as usize && queue.inputs.iter().all(Input::is_small) => {
@@ -123,16 +125,11 @@ impl Inbox {
     /// Rejects further inputs and drops the queued ones. Dropping them closes their reply channels, which tells the
     /// callers.
     fn close(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.is_closed = true;
         let dropped = std::mem::take(&mut queue.inputs);
         drop(queue);
         drop(dropped);
-    }
-
-    /// The lock is never held while code outside this file runs, so a poisoned lock has consistent data.
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -161,18 +158,18 @@ impl Driver {
     pub(super) fn run(&self, worker: Worker) {
         // Inputs that arrived earlier woke no thread. The first run processes them.
         let _ = self.inbox.thread.set(std::thread::current());
-        *self.worker() = Some(worker);
+        *self.worker.lock() = Some(worker);
         while let Some(timeout) = self.run_dedicated() {
             std::thread::park_timeout(timeout);
         }
         self.inbox.close();
-        let worker = self.worker().take();
+        let worker = self.worker.lock().take();
         worker.into_iter().for_each(Worker::end);
     }
 
     /// Returns how long the thread may sleep, or `None` if the worker is done.
     fn run_dedicated(&self) -> Option<Duration> {
-        let mut worker = self.worker();
+        let mut worker = self.worker.lock();
         let worker = worker.as_mut()?;
         self.run_worker(worker, ThreadKind::Dedicated);
         let timeout = worker.sleep_timeout();
@@ -212,12 +209,8 @@ impl Driver {
             Backlog::Small if self.is_load_low() => {}
             Backlog::Small | Backlog::Large => return self.inbox.wake(),
         }
-        let mut held = match self.worker.try_lock() {
-            Ok(held) => held,
-            Err(TryLockError::Poisoned(held)) => held.into_inner(),
-            // The holder may have looked at the inbox for the last time already.
-            Err(TryLockError::WouldBlock) => return self.inbox.wake(),
-        };
+        // The holder may have looked at the inbox for the last time already.
+        let Some(mut held) = self.worker.try_lock() else { return self.inbox.wake() };
         let Some(worker) = held.as_mut() else { return self.inbox.wake() };
         self.run_worker(worker, ThreadKind::Connection);
         let needs_dedicated = worker.needs_dedicated_thread();
@@ -239,10 +232,5 @@ impl Driver {
             let now = if began.elapsed() > MAX_INLINE_RUN { INPUTS_OF_LONG_RUN } else { count };
             self.load.store(now.max(load - load.div_ceil(8)), Ordering::Relaxed);
         }
-    }
-
-    /// A panic while the lock is held ends the process, so the lock is never poisoned.
-    fn worker(&self) -> MutexGuard<'_, Option<Worker>> {
-        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

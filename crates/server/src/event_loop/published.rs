@@ -4,13 +4,14 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use consensus::MemberId;
 use manager::View;
 use model::{MemberPart, Version};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 pub(super) fn published(view: View) -> (Publisher, Published) {
@@ -120,7 +121,7 @@ impl Publisher {
     }
 
     fn health(&self) -> MutexGuard<'_, Health> {
-        lock(&self.health)
+        self.health.lock()
     }
 }
 
@@ -130,21 +131,16 @@ impl Published {
     }
 
     pub(super) fn last_leader_contact(&self) -> Option<Instant> {
-        lock(&self.health).last_leader_contact
+        self.health.lock().last_leader_contact
     }
 
     pub(super) fn contacts(&self) -> Contacts {
-        lock(&self.health).contacts.clone()
+        self.health.lock().contacts.clone()
     }
 
     pub(super) fn disk_full(&self) -> Option<String> {
-        lock(&self.health).disk_full.clone()
+        self.health.lock().disk_full.clone()
     }
-}
-
-/// Each change is a single assignment, so the data is consistent even after a panic.
-fn lock(health: &Mutex<Health>) -> MutexGuard<'_, Health> {
-    health.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The servers and the CAs that hosts must know.

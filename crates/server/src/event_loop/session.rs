@@ -5,9 +5,10 @@
 //! replaces the previous one if that is still the last message of the queue. It never overtakes other messages, because
 //! the lease in a reply covers the dispatches before it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use model::HeartbeatReply;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::ToAgent;
@@ -45,7 +46,7 @@ impl SessionSender {
 impl LatestHeartbeatReply {
     /// Replaces the reply. Returns false if the session has taken it already.
     fn replace(&self, reply: HeartbeatReply) -> bool {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.0.lock();
         let is_there = waiting.is_some();
         *waiting = is_there.then_some(reply);
         is_there
@@ -53,7 +54,7 @@ impl LatestHeartbeatReply {
 
     /// Returns `None` if it was taken before.
     pub(crate) fn take(&self) -> Option<HeartbeatReply> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

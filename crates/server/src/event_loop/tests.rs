@@ -1,16 +1,14 @@
 use std::{
     future::Future,
     path::Path,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     task::{Context, Poll, Wake, Waker},
     thread::{self, ThreadId},
 };
 
 use futures_util::{FutureExt as _, future::join_all};
 use model::{AccessRole, AccessToken, RoleBinding, Scope, SecretHash, Timestamp, TokenId};
+use parking_lot::Mutex;
 use store::TrustChange;
 use tempfile::TempDir;
 use tokio::{runtime, time::timeout};
@@ -144,7 +142,7 @@ impl PersistentCaller {
         let (reply, mut answer) = oneshot::channel();
         let waker = Waker::from(self.clone());
         assert_eq!(answer.poll_unpin(&mut Context::from_waker(&waker)).map(drop), Poll::Pending);
-        let mut answers = self.answers.lock().unwrap();
+        let mut answers = self.answers.lock();
         answers.push(answer);
         Input::Request {
             request: put(answers.len() as u64),
@@ -189,7 +187,7 @@ fn connection_thread_stops_after_its_own_requests_under_constant_load() {
     let first = Input::Read { reply, _permit: caller.permit.clone() };
     event_loop.driver.submit_batch(vec![first, caller.request()]).unwrap();
     assert!(caller.answered_inline.load(Ordering::Relaxed) <= 2);
-    let answers = std::mem::take(&mut *caller.answers.lock().unwrap());
+    let answers = std::mem::take(&mut *caller.answers.lock());
     for answer in answers {
         run(answer).unwrap().unwrap();
     }

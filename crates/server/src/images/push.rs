@@ -8,7 +8,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -17,6 +17,7 @@ use model::{
     Digest, FeatureLevel, Name, NodeId, Platform, Platforms, PushedImage, PushedName, PushedReference,
     Timestamp,
 };
+use parking_lot::{Mutex, MutexGuard};
 use proto::{
     reason::refuse,
     v1::{self, Reason, open, push_part_request::Part, relay_frame::Frame},
@@ -67,7 +68,7 @@ impl Pushes {
     }
 
     fn uploads(&self) -> MutexGuard<'_, Uploads> {
-        let mut uploads = self.uploads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uploads = self.uploads.lock();
         uploads.retain(|_, (_, at)| at.elapsed() < UPLOAD_PAUSE);
         uploads
     }

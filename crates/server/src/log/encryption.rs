@@ -1,9 +1,10 @@
 //! Encryption of the log and its snapshots with the server's data keys.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use consensus::format::{CiphertextLocation, DataKey, Decrypt};
 use model::ClusterId;
+use parking_lot::RwLock;
 use trust::{
     RandomError,
     seal::{self, AssociatedData, KeyRing, Sealer},
@@ -34,7 +35,7 @@ impl LogEncryption {
 
     /// Encrypts all later writes with the newest key of `ring`. The caller must have made the ring durable.
     pub fn change(&self, ring: &KeyRing) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(Keys::of(ring));
+        *self.0.write() = Arc::new(Keys::of(ring));
     }
 
     pub(super) fn encrypt(&self) -> Encrypt {
@@ -42,7 +43,7 @@ impl LogEncryption {
     }
 
     fn keys(&self) -> Arc<Keys> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.read().clone()
     }
 }
 

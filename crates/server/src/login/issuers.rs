@@ -8,17 +8,14 @@
 //!
 //! Start reading at [`Issuers::verify`].
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use error_chain::chain;
 use hyper::{Request, Uri, header::ACCEPT};
 use model::{Millis, OidcIssuer, OidcKeys};
 use oidc::{Claims, KeySet, Unverified};
+use parking_lot::Mutex;
 use registry::{ConnectError, Http, Problem, Reason};
 use serde_json::Value as Json;
 use store::OidcChange;
@@ -129,12 +126,12 @@ impl Issuers {
     fn schedule(&self, url: &str) -> watch::Receiver<Option<Fetched>> {
         let fetches = {
             let state = self.event_loop.local_view().state;
-            let mut all = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.fetches.lock();
             all.retain(|url, _| state.oidc().issuer(url).is_some());
             let new = || Arc::new(Fetches { turn: Instant::now().into(), next: Mutex::default() });
             all.entry(url.to_owned()).or_insert_with(new).clone()
         };
-        let mut next = fetches.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = fetches.next.lock();
         let start = || {
             let (sender, receiver) = watch::channel(None);
             let (event_loop, fetches, url) = (self.event_loop.clone(), fetches.clone(), url.to_owned());
@@ -142,7 +139,7 @@ impl Issuers {
                 let mut turn = fetches.turn.lock().await;
                 sleep_until(*turn).await;
                 *turn = Instant::now() + MIN_INTERVAL;
-                fetches.next.lock().unwrap_or_else(PoisonError::into_inner).take();
+                fetches.next.lock().take();
                 let fetched = fetch_and_store(&event_loop, &url).await;
                 if let Err(error) = &fetched {
                     tracing::warn!(

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use backoff::Backoff;
 use bytes::Bytes;
 use hyper::{Response, StatusCode, header::RETRY_AFTER};
 use model::{Notification, Reach, Receiver, ReceiverFormat};
@@ -59,8 +60,7 @@ pub(super) enum Cause {
 impl Cause {
     /// Returns the pause after this number of consecutive failures. Only the receiver can ask for more than `limit`.
     pub(super) fn pause(self, failures: u32, limit: Duration) -> Duration {
-        let doubled =
-            |first: u64| Duration::from_secs(first << failures.saturating_sub(1).min(16)).min(limit);
+        let doubled = |first: u64| Backoff::new(Duration::from_secs(first), limit).pause_after(failures);
         match self {
             Cause::Unavailable(stated) => doubled(1).min(HOUR / 12).max(stated.unwrap_or_default().min(HOUR)),
             // A reverse proxy also answers 404 for the moment in which its application restarts.

@@ -5,14 +5,12 @@
 //! a server never connects to an address because of a message, a certificate proves the identity of the peer, and the
 //! way back ends with the peer's connection.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use consensus::{MemberId, PeerMessage, PeerMessageKind};
 use futures_util::FutureExt as _;
 use model::FeatureLevel;
+use parking_lot::Mutex;
 use proto::v1;
 use tokio::{sync::mpsc, task::yield_now};
 use tonic::{Status, Streaming};
@@ -135,12 +133,12 @@ struct ReturnPath {
 impl Exchanges {
     /// Registers a connection. An older one of the same peer loses its queue, which ends it.
     pub(super) fn begin(&self, peer: MemberId, queue: mpsc::Sender<v1::PeerMessage>, accepts_answers: bool) {
-        self.open().insert(peer, ReturnPath { queue, accepts_answers });
+        self.0.lock().insert(peer, ReturnPath { queue, accepts_answers });
     }
 
     /// Removes a connection. Returns whether it was the newest of the peer.
     pub(super) fn end(&self, peer: MemberId, queue: &mpsc::WeakSender<v1::PeerMessage>) -> bool {
-        let mut open = self.open();
+        let mut open = self.0.lock();
         let newest = open.get(&peer).map(|way| &way.queue);
         let is_newest =
             newest.zip(queue.upgrade()).is_some_and(|(newest, queue)| newest.same_channel(&queue));
@@ -152,13 +150,8 @@ impl Exchanges {
 
     /// Sends a message over the peer's connection. Returns false if there is none, or no room in its queue.
     pub(super) fn answer(&self, message: PeerMessage) -> bool {
-        let open = self.open();
+        let open = self.0.lock();
         let Some(way) = open.get(&message.to).filter(|way| way.accepts_answers) else { return false };
         to_wire(message).is_some_and(|message| way.queue.try_send(message).is_ok())
-    }
-
-    /// The map is consistent even after a panic, because each change is a single call.
-    fn open(&self) -> MutexGuard<'_, BTreeMap<MemberId, ReturnPath>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

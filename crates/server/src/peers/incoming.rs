@@ -2,12 +2,13 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use consensus::{MemberId, PeerMessage, PeerMessageKind};
+use parking_lot::{Mutex, MutexGuard};
 use proto::v1;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
@@ -104,7 +105,7 @@ impl Incoming {
 
     /// After a panic, a transfer may be incomplete; its digest is then wrong.
     fn transfers(&self) -> MutexGuard<'_, HashMap<MemberId, Transfer>> {
-        let mut transfers = self.transfers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut transfers = self.transfers.lock();
         transfers.retain(|_, transfer| transfer.touched.elapsed() < ABANDONED);
         transfers
     }

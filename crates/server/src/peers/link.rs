@@ -3,14 +3,12 @@
 //!
 //! A peer that has no link to this server sends its answers back over this one.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
+use backoff::Backoff;
 use bytes::Bytes;
 use consensus::{Delivery, PeerMessage, PeerMessageKind};
 use dial::{DialError, dial};
@@ -27,9 +25,8 @@ use super::{
     snapshot,
 };
 
-/// The pauses between attempts to connect, which double.
-const FIRST_RETRY: Duration = Duration::from_millis(50);
-const LONGEST_RETRY: Duration = Duration::from_secs(1);
+/// The pauses between attempts to connect.
+const RETRY: Backoff = Backoff::from_millis(50, 1_000);
 
 /// A link to a peer. Dropping it ends its tasks.
 #[derive(Debug)]
@@ -113,7 +110,7 @@ impl MessageSender {
     /// Runs until the link is dropped. Connects only when there is a message to send, because removed members are only
     /// answered.
     async fn run(mut self) {
-        let mut retry = FIRST_RETRY;
+        let mut retry = RETRY;
         let mut logged = false;
         while let Some(first) = self.queued.recv().await {
             let Err(broken) = self.exchange(first).await else { return };
@@ -125,11 +122,10 @@ impl MessageSender {
                 tracing::warn!(peer, address = self.address, error, "a peer cannot be reached");
             }
             if connected {
-                retry = FIRST_RETRY;
+                retry.reset();
             }
             self.drop_waiting();
-            sleep(retry).await;
-            retry = (retry * 2).min(LONGEST_RETRY);
+            sleep(retry.next_pause()).await;
         }
     }
 

@@ -9,7 +9,7 @@ mod routes;
 use std::{
     fmt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -19,6 +19,7 @@ use manager::{
     problems::{self, Facts, LOST_AFTER, overdue_certificate},
 };
 use model::{Bytes, MemberId, Millis, Problem, ProblemKind, Severity, Subject, Usage, Version};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trust::validity::Validity;
 
@@ -144,7 +145,7 @@ impl<T: Clone> Cache<T> {
 
     fn get(&self, version: Version, compute: impl FnOnce() -> T) -> T {
         // The only change is one assignment, so the value is consistent even after a panic.
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         match &*last {
             Some((known, at, value)) if *known == version && at.elapsed() < self.lifetime => value.clone(),
             Some(_) | None => last.insert((version, Instant::now(), compute())).2.clone(),

@@ -1,12 +1,10 @@
 //! The server certificate for clients that know only the cluster's CA, such as container tools and Prometheus. It is
 //! valid for the names and addresses of this server.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use model::{Millis, SecretText, Timestamp};
+use parking_lot::Mutex;
 use rustls::{ServerConfig, time_provider::DefaultTimeProvider};
 use trust::{
     ca::{CaError, CertificateAuthority},
@@ -42,7 +40,7 @@ pub(crate) async fn keep_valid(tls: Arc<WebTls>, names: Vec<String>, event_loop:
         let Some(trust) = state.trust() else {
             return std::future::ready(Ok(now + Millis(LOOK_AGAIN.as_millis() as u64)));
         };
-        let mut made = made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = made.lock();
         if let Some((authority, until)) = &*made
             && *authority == trust.authority
             && now < *until

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use agent::core::{Action, Change};
+use agent_core::{Action, Change};
 
 use super::Agent;
 use crate::{

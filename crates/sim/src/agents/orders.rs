@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use agent::core::{Action, ActionError, ContainerId, Event, Prepared, ProbeKind};
+use agent_core::{Action, ActionError, ContainerId, Event, Prepared, ProbeKind};
 use model::{Assignment, Desired, Exit, ExitCause, Millis, Phase, ReplicaId};
 
 use super::{BalancerUpdate, Node};

@@ -8,7 +8,7 @@ use std::{
     net::Ipv4Addr,
 };
 
-use agent::core::Published;
+use agent_core::Published;
 use manager::View;
 use model::{Desired, Millis, Observed, Phase, Replica, ReplicaId, RolloutPhase, Timestamp};
 use scheduler::Decision;

@@ -3,7 +3,7 @@
 //! Each program knows the schema that it needs from a variable, as a real one does from its code. So the check does not
 //! depend on the revisions and rollouts in the state.
 
-use agent::core::ContainerId;
+use agent_core::ContainerId;
 use model::{Assignment, EnvValue, ReplicaTemplate, RunCause};
 
 use super::runs::{KnownAttempt, Progress};

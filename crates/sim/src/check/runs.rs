@@ -7,7 +7,7 @@ mod results;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use agent::core::ContainerId;
+use agent_core::ContainerId;
 use consensus::format::Position;
 use model::{
     Assignment, EnvValue, ExitCause, JobSpec, Overlap, Phase, ReplicaId, ReplicaTemplate, Run, RunCause,

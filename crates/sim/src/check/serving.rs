@@ -2,7 +2,7 @@
 
 use std::net::SocketAddrV4;
 
-use agent::core::Published;
+use agent_core::Published;
 use model::Millis;
 
 use crate::world::World;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use agent::core::ContainerId;
+use agent_core::ContainerId;
 use model::{ExitCause, Millis, ReplicaId, RestartWhen, RevisionNumber, Service, Slot, Timestamp};
 use store::{Command, State, Step};
 

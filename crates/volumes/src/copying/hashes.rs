@@ -6,7 +6,8 @@
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::blocks;
 use crate::source::{BLOCK_BYTES, BlockHash};
@@ -19,7 +20,7 @@ impl Hashes {
     /// Returns the hashes of a range that begins at a block. Only unknown blocks are read.
     pub(super) fn get(&self, file: &File, range: Range<u64>) -> io::Result<Vec<BlockHash>> {
         let first = number(range.start);
-        let known = |index| self.blocks().get(first + index).copied().flatten();
+        let known = |index| self.0.lock().get(first + index).copied().flatten();
         let known: Vec<_> = (0..blocks::blocks(range.clone()).count()).map(known).collect();
         let (mut hashes, mut start) = (Vec::with_capacity(known.len()), range.start);
         for run in known.chunk_by(|one, next| one.is_some() == next.is_some()) {
@@ -30,7 +31,7 @@ impl Hashes {
             }
             start = end;
         }
-        let (whole, mut blocks) = (first..number(range.end), self.blocks());
+        let (whole, mut blocks) = (first..number(range.end), self.0.lock());
         if blocks.len() < whole.end {
             blocks.resize(whole.end, None);
         }
@@ -41,21 +42,16 @@ impl Hashes {
     /// Forgets the blocks that overlap a range.
     pub(super) fn forget(&self, range: Range<u64>) {
         let end = range.end.div_ceil(BLOCK_BYTES) as usize;
-        self.blocks().iter_mut().take(end).skip(number(range.start)).for_each(|block| *block = None);
+        self.0.lock().iter_mut().take(end).skip(number(range.start)).for_each(|block| *block = None);
     }
 
     /// Forgets the blocks that do not lie within this size.
     pub(super) fn truncate(&self, bytes: u64) {
-        self.blocks().truncate(number(bytes));
+        self.0.lock().truncate(number(bytes));
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.blocks().is_empty()
-    }
-
-    fn blocks(&self) -> MutexGuard<'_, Vec<Option<BlockHash>>> {
-        // A panic ends the pass, whose hashes are not used again.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().is_empty()
     }
 }
 

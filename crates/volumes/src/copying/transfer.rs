@@ -2,8 +2,9 @@
 
 use std::fs::File;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
+
+use parking_lot::Mutex;
 
 use crate::error::{At, Error};
 use crate::source::{Content, Piece, Source, Wanted, Writers};
@@ -120,7 +121,7 @@ impl Transfer<'_> {
         // A stale file must be read again, even if the next listing shows the same version: it can have been out of
         // reach for a moment, in a renamed directory.
         if !job.is_stale.load(Ordering::Relaxed) {
-            let mut known = lock(&self.known);
+            let mut known = self.known.lock();
             job.names.iter().for_each(|name| known.finish(name));
         }
         Ok(())
@@ -135,25 +136,20 @@ fn in_parallel<T: Send>(
     let items = Mutex::new(items);
     let failed = Mutex::new(None);
     let run = || {
-        while lock(&failed).is_none() {
-            let item = lock(&items).next();
+        while failed.lock().is_none() {
+            let item = items.lock().next();
             let Some(item) = item else { break };
             if let Err(error) = work(item) {
-                lock(&failed).get_or_insert(error);
+                failed.lock().get_or_insert(error);
             }
         }
     };
     thread::scope(|scope| {
         for _ in 1..THREADS {
             // If a thread cannot be started, the others do its work.
-            let _ = thread::Builder::new().name("volume-copy".to_owned()).spawn_scoped(scope, run);
+            let _ = thread::Builder::new().name("volume-copy-scoped".to_owned()).spawn_scoped(scope, run);
         }
         run();
     });
-    failed.into_inner().unwrap_or_else(PoisonError::into_inner).map_or(Ok(()), Err)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic of another thread is propagated when the scope ends.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    failed.into_inner().map_or(Ok(()), Err)
 }

@@ -7,8 +7,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::thread;
 
 use super::marks::Mark;
@@ -54,7 +54,7 @@ impl VolumeStore {
     ///
     /// A missing directory is an error, because its disk may only be unmounted.
     pub fn remove(&self, name: &CopyName) -> Result<(), Error> {
-        let changes = self.lock();
+        let changes = self.changes.lock();
         let path = self.path(name);
         match (self.marks.read(name)?, is_there(&path)?) {
             (None, false) => return Ok(()),
@@ -69,7 +69,7 @@ impl VolumeStore {
             },
         }
         drop(changes);
-        let _deletion = self.deletion.lock().unwrap_or_else(PoisonError::into_inner);
+        let _deletion = self.deletion.lock();
         delete(&path)?;
         self.marks.remove(name)
     }
@@ -100,7 +100,7 @@ impl VolumeStore {
         let work = move || {
             leftovers.iter().for_each(|path| warn_of(delete(path)));
             for (path, name) in removing {
-                let _deletion = deletion.lock().unwrap_or_else(PoisonError::into_inner);
+                let _deletion = deletion.lock();
                 // Another thread may have finished the removal, and created the volume again.
                 if marks.read(&name).is_ok_and(|mark| mark.is_some_and(|mark| mark.is_removing)) {
                     warn_of(delete(&path).and_then(|()| marks.remove(&name)));

@@ -52,7 +52,7 @@ impl From<Error> for Refusal {
 impl VolumeStore {
     /// Limits the size of a volume, including its present content; `None` removes its limit.
     pub fn limit(&self, name: &CopyName, bytes: Option<u64>) -> Result<Limit, Error> {
-        let _changes = self.lock();
+        let _changes = self.changes.lock();
         match self.set_limit(name, bytes) {
             Ok(()) => Ok(Limit::Enforced),
             Err(Refusal::Unsupported(reason)) => Ok(Limit::Unsupported { reason }),

@@ -30,7 +30,7 @@ impl VolumeStore {
     }
 
     pub fn stage(&self, name: &CopyName) -> Result<Stage, Error> {
-        let _changes = self.lock();
+        let _changes = self.changes.lock();
         Ok(self.mark(name)?.stage)
     }
 
@@ -41,7 +41,7 @@ impl VolumeStore {
         if stage == Stage::Used && self.mark(name)?.stage == Stage::Used {
             return Ok(());
         }
-        let _changes = self.lock();
+        let _changes = self.changes.lock();
         let (mark, path) = (self.mark(name)?, self.path(name));
         match (mark.stage, stage) {
             (from, to) if from == to => Ok(()),

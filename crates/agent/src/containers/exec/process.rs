@@ -1,12 +1,12 @@
 //! Builds the OCI process of a command from the container's own process.
 
+use agent_core::{ActionError, ContainerId};
 use error_chain::chain;
 use image::User;
 use oci_spec::runtime::{Process, UserBuilder};
 
 use super::Command;
 use crate::{
-    core::{ActionError, ContainerId},
     fault::classify,
     host::{Host, runtime_id},
 };

@@ -1,19 +1,15 @@
 //! Measures the CPU and memory usage of the running containers, by service.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
+use agent_core::ContainerId;
 use model::ExitCause;
+use parking_lot::Mutex;
 use proto::v1::{HistorySample, history_sample::Usage};
 use runtime::{Runtime, UsageMeter};
 
 use super::record::{Key, key_of};
-use crate::{
-    core::ContainerId,
-    host::{Host, runtime_id},
-};
+use crate::host::{Host, runtime_id};
 
 #[derive(Debug, Default)]
 pub(crate) struct Containers(Mutex<Known>);
@@ -46,20 +42,20 @@ impl Containers {
             ..Usage::default()
         };
         let service = key_of(sandbox.service.namespace.as_str(), sandbox.service.name.as_str());
-        self.known().running.insert(id.clone(), Container { service, limits, meter: None, counted_ns: 0 });
+        self.0.lock().running.insert(id.clone(), Container { service, limits, meter: None, counted_ns: 0 });
     }
 
     /// Adds a container of an earlier agent. Its processor time so far is not counted again.
     pub(crate) fn add_adopted(&self, host: &Host, id: &ContainerId) {
         self.add_started(host, id);
-        if let Some(container) = self.known().running.get_mut(id) {
+        if let Some(container) = self.0.lock().running.get_mut(id) {
             container.read(&host.runtime, id);
         }
     }
 
     /// Removes a container that has ended. Its cgroups should still exist.
     pub(crate) fn remove(&self, runtime: &Runtime, id: &ContainerId, cause: &ExitCause) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         let Some(mut container) = known.running.remove(id) else { return };
         let (cpu_ns, usage) = known.ended.entry(container.service).or_insert((0, container.limits));
         *cpu_ns += container.read(runtime, id).map_or(0, |(cpu_ns, _)| cpu_ns);
@@ -75,9 +71,9 @@ impl Containers {
         let millicores = |cpu_ns: u64| cpu_ns as f32 / (elapsed_ms.max(1) * 1_000) as f32;
         let mut samples: BTreeMap<Key, HistorySample> = BTreeMap::new();
         // The lock is released after each container, because the event loop takes it too.
-        let ids: Vec<ContainerId> = self.known().running.keys().cloned().collect();
+        let ids: Vec<ContainerId> = self.0.lock().running.keys().cloned().collect();
         for id in ids {
-            let mut known = self.known();
+            let mut known = self.0.lock();
             let Some(container) = known.running.get_mut(&id) else { continue };
             let Some((cpu_ns, memory)) = container.read(runtime, &id) else { continue };
             let usage = Usage {
@@ -89,17 +85,12 @@ impl Containers {
             let sample = HistorySample { usage: Some(usage), traffic: None };
             samples.entry(container.service).or_default().add(&sample, 1.0);
         }
-        for (service, (cpu_ns, ended)) in std::mem::take(&mut self.known().ended) {
+        for (service, (cpu_ns, ended)) in std::mem::take(&mut self.0.lock().ended) {
             let usage = samples.entry(service).or_default().usage.get_or_insert(ended);
             usage.cpu_millicores += millicores(cpu_ns);
             usage.memory_peak_share = usage.memory_peak_share.max(ended.memory_peak_share);
         }
         samples
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        // A panic while the lock is held can only lose one measurement.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

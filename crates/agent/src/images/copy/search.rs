@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
+use agent_core::ActionError;
 use fastrand::Rng;
 use model::Digest;
-
-use crate::core::ActionError;
 
 /// Retry period while all nodes with the image are busy or unreachable. The next attempt reuses complete layers.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);

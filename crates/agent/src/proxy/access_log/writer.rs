@@ -3,17 +3,11 @@
 //! Requests never wait for the disk. If it is too slow or full, lines are dropped, and the next write states their
 //! number. The thread exists only while there are lines.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    thread,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Duration};
 
 use ::proxy::AccessRecord;
 use model::ServiceKey;
+use parking_lot::Mutex;
 
 use super::{
     files::{Batch, Files, Limits},
@@ -52,7 +46,7 @@ impl Writer {
 
     pub fn record(&self, record: &AccessRecord) {
         let line = line(record);
-        let mut pending = lock(&self.0.pending);
+        let mut pending = self.0.pending.lock();
         let batch = pending.batches.entry(record.service.clone()).or_default();
         if batch.lines.len() + line.len() < MAX_PENDING_BYTES {
             batch.lines.extend([line.as_str(), "\n"]);
@@ -77,7 +71,7 @@ impl Shared {
     fn run(&self) {
         loop {
             thread::sleep(WRITE_INTERVAL);
-            let mut pending = lock(&self.pending);
+            let mut pending = self.pending.lock();
             if pending.batches.is_empty() {
                 pending.has_thread = false;
                 return;
@@ -88,15 +82,10 @@ impl Shared {
     }
 
     fn write_pending(&self) {
-        let mut files = lock(&self.files);
-        let batches = std::mem::take(&mut lock(&self.pending).batches);
+        let mut files = self.files.lock();
+        let batches = std::mem::take(&mut self.pending.lock().batches);
         for (service, batch) in batches {
             files.append(&service, &batch);
         }
     }
-}
-
-/// A panic leaves at worst an incomplete batch.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use backoff::Backoff;
 use bytes::Bytes;
 use error_chain::chain;
 use model::{ProxyConfig, ProxyReport};
@@ -33,8 +34,7 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// So many failures in a row are followed by a start at once. Then the pause doubles, up to its limit.
 const IMMEDIATE_RESTARTS: u32 = 3;
-const PAUSE_FIRST: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const RESTART: Backoff = Backoff::from_millis(250, 5_000);
 
 /// The state that the processes should have.
 #[derive(Default)]
@@ -86,7 +86,7 @@ impl Processes {
                 Ok(found) => break found,
                 Err(error) => tracing::error!(%error, "cannot look for a running proxy"),
             }
-            sleep(PAUSE_MAX).await;
+            sleep(RESTART.max()).await;
         };
         let mut config = None;
         for mut process in found {
@@ -266,8 +266,7 @@ impl Supervised {
 }
 
 fn pause_after(failures: u32) -> Duration {
-    let Some(doublings) = failures.checked_sub(IMMEDIATE_RESTARTS + 1) else { return Duration::ZERO };
-    PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX)
+    RESTART.pause_after(failures.saturating_sub(IMMEDIATE_RESTARTS))
 }
 
 #[cfg(test)]

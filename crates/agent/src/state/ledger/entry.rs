@@ -3,11 +3,10 @@
 //! The assignment and the observed state use their wire messages. State that only the agent knows has its own messages
 //! here. Their field numbers must never be reused.
 
+use agent_core::{ContainerRecord, Record, Stage};
 use model::{Assignment, Exit, FeatureLevel, Millis, Probe, Timeline, Timestamp};
 use prost::Message;
 use proto::{DecodeError, v1};
-
-use crate::core::{ContainerRecord, Record, Stage};
 
 /// Returns the format of a record: the feature level of its template and restriction, because an older agent would
 /// restart the replica without some of them. Agents below level 19 read only format 1.

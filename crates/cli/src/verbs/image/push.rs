@@ -338,8 +338,7 @@ async fn push_missing(
 
 fn new_upload() -> Result<String, Failure> {
     let mut id = [0; 16];
-    rustix::rand::getrandom(&mut id, rustix::rand::GetRandomFlags::empty())
-        .or_fail("cannot generate a random upload ID")?;
+    getrandom::fill(&mut id).or_fail("cannot generate a random upload ID")?;
     Ok(id.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

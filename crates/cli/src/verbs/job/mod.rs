@@ -13,7 +13,6 @@ use client::{
 };
 use model::{Mode, RunNumber, RunResult, ServiceKey, ServiceSpec, Trigger};
 use proto::{reason::reason, v1};
-use rustix::rand::{GetRandomFlags, getrandom};
 
 use super::modify;
 use crate::{
@@ -49,9 +48,7 @@ pub async fn run(client: &mut Client, global: &Global, verb: Job) -> Result<Code
 
 /// Returns the idempotency key for the start of a run.
 pub(super) fn random_key() -> Result<u64, Failure> {
-    let mut key = [0; 8];
-    getrandom(&mut key, GetRandomFlags::empty()).or_fail("cannot generate a random key for the run")?;
-    Ok(u64::from_ne_bytes(key))
+    getrandom::u64().or_fail("cannot generate a random key for the run")
 }
 
 async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {

@@ -1,0 +1,212 @@
+//! The actions that the core requests from the rest of the agent.
+//!
+//! The order of the actions matters. A list returned by [`super::Core::handle`] has at most one [`Action::Save`], in
+//! first place. It must be durable before any action of the same list for which [`Action::waits_for_save`] is true, and
+//! before the save of any later list. Actions of one replica are executed in the order in which they were returned,
+//! across all lists; actions of different replicas may run in parallel.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{Ipv4Addr, SocketAddrV4},
+    sync::Arc,
+};
+
+use model::{
+    Assignment, Directory, Exit, ImageRef, Millis, Name, Observed, Phase, ReplicaId, ServiceKey, Slot, Stop,
+};
+
+use subnet::Policies;
+
+use crate::{ContainerId, ProbeKind, Published, Record, ServiceEndpoints};
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// Write the changes to the ledger, durably.
+    Save(Vec<Change>),
+    /// Store the directory, connect the overlay network with its nodes, enforce the network policies, and replace all
+    /// published ports with `ports`, and the names and virtual addresses with those of `services`. Answered by
+    /// `Balanced` when all of this is in effect.
+    Balance {
+        serial: u64,
+        ports: Vec<Published>,
+        services: Arc<BTreeMap<ServiceKey, ServiceEndpoints>>,
+        directory: Arc<Directory>,
+        /// `None` keeps the policies in force.
+        policies: Option<Arc<Policies>>,
+    },
+    /// Check the images and create the sandbox, at `address` if the replica had one before. Idempotent. Answered by
+    /// `Prepared`.
+    Prepare { assignment: Assignment, address: Option<Ipv4Addr> },
+    /// Start a container. Answered by `Started`, and later by `Exited` if the start succeeded.
+    StartContainer { id: ContainerId, assignment: Assignment, address: Ipv4Addr },
+    /// Apply the changed restriction to the sandbox, if that exists.
+    Restrict { replica: ReplicaId, restriction: Option<Arc<model::Restriction>> },
+    /// Send the stop signal.
+    Signal { id: ContainerId, signal: StopSignal },
+    /// Kill all processes of the container.
+    Kill { id: ContainerId },
+    /// Run a probe once. Always answered by `Probed`, at the latest after the timeout.
+    Probe { id: ContainerId, kind: ProbeKind, target: ProbeTarget, timeout: Millis },
+    /// Delete the runtime's exit record and the writable layer of an attempt whose exit is saved.
+    Discard { id: ContainerId },
+    /// Delete the containers, snapshots, sandbox and directories of a replica. Answered by `Cleaned`. The logs of
+    /// an attempt that `has_failed` are kept longer.
+    Clean { replica: ReplicaId, service: Option<ServiceKey>, volumes: Volumes, has_failed: bool },
+    /// Report the observed state of these replicas to the control plane.
+    Report(Vec<Observed>),
+    /// Report container exits to the control plane, which lists them as events for users.
+    Exits(Vec<ContainerExit>),
+    /// Tell the control plane that the directory of this version is in effect.
+    ConfirmDirectory { version: u64 },
+    /// Open a new session, which starts with all assignments, because an increment is missing.
+    ReopenSession,
+}
+
+/// The default stop signal.
+pub const SIGTERM: u8 = 15;
+
+/// Whether cleaning a replica also removes the data in volumes that its images declare.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Volumes {
+    Removed,
+    /// The replica will start again and needs its data.
+    Kept,
+    /// The data is copied to the [`Assignment::heirs`] first.
+    HandedOver(Box<Assignment>),
+}
+
+impl Action {
+    /// Whether the action must wait until the save of its list is durable.
+    ///
+    /// True for actions that must not run twice, or whose effect a restarted agent could not detect. An agent that
+    /// restarts simply repeats the others.
+    pub fn waits_for_save(&self) -> bool {
+        match self {
+            Action::Probe { .. } | Action::ConfirmDirectory { .. } | Action::ReopenSession => false,
+            // The control plane replaces a replica that has failed, so the next agent must not start it.
+            Action::Report(all) => all.iter().any(|observed| observed.phase == Phase::Failed),
+            // The saved record keeps a registered endpoint in the load balancer when the agent restarts.
+            Action::Balance { .. }
+            | Action::Save(_)
+            | Action::Prepare { .. }
+            | Action::StartContainer { .. }
+            | Action::Restrict { .. }
+            | Action::Signal { .. }
+            | Action::Kill { .. }
+            | Action::Discard { .. }
+            | Action::Clean { .. }
+            | Action::Exits(_) => true,
+        }
+    }
+}
+
+/// A change of one ledger entry.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Change {
+    Put(Box<Record>),
+    Forget(ReplicaId),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopSignal {
+    Number(u8),
+    /// The stop signal from the image's config, or SIGTERM if it has none.
+    OfImage(ImageRef),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProbeTarget {
+    Http { address: SocketAddrV4, path: String },
+    Tcp { address: SocketAddrV4 },
+    Exec { command: Vec<String> },
+}
+
+/// The exit of a container, whether or not it was told to stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContainerExit {
+    pub replica: ReplicaId,
+    pub service: ServiceKey,
+    pub slot: Slot,
+    pub container: Name,
+    pub exit: Exit,
+    /// The number of restarts before this exit.
+    pub restarts: u32,
+    /// `None` if the container ended by itself.
+    pub stop: Option<Stop>,
+}
+
+impl fmt::Display for Action {
+    /// Formats the action as one line for logs and tests. Reports show only the replica and its phase.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Action::Save(changes) => {
+                f.write_str("save")?;
+                changes.iter().try_for_each(|change| match change {
+                    Change::Put(record) => write!(f, " {}", record.id()),
+                    Change::Forget(replica) => write!(f, " -{replica}"),
+                })
+            }
+            Action::Balance { serial, ports, services: _, directory: _, policies: _ } => {
+                write!(f, "balance #{serial}")?;
+                ports.iter().try_for_each(|port| write!(f, " {port}"))
+            }
+            Action::Prepare { assignment, address } => {
+                write!(f, "prepare {}", assignment.replica)?;
+                address.map_or(Ok(()), |address| write!(f, " at {address}"))
+            }
+            Action::StartContainer { id, .. } => write!(f, "start {id}"),
+            Action::Signal { id, signal } => write!(f, "signal {id} {signal}"),
+            Action::Kill { id } => write!(f, "kill {id}"),
+            Action::Probe { id, kind, target, timeout } => {
+                write!(f, "probe {id} {} {target} within {timeout}", kind.as_str())
+            }
+            Action::Restrict { replica, restriction: Some(_) } => write!(f, "restrict {replica}"),
+            Action::Restrict { replica, restriction: None } => write!(f, "lift the restriction of {replica}"),
+            Action::Discard { id } => write!(f, "discard {id}"),
+            Action::Clean { replica, volumes: Volumes::Removed, .. } => write!(f, "clean {replica}"),
+            Action::Clean { replica, volumes: Volumes::HandedOver(_), .. } => {
+                write!(f, "clean {replica}, and hand over its volumes")
+            }
+            Action::Clean { replica, volumes: Volumes::Kept, .. } => {
+                write!(f, "clean {replica} except volumes")
+            }
+            Action::Report(all) => {
+                f.write_str("report")?;
+                all.iter().try_for_each(|one| write!(f, " {} {}", one.replica, one.phase.as_str()))
+            }
+            Action::Exits(exits) => {
+                f.write_str("exits")?;
+                exits.iter().try_for_each(|e| {
+                    write!(f, " {}.{}: {}", e.replica, e.container, e.exit.cause)?;
+                    match e.stop {
+                        None => write!(f, " (restarts {})", e.restarts),
+                        Some(Stop { took, killed: false }) => write!(f, " (stopped within {took})"),
+                        Some(Stop { took, killed: true }) => write!(f, " (killed after {took})"),
+                    }
+                })
+            }
+            Action::ConfirmDirectory { version } => write!(f, "confirm directory {version}"),
+            Action::ReopenSession => f.write_str("reopen session"),
+        }
+    }
+}
+
+impl fmt::Display for StopSignal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StopSignal::Number(number) => write!(f, "{number}"),
+            StopSignal::OfImage(_) => f.write_str("of image"),
+        }
+    }
+}
+
+impl fmt::Display for ProbeTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ProbeTarget::Http { address, path } => write!(f, "http://{address}{path}"),
+            ProbeTarget::Tcp { address } => write!(f, "tcp {address}"),
+            ProbeTarget::Exec { command } => write!(f, "exec {command:?}"),
+        }
+    }
+}

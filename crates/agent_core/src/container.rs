@@ -1,0 +1,331 @@
+//! Starts and restarts of a replica's containers, and the consequences of their exits.
+
+use model::{Bytes, Exit, ExitCause, LimitHits, Millis, ObservedIpv6, Phase, RestartWhen, Stop, Timestamp};
+
+use crate::SIGTERM;
+use crate::{
+    Action, ActionError, Fault, ProbeKind, Stage, StopSignal,
+    action::ContainerExit,
+    attempts::Attempts,
+    probes::Prober,
+    replica::{Effects, Replica},
+    restart,
+};
+
+/// The pause before SIGKILL is sent again. The runtime may have been failing at the first attempt.
+pub(super) const KILL_RETRY_INTERVAL: Millis = Millis(5_000);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Init,
+    Sidecar,
+    Main,
+}
+
+/// The state of a container that is not in the ledger. It is lost when the agent restarts.
+#[derive(Debug, Default)]
+pub(super) struct Live {
+    /// The attempts to start the container, if they failed because of the node.
+    pub(super) starting: Attempts,
+    pub(super) startup: Option<Prober>,
+    pub(super) readiness: Option<Prober>,
+    pub(super) liveness: Option<Prober>,
+    /// The reason to end the container once its replica is drained: a failed probe or too much written data.
+    pub(super) pending_end: Option<EndingReason>,
+    /// Set from the stop signal until the exit.
+    pub(super) ending: Option<Ending>,
+    /// The beginning of the current period of uninterrupted readiness.
+    pub(super) healthy_since: Option<Timestamp>,
+    pub(super) limits: LimitHits,
+    /// The last measured size of the writable layer.
+    pub(super) written: Option<Bytes>,
+    /// The last observation while the container runs.
+    pub(super) ipv6: Option<ObservedIpv6>,
+    /// The addresses of ports that are open only inside the replica.
+    pub(super) loopback_only: Vec<std::net::SocketAddr>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Ending {
+    /// The time of the next SIGKILL.
+    pub(super) kill_at: Timestamp,
+    pub(super) killed: bool,
+    pub(super) reason: EndingReason,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum EndingReason {
+    Stop,
+    Probe { kind: ProbeKind, detail: String },
+    Storage { limit: Bytes, written: Bytes },
+}
+
+/// The consequence of a container's exit for its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ExitOutcome {
+    Restart,
+    /// The container has completed; the others continue.
+    ContainerCompleted,
+    ReplicaCompleted,
+    ReplicaFailed,
+}
+
+fn exit_outcome(role: Role, when: RestartWhen, success: bool) -> ExitOutcome {
+    let restarts = match when {
+        RestartWhen::Always => !success || role != Role::Init,
+        RestartWhen::OnFailure => !success,
+        RestartWhen::Never | RestartWhen::Once => false,
+    };
+    match (role, success) {
+        _ if restarts => ExitOutcome::Restart,
+        (Role::Init | Role::Sidecar, true) => ExitOutcome::ContainerCompleted,
+        (Role::Main, true) => ExitOutcome::ReplicaCompleted,
+        (Role::Init | Role::Sidecar | Role::Main, false) => ExitOutcome::ReplicaFailed,
+    }
+}
+
+impl Replica {
+    /// Starts the containers that are due, and supervises the running ones.
+    pub(super) fn run(&mut self, now: Timestamp, out: &mut Effects) {
+        let can_start = self.sandbox_is_ready(now, out) && self.other_writer.is_none();
+        for index in 0..self.record.containers.len() {
+            match self.record.containers[index].stage {
+                Stage::Waiting if self.is_spent_script(index) => {
+                    self.record.containers[index].stage = Stage::Ended
+                }
+                Stage::Waiting if can_start && self.may_start(index) => {
+                    if self.live[index].starting.begin(now) {
+                        self.start(index, out);
+                    }
+                }
+                Stage::BackingOff { until } if can_start && until <= now => self.start_again(index, out),
+                Stage::Running { .. } => self.supervise(index, now, out),
+                Stage::Waiting | Stage::BackingOff { .. } | Stage::Starting | Stage::Ended => {}
+            }
+        }
+    }
+
+    /// Whether all init containers before `index` have ended, and all sidecars before it have started up. A script
+    /// waits for all other containers instead.
+    fn may_start(&self, index: usize) -> bool {
+        let end = if self.is_script(index) { self.record.containers.len() } else { index };
+        (0..end).filter(|earlier| !self.is_script(*earlier)).all(|earlier| {
+            match (self.role(earlier), self.record.containers[earlier].stage) {
+                (Role::Init | Role::Sidecar | Role::Main, Stage::Ended) => true,
+                (Role::Sidecar | Role::Main, Stage::Running { started_up, .. }) => started_up,
+                (Role::Init, Stage::Running { .. }) => false,
+                (_, Stage::Waiting | Stage::Starting | Stage::BackingOff { .. }) => false,
+            }
+        })
+    }
+
+    /// Whether a container is a sidecar that runs once for a deploy.
+    fn is_script(&self, index: usize) -> bool {
+        self.spec(index).restart == Some(RestartWhen::Once)
+    }
+
+    fn is_spent_script(&self, index: usize) -> bool {
+        self.is_script(index)
+            && (self.record.assignment.skips_scripts || self.record.containers[index].last_exit.is_some())
+    }
+
+    fn start_again(&mut self, index: usize, out: &mut Effects) {
+        self.record.containers[index].restarts += 1;
+        self.start(index, out);
+    }
+
+    fn start(&mut self, index: usize, out: &mut Effects) {
+        let Some(address) = self.address() else { return };
+        let container = &mut self.record.containers[index];
+        container.attempt += 1;
+        container.stage = Stage::Starting;
+        let starting = std::mem::take(&mut self.live[index].starting);
+        self.live[index] = Live { starting, ..Live::default() };
+        let (id, assignment) = (self.container_id(index), self.record.assignment.clone());
+        out.actions.push(Action::StartContainer { id, assignment, address });
+    }
+
+    pub(super) fn started(
+        &mut self,
+        now: Timestamp,
+        index: usize,
+        result: Result<u32, ActionError>,
+        out: &mut Effects,
+    ) {
+        if self.record.containers[index].stage != Stage::Starting {
+            return;
+        }
+        match result {
+            Ok(pid) => {
+                self.record.timeline.started.get_or_insert(now);
+                self.begin_running(index, pid, now);
+            }
+            Err(ActionError { reason, fault: Fault::Node }) => {
+                // The attempt number is not reused, because the start may have left files behind.
+                out.actions.push(Action::Discard { id: self.container_id(index) });
+                self.record.containers[index].stage = Stage::Waiting;
+                self.live[index].starting.failed(now, reason);
+            }
+            Err(ActionError { reason, fault: Fault::Replica }) => {
+                let cause = ExitCause::NotStarted { reason };
+                self.exited(now, index, Exit { cause, at: now, ran_for: Millis::ZERO }, out);
+            }
+        }
+    }
+
+    pub(super) fn begin_running(&mut self, index: usize, pid: u32, since: Timestamp) {
+        let started_up = self.probe_spec(index, ProbeKind::Startup).is_none();
+        let ready = started_up && self.probe_spec(index, ProbeKind::Readiness).is_none();
+        let startup = (!started_up).then(|| Prober::eager(since));
+        self.record.containers[index].stage = Stage::Running { pid, since, started_up, ready };
+        let ipv6 = self.live[index].ipv6.take();
+        self.live[index] = Live { startup, healthy_since: ready.then_some(since), ipv6, ..Live::default() };
+        if started_up {
+            self.begin_steady_probes(index, since);
+        }
+    }
+
+    /// Sends the stop signal to a running container. SIGKILL follows after the grace period of the template.
+    pub(super) fn end(&mut self, index: usize, now: Timestamp, reason: EndingReason, out: &mut Effects) {
+        let spec = self.spec(index);
+        let signal = match spec.stop_signal {
+            // The signal of the manifest or the image is meant for a program that does not run.
+            _ if self.is_idle(index) => StopSignal::Number(SIGTERM),
+            Some(number) => StopSignal::Number(number),
+            None => StopSignal::OfImage(spec.image.clone()),
+        };
+        out.actions.push(Action::Signal { id: self.container_id(index), signal });
+        let kill_at = now + self.record.assignment.template.stop_grace;
+        self.live[index].ending = Some(Ending { kill_at, killed: false, reason });
+    }
+
+    pub(super) fn kill_if_due(&mut self, index: usize, now: Timestamp, out: &mut Effects) {
+        let id = self.container_id(index);
+        let Some(ending) = &mut self.live[index].ending else { return };
+        if ending.kill_at <= now {
+            ending.kill_at = now + KILL_RETRY_INTERVAL;
+            ending.killed = true;
+            out.actions.push(Action::Kill { id });
+        }
+    }
+
+    /// Handles the exit of a container, or a start that failed because of the replica.
+    pub(super) fn exited(&mut self, now: Timestamp, index: usize, exit: Exit, out: &mut Effects) {
+        match self.record.containers[index].stage {
+            Stage::Starting | Stage::Running { .. } => {}
+            // The exit was reported twice.
+            Stage::Waiting | Stage::BackingOff { .. } | Stage::Ended => return,
+        }
+        let exit = self.explain(index, exit);
+        let ending = std::mem::take(&mut self.live[index]).ending;
+        let has_command_exit = self.is_idle(index) && self.record.containers[index].last_exit.is_some();
+        if !has_command_exit {
+            self.record.containers[index].last_exit = Some(exit.clone());
+        }
+        out.actions.push(Action::Discard { id: self.container_id(index) });
+        if self.record.phase != Phase::Running {
+            let stage = std::mem::replace(&mut self.record.containers[index].stage, Stage::Ended);
+            if let (Stage::Running { .. }, Some(since)) = (stage, self.record.ending_since) {
+                let killed = ending.is_some_and(|ending| ending.killed);
+                let stop = Stop { took: exit.at.since(since), killed };
+                out.exits.push(self.exit_report(index, exit, Some(stop)));
+            }
+            return;
+        }
+        let role = self.role(index);
+        let outcome = match self.is_attempt() {
+            true => self.attempt_outcome(index, exit.cause.is_success()),
+            false if self.is_script(index) => ExitOutcome::ContainerCompleted,
+            false => {
+                let when = self.spec(index).restart.unwrap_or(self.record.assignment.template.restart.when);
+                exit_outcome(role, when, exit.cause.is_success())
+            }
+        };
+        if (role, outcome) != (Role::Init, ExitOutcome::ContainerCompleted) {
+            out.exits.push(self.exit_report(index, exit.clone(), None));
+        }
+        self.apply_outcome(now, index, outcome, &exit);
+    }
+
+    fn apply_outcome(&mut self, now: Timestamp, index: usize, outcome: ExitOutcome, exit: &Exit) {
+        if outcome == ExitOutcome::Restart {
+            // The container may have exited while no agent was running.
+            self.record.end_readiness(exit.at.min(now));
+        }
+        let streak = self.record.containers[index].streak.saturating_add(1);
+        let pause = restart::pause(&self.record, streak, now);
+        let is_attempt = self.is_attempt();
+        let container = &mut self.record.containers[index];
+        container.stage = Stage::Ended;
+        match outcome {
+            ExitOutcome::Restart => {
+                container.streak = streak;
+                // The backoff starts at the time of the exit, which may have happened while no agent was running. A
+                // time in the future, after the clock was set back, does not extend it.
+                container.stage = Stage::BackingOff { until: exit.at.min(now) + pause };
+            }
+            ExitOutcome::ContainerCompleted => {}
+            ExitOutcome::ReplicaCompleted => self.record.phase = Phase::Completed,
+            ExitOutcome::ReplicaFailed if is_attempt => self.fail(self.attempt_failure(index, &exit.cause)),
+            ExitOutcome::ReplicaFailed => {
+                let name = &self.spec(index).name;
+                let policy = if self.starts_once() {
+                    "once; only a deploy or `wharf restart` starts it again"
+                } else {
+                    "never"
+                };
+                self.fail(format!("container {name}: {} (restart policy: {policy})", exit.cause));
+            }
+        }
+    }
+
+    /// Replaces the exit status by the reason for which the container was told to end, if there is one.
+    fn explain(&self, index: usize, exit: Exit) -> Exit {
+        let was_told = matches!(exit.cause, ExitCause::Code(_) | ExitCause::Signal(_) | ExitCause::Unknown);
+        let cause = match self.live[index].ending.as_ref().filter(|_| was_told).map(|ending| &ending.reason) {
+            Some(EndingReason::Probe { kind, detail }) => {
+                ExitCause::ProbeFailed { probe: kind.as_str().to_owned(), detail: detail.clone() }
+            }
+            Some(EndingReason::Storage { limit, written }) => {
+                ExitCause::StorageExceeded { limit: *limit, written: *written }
+            }
+            Some(EndingReason::Stop) | None => exit.cause,
+        };
+        Exit { cause, ..exit }
+    }
+
+    fn exit_report(&self, index: usize, exit: Exit, stop: Option<Stop>) -> ContainerExit {
+        let assignment = &self.record.assignment;
+        ContainerExit {
+            replica: assignment.replica,
+            service: assignment.service.clone(),
+            slot: assignment.slot,
+            container: self.spec(index).name.clone(),
+            exit,
+            restarts: self.record.containers[index].restarts,
+            stop,
+        }
+    }
+
+    pub(super) fn container_wake(&self, index: usize) -> Option<Timestamp> {
+        let live = &self.live[index];
+        let runs = self.record.phase == Phase::Running;
+        match (self.record.containers[index].stage, &live.ending) {
+            (Stage::Starting | Stage::Ended, _) => None,
+            (Stage::Waiting | Stage::BackingOff { .. }, _) if self.other_writer.is_some() => None,
+            (Stage::Waiting, _) => {
+                live.starting.wake().filter(|_| runs && self.address().is_some() && self.may_start(index))
+            }
+            // Without a sandbox, the replica waits for the sandbox first.
+            (Stage::BackingOff { until }, _) => self.address().filter(|_| runs).map(|_| until),
+            (Stage::Running { .. }, Some(ending)) => Some(ending.kill_at),
+            // A container with a pending end waits for the drain of its replica.
+            (Stage::Running { .. }, None) if !runs || live.pending_end.is_some() => None,
+            (Stage::Running { .. }, None) => {
+                let probers = [&live.startup, &live.readiness, &live.liveness];
+                let probes = probers.into_iter().flatten().filter_map(Prober::wake);
+                probes.chain(self.streak_ends_at(index)).min()
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The replicas of each service, and the choice of those that get new connections.
+//!
+//! The choice has three steps. Nodes that do not answer this host are avoided, unless no other replica is available.
+//! A canary or blue-green rollout divides the rest between two revisions. Within each revision, `preferLocal` then
+//! keeps only the replicas of this node, if there are any: the preference never changes the share of a revision.
+//!
+//! With `serveUnready`, running replicas take the place of ready ones while there are none, except for the proxy.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    sync::Arc,
+};
+
+use model::{
+    Directory, ListedReplica, ListedService, NodeId, Phase, RevisionNumber, ServiceKey, Slot, Split,
+};
+use subnet::Share;
+
+use crate::replica::Replica;
+
+pub(super) type Services = BTreeMap<ServiceKey, ServiceEndpoints>;
+
+/// A service with its replicas on all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ServiceEndpoints {
+    /// The virtual address and the ports of the service.
+    pub listed: Arc<ListedService>,
+    /// The ready replicas. A rollout can have two in one slot for a while.
+    pub slots: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
+    /// The revision of each ready replica, including those without a share of the traffic.
+    pub revisions: BTreeMap<Ipv4Addr, RevisionNumber>,
+    /// The replicas that are not ready yet.
+    pub starting: BTreeMap<Slot, BTreeSet<Ipv4Addr>>,
+    /// The revision of each replica that gets connections although it is not ready.
+    pub unready: BTreeMap<Ipv4Addr, RevisionNumber>,
+    /// The replicas that others reach by name over IPv6. Empty unless the service is dual-stack.
+    pub with_ipv6: BTreeSet<Ipv4Addr>,
+    /// The replicas of this node, if the service prefers them.
+    pub preferred: BTreeSet<Ipv4Addr>,
+}
+
+impl ServiceEndpoints {
+    /// Returns the replicas behind the virtual address, among those that `accepts` selects.
+    pub fn backends(&self, accepts: impl Fn(&Ipv4Addr) -> bool) -> Vec<Ipv4Addr> {
+        let serving = if self.unready.is_empty() { &self.revisions } else { &self.unready };
+        let groups = self.groups(serving, accepts).into_iter();
+        groups.flat_map(|group| preferring(group, |address| self.preferred.contains(address))).collect()
+    }
+
+    /// Returns the ready replicas whose revisions have a share of the traffic.
+    pub fn released(&self) -> BTreeSet<Ipv4Addr> {
+        self.groups(&self.revisions, |_| true).into_iter().flatten().collect()
+    }
+
+    /// Returns the share of the new revision, while a rollout divides the connections.
+    pub fn share(&self) -> Option<Share> {
+        let Split { new, percent, .. } =
+            self.listed.split.filter(|split| (1..100).contains(&split.percent))?;
+        let of_new = self.revisions.iter().filter(|(_, revision)| **revision == new);
+        Some(Share { percent, addresses: of_new.map(|(address, _)| *address).collect() })
+    }
+
+    /// Returns the ready replicas for the proxy, which applies the split itself: of each revision the preferred ones,
+    /// or else all.
+    pub fn proxied(&self) -> BTreeMap<Ipv4Addr, RevisionNumber> {
+        let local: BTreeSet<_> = self.preferred.iter().filter_map(|own| self.revisions.get(own)).collect();
+        let mut proxied = self.revisions.clone();
+        proxied.retain(|address, revision| self.preferred.contains(address) || !local.contains(&*revision));
+        proxied
+    }
+
+    fn groups(
+        &self,
+        replicas: &BTreeMap<Ipv4Addr, RevisionNumber>,
+        accepts: impl Fn(&Ipv4Addr) -> bool,
+    ) -> Vec<Vec<Ipv4Addr>> {
+        let accepted = replicas.iter().filter(|(address, _)| accepts(address));
+        groups(self.listed.split, accepted.map(|(address, revision)| (*revision, *address)))
+    }
+}
+
+/// Divides ready replicas into the groups that get connections. No group is empty.
+pub(super) fn groups<T>(
+    split: Option<Split>,
+    ready: impl Iterator<Item = (RevisionNumber, T)>,
+) -> Vec<Vec<T>> {
+    let Some(split) = split else {
+        let all: Vec<T> = ready.map(|(_, replica)| replica).collect();
+        return if all.is_empty() { Vec::new() } else { vec![all] };
+    };
+    split.groups(ready).into_iter().map(|(_, group)| group).collect()
+}
+
+/// Returns the preferred replicas of a group, or all if it has none.
+pub(super) fn preferring<T>(group: Vec<T>, is_preferred: impl Fn(&T) -> bool) -> Vec<T> {
+    let (preferred, others): (Vec<_>, _) = group.into_iter().partition(is_preferred);
+    if preferred.is_empty() { others } else { preferred }
+}
+
+/// Returns all services with their replicas. Ready replicas of unreachable nodes are only used if a service has no
+/// others that get connections.
+pub(super) fn services<'a>(
+    replicas: impl Iterator<Item = &'a Replica>,
+    directory: &Directory,
+    unreachable: &BTreeSet<NodeId>,
+) -> Services {
+    let listed = |(key, listed): (&ServiceKey, &Arc<ListedService>)| {
+        (key.clone(), ServiceEndpoints { listed: Arc::clone(listed), ..ServiceEndpoints::default() })
+    };
+    let mut services: Services = directory.services().iter().map(listed).collect();
+    for replica in replicas.filter(|replica| replica.record.phase < Phase::Stopping) {
+        if let Some(address) = replica.address() {
+            let assignment = &replica.record.assignment;
+            let listed = ListedReplica {
+                service: assignment.service.clone(),
+                slot: assignment.slot,
+                address,
+                is_ready: replica.record.ready_since.is_some(),
+                has_ipv6: replica.ipv6().is_some(),
+                revision: assignment.revision,
+            };
+            let endpoints = add_replica(&mut services, &listed);
+            if endpoints.listed.prefer_local {
+                endpoints.preferred.insert(address);
+            }
+            if replica.record.phase < Phase::Running {
+                endpoints.unready.remove(&address);
+            }
+        }
+    }
+    let elsewhere = directory.nodes().iter().filter(|(_, listing)| listing.subnet.is_some());
+    let (silent, answering): (Vec<_>, Vec<_>) = elsewhere.partition(|(node, _)| unreachable.contains(node));
+    for replica in answering.iter().flat_map(|(_, listing)| &listing.replicas) {
+        add_replica(&mut services, replica);
+    }
+    let is_served = |service: &ServiceKey| services.get(service).is_some_and(|of| !of.released().is_empty());
+    let silent = silent.iter().flat_map(|(_, listing)| &listing.replicas);
+    let fallback: Vec<_> =
+        silent.filter(|replica| replica.is_ready && !is_served(&replica.service)).collect();
+    for replica in fallback {
+        add_replica(&mut services, replica);
+    }
+    for service in services.values_mut() {
+        if !service.unready.is_empty() && !service.released().is_empty() {
+            service.unready.clear();
+        }
+    }
+    services
+}
+
+/// Adds a replica to its service, and returns the service.
+fn add_replica<'a>(services: &'a mut Services, replica: &ListedReplica) -> &'a mut ServiceEndpoints {
+    // The directory may not have the service yet.
+    let endpoints = services.entry(replica.service.clone()).or_default();
+    let slots = if replica.is_ready { &mut endpoints.slots } else { &mut endpoints.starting };
+    slots.entry(replica.slot).or_default().insert(replica.address);
+    if replica.is_ready {
+        endpoints.revisions.insert(replica.address, replica.revision);
+    } else if endpoints.listed.serve_unready && !endpoints.listed.holds {
+        endpoints.unready.insert(replica.address, replica.revision);
+    }
+    if replica.has_ipv6 && endpoints.listed.dual_stack {
+        endpoints.with_ipv6.insert(replica.address);
+    }
+    endpoints
+}

@@ -1,0 +1,216 @@
+//! The events that the core handles.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
+};
+
+use model::{
+    Bytes, Directory, DirectoryUpdate, Dispatch, Exit, ExitCause, LimitHits, NodeId, ObservedIpv6, Probe,
+    ReplicaId, Timestamp,
+};
+
+use crate::{ContainerId, Record};
+
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// The records in the ledger. Always the first event, and sent once.
+    LedgerRestored(Vec<Record>),
+    /// The containers and sandboxes on the host. Sent once, after `LedgerRestored`; the core changes nothing before it.
+    HostInspected(Inventory),
+    /// New assignments from the control plane.
+    Assigned(Dispatch),
+    /// The directory that an earlier agent stored. Replicas of this node continue without it.
+    DirectoryRestored(Directory),
+    /// A change of the directory, from the control plane.
+    DirectoryUpdated(DirectoryUpdate),
+    /// The complete set of nodes that have endpoints and do not answer this host.
+    NodesUnreachable(BTreeSet<NodeId>),
+    /// The complete set of replicas of this node whose stops the leader holds back while their requests drain.
+    Leaving(BTreeSet<Ipv4Addr>),
+    /// A leader extended the lease. Until then this node may run replicas with `onPartition: stop`.
+    LeaseRenewed { until: Timestamp },
+    /// The result of `Prepare`.
+    Prepared { replica: ReplicaId, result: Result<Prepared, ActionError> },
+    /// The result of `StartContainer`: the process id on the host.
+    Started { id: ContainerId, result: Result<u32, ActionError> },
+    /// The first process of a container ended, and with it all others inside.
+    Exited { id: ContainerId, exit: Exit },
+    /// The number of times that a running container has reached its resource limits.
+    LimitHits { id: ContainerId, reached: LimitHits },
+    /// The amount of data that a running container has written outside its mounts and volumes.
+    StorageMeasured { id: ContainerId, written: Bytes },
+    /// How others reach the replica of a running container over IPv6, with all ports that are open.
+    Ipv6Observed { id: ContainerId, ipv6: ObservedIpv6 },
+    /// The loopback addresses at which the replica of a running container listens, for ports without another listener.
+    LoopbackObserved { id: ContainerId, addresses: Vec<SocketAddr> },
+    /// The result of `Probe`.
+    Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
+    /// A client supplies the command of an attached attempt, as [`super::Core::check_attach`] has allowed.
+    Attached { replica: ReplicaId },
+    /// The command of an attached attempt has ended. `cause` is `None` if its connection ended first.
+    Detached { replica: ReplicaId, cause: Option<ExitCause> },
+    /// The `Balance` order with this serial number is in effect.
+    Balanced { serial: u64 },
+    /// The replicas that have left the proxy of this node, and whose stops have to wait for its requests. It precedes
+    /// the `Balanced` of the order that removes them.
+    ProxyDraining(BTreeSet<Ipv4Addr>),
+    /// The result of `Clean`, or the reason why something remains.
+    Cleaned { replica: ReplicaId, result: Result<(), String> },
+    /// The time of [`super::Core::next_wake`] has come.
+    Wake,
+    /// Stop all containers and clean up, but keep the desired state, so that the replicas start again with the next
+    /// agent.
+    Shutdown(ShutdownReason),
+}
+
+/// The reason to stop everything on the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShutdownReason {
+    /// Only the agent ends, and must leave nothing behind.
+    Agent,
+    /// The host shuts down. The control plane is informed, so that other nodes send no more connections here.
+    Host,
+    /// Wharf is removed from the host. The control plane is informed as well.
+    Program,
+}
+
+impl ShutdownReason {
+    /// Whether the control plane is informed.
+    pub(super) fn is_reported(self) -> bool {
+        match self {
+            ShutdownReason::Agent => false,
+            ShutdownReason::Host | ShutdownReason::Program => true,
+        }
+    }
+}
+
+impl Event {
+    /// Whether the event can change the wake time of replicas that it does not name.
+    pub(super) fn concerns_all(&self) -> bool {
+        match self {
+            Event::LedgerRestored(_)
+            | Event::HostInspected(_)
+            | Event::Assigned(_)
+            | Event::DirectoryRestored(_)
+            | Event::DirectoryUpdated(_)
+            | Event::NodesUnreachable(_)
+            | Event::Leaving(_)
+            | Event::LeaseRenewed { .. }
+            | Event::Balanced { .. }
+            | Event::ProxyDraining(_)
+            | Event::Shutdown(_) => true,
+            Event::Prepared { .. }
+            | Event::Started { .. }
+            | Event::Exited { .. }
+            | Event::LimitHits { .. }
+            | Event::StorageMeasured { .. }
+            | Event::Ipv6Observed { .. }
+            | Event::LoopbackObserved { .. }
+            | Event::Probed { .. }
+            | Event::Attached { .. }
+            | Event::Detached { .. }
+            | Event::Cleaned { .. }
+            | Event::Wake => false,
+        }
+    }
+
+    /// Returns a name for logs. The event itself must not be logged, because assignments contain secrets in environment
+    /// variables.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Event::LedgerRestored(_) => "ledger restored",
+            Event::HostInspected(_) => "host inspected",
+            Event::Assigned(_) => "assigned",
+            Event::DirectoryRestored(_) => "directory restored",
+            Event::DirectoryUpdated(_) => "directory updated",
+            Event::NodesUnreachable(_) => "nodes unreachable",
+            Event::Leaving(_) => "leaving",
+            Event::LeaseRenewed { .. } => "lease renewed",
+            Event::Prepared { .. } => "prepared",
+            Event::Started { .. } => "started",
+            Event::Exited { .. } => "exited",
+            Event::LimitHits { .. } => "limits reached",
+            Event::StorageMeasured { .. } => "storage measured",
+            Event::Ipv6Observed { .. } => "IPv6 observed",
+            Event::LoopbackObserved { .. } => "loopback observed",
+            Event::Probed { .. } => "probed",
+            Event::Attached { .. } => "attached",
+            Event::Detached { .. } => "detached",
+            Event::Balanced { .. } => "balanced",
+            Event::ProxyDraining(_) => "proxy draining",
+            Event::Cleaned { .. } => "cleaned",
+            Event::Wake => "wake",
+            Event::Shutdown(_) => "shutdown",
+        }
+    }
+}
+
+/// The result of preparing a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Prepared {
+    pub address: Ipv4Addr,
+    /// The readiness probes that the images declare, in the order of [`model::ReplicaTemplate::containers`].
+    pub image_probes: Vec<Option<Probe>>,
+}
+
+/// The failure of an action.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct ActionError {
+    /// A description for users.
+    pub reason: String,
+    pub fault: Fault,
+}
+
+/// The cause of a failure. Only failures of the replica count against it, and can roll back its service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The node, for example a full disk or too few file descriptors. The action is retried after a pause.
+    Node,
+    /// The replica, for example a missing image, a missing program or a refused probe.
+    Replica,
+}
+
+impl ActionError {
+    pub fn of_node(reason: impl Into<String>) -> ActionError {
+        ActionError { reason: reason.into(), fault: Fault::Node }
+    }
+
+    pub fn of_replica(reason: impl Into<String>) -> ActionError {
+        ActionError { reason: reason.into(), fault: Fault::Replica }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum ProbeKind {
+    Startup,
+    Readiness,
+    Liveness,
+}
+
+impl ProbeKind {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            ProbeKind::Startup => "startup",
+            ProbeKind::Readiness => "readiness",
+            ProbeKind::Liveness => "liveness",
+        }
+    }
+}
+
+/// The remains of an earlier agent on this host.
+#[derive(Clone, Debug, Default)]
+pub struct Inventory {
+    pub containers: Vec<(ContainerId, ContainerStatus)>,
+    /// Replicas that have a network namespace, files or snapshots.
+    pub sandboxes: BTreeSet<ReplicaId>,
+    /// How others reach replicas over IPv6.
+    pub ipv6: BTreeMap<ReplicaId, ObservedIpv6>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ContainerStatus {
+    Running { pid: u32, since: Timestamp },
+    Exited(Exit),
+}

@@ -1,0 +1,191 @@
+//! Probe results and storage limits of running containers.
+//!
+//! A startup probe delays other containers, and a readiness probe only changes readiness. Failed startup and liveness
+//! probes end the container after its replica is drained, and so does a container that has written too much.
+
+use model::{Bytes, Phase, Probe, ProbeAction, Timestamp, probe::ProbePort};
+
+use crate::{
+    Action, ActionError, ProbeKind, ProbeTarget, Stage,
+    container::{EndingReason, Role},
+    probes::{Prober, Verdict},
+    replica::{Drain, Effects, Replica},
+};
+
+impl Replica {
+    /// Supervises a running container: sends the SIGKILL and runs the probes that are due, resets the restart backoff
+    /// after a healthy period, and ends the container if that is pending and the replica is drained.
+    pub(super) fn supervise(&mut self, index: usize, now: Timestamp, out: &mut Effects) {
+        if self.live[index].ending.is_some() {
+            self.kill_if_due(index, now, out);
+            return;
+        }
+        if self.live[index].pending_end.is_none() {
+            self.probe_if_due(index, now, out);
+        }
+        if self.streak_ends_at(index).is_some_and(|at| at <= now) {
+            self.record.containers[index].streak = 0;
+        }
+        if self.live[index].pending_end.is_some()
+            && self.is_drained(now)
+            && let Some(reason) = self.live[index].pending_end.take()
+        {
+            self.end(index, now, reason, out);
+        }
+    }
+
+    fn probe_if_due(&mut self, index: usize, now: Timestamp, out: &mut Effects) {
+        for kind in [ProbeKind::Startup, ProbeKind::Readiness, ProbeKind::Liveness] {
+            if self.prober(index, kind).is_some_and(|prober| prober.begin(now)) {
+                self.probe(index, kind, now, out);
+            }
+        }
+    }
+
+    fn prober(&mut self, index: usize, kind: ProbeKind) -> Option<&mut Prober> {
+        let live = &mut self.live[index];
+        match kind {
+            ProbeKind::Startup => live.startup.as_mut(),
+            ProbeKind::Readiness => live.readiness.as_mut(),
+            ProbeKind::Liveness => live.liveness.as_mut(),
+        }
+    }
+
+    fn probe(&mut self, index: usize, kind: ProbeKind, now: Timestamp, out: &mut Effects) {
+        let Some(spec) = self.probe_spec(index, kind) else { return };
+        let timeout = spec.timeout;
+        match self.probe_target(&spec.action) {
+            Ok(target) => {
+                out.actions.push(Action::Probe { id: self.container_id(index), kind, target, timeout });
+            }
+            Err(error) => self.probed(now, index, kind, Err(error)),
+        }
+    }
+
+    fn probe_target(&self, action: &ProbeAction) -> Result<ProbeTarget, ActionError> {
+        let address = |port: &ProbePort| {
+            let ports = &self.record.assignment.template.ports;
+            let number = match port {
+                ProbePort::Number(number) => Some(*number),
+                ProbePort::Named(name) => ports.iter().find(|port| port.name == *name).map(|port| port.port),
+            };
+            let nameless =
+                || ActionError::of_replica(format!("the replica has no port with the name in {port:?}"));
+            let number = number.ok_or_else(nameless)?;
+            let host = self.address().ok_or_else(|| ActionError::of_node("the replica has no address"))?;
+            Ok::<_, ActionError>(std::net::SocketAddrV4::new(host, number))
+        };
+        Ok(match action {
+            ProbeAction::Http { port, path } => {
+                ProbeTarget::Http { address: address(port)?, path: path.clone() }
+            }
+            ProbeAction::Tcp { port } => ProbeTarget::Tcp { address: address(port)? },
+            ProbeAction::Exec { command } => ProbeTarget::Exec { command: command.clone() },
+        })
+    }
+
+    pub(super) fn probed(
+        &mut self,
+        now: Timestamp,
+        index: usize,
+        kind: ProbeKind,
+        result: Result<(), ActionError>,
+    ) {
+        let Some(spec) = self.probe_spec(index, kind).cloned() else { return };
+        let Some(prober) = self.prober(index, kind) else { return };
+        let verdict = prober.handle_result(now, &spec, result);
+        if !self.is_supervised(index) {
+            return;
+        }
+        match (kind, verdict) {
+            (_, Verdict::Undecided) | (ProbeKind::Liveness, Verdict::Succeeds) => {}
+            (ProbeKind::Startup, Verdict::Succeeds) => self.startup_succeeded(index, now),
+            (ProbeKind::Readiness, Verdict::Succeeds) => self.set_ready(index, true, now),
+            (ProbeKind::Readiness, Verdict::Fails(_)) => self.set_ready(index, false, now),
+            (ProbeKind::Startup | ProbeKind::Liveness, Verdict::Fails(detail)) => {
+                self.end_after_drain(index, EndingReason::Probe { kind, detail }, now);
+            }
+        }
+    }
+
+    /// Whether probe results still matter. They do not once the container or its replica is being stopped.
+    fn is_supervised(&self, index: usize) -> bool {
+        let live = &self.live[index];
+        self.record.phase == Phase::Running && live.pending_end.is_none() && live.ending.is_none()
+    }
+
+    fn end_after_drain(&mut self, index: usize, reason: EndingReason, now: Timestamp) {
+        self.set_ready(index, false, now);
+        self.live[index].pending_end = Some(reason);
+        if self.drain == Drain::NotRequested {
+            self.drain = self.begin_drain();
+        }
+    }
+
+    /// Handles a measurement of the container's writable layer.
+    pub(super) fn measured(&mut self, now: Timestamp, index: usize, written: Bytes) {
+        if !matches!(self.record.containers[index].stage, Stage::Running { .. }) {
+            return;
+        }
+        self.live[index].written = Some(written);
+        if let Some(limit) = self.spec(index).resources.ephemeral_storage
+            && written > limit
+            && self.is_supervised(index)
+        {
+            self.end_after_drain(index, EndingReason::Storage { limit, written }, now);
+        }
+    }
+
+    fn startup_succeeded(&mut self, index: usize, now: Timestamp) {
+        self.live[index].startup = None;
+        let has_readiness = self.probe_spec(index, ProbeKind::Readiness).is_some();
+        if let Stage::Running { started_up, .. } = &mut self.record.containers[index].stage {
+            *started_up = true;
+        }
+        self.begin_steady_probes(index, now);
+        self.set_ready(index, !has_readiness, now);
+    }
+
+    fn set_ready(&mut self, index: usize, is: bool, now: Timestamp) {
+        if let Stage::Running { ready, .. } = &mut self.record.containers[index].stage {
+            *ready = is;
+        }
+        let healthy_since = &mut self.live[index].healthy_since;
+        *healthy_since = is.then(|| healthy_since.unwrap_or(now));
+    }
+
+    /// Starts readiness and liveness probes, after the startup probe if there is one.
+    pub(super) fn begin_steady_probes(&mut self, index: usize, now: Timestamp) {
+        let readiness = self.probe_spec(index, ProbeKind::Readiness).map(|_| Prober::eager(now));
+        let liveness = self.probe_spec(index, ProbeKind::Liveness);
+        let liveness = liveness.map(|probe| Prober::steady(now + probe.interval));
+        self.live[index].readiness = readiness;
+        self.live[index].liveness = liveness;
+    }
+
+    /// Returns the time at which the container will have been healthy long enough to reset its restart backoff.
+    pub(super) fn streak_ends_at(&self, index: usize) -> Option<Timestamp> {
+        let reset_after = self.record.assignment.template.restart.backoff.reset_after;
+        let healthy_since = self.live[index].healthy_since?;
+        (self.record.containers[index].streak > 0).then(|| healthy_since + reset_after)
+    }
+
+    pub(super) fn probe_spec(&self, index: usize, kind: ProbeKind) -> Option<&Probe> {
+        let health = &self.spec(index).health;
+        match kind {
+            ProbeKind::Startup => health.startup.as_ref(),
+            ProbeKind::Readiness if self.is_attempt() => None,
+            ProbeKind::Readiness => health.readiness.as_ref().or_else(|| self.image_probe(index)),
+            ProbeKind::Liveness => health.liveness.as_ref(),
+        }
+    }
+
+    /// Returns the health check of the image, if the manifest neither has a readiness probe nor disables it. Init
+    /// containers and attempts have none, because nothing waits for their readiness.
+    pub(super) fn image_probe(&self, index: usize) -> Option<&Probe> {
+        let health = &self.spec(index).health;
+        let is_awaited = self.role(index) != Role::Init && !self.is_attempt();
+        let is_used = health.readiness.is_none() && !health.ignore_image && is_awaited;
+        self.record.containers[index].image_probe.as_ref().filter(|_| is_used)
+    }
+}

@@ -1,0 +1,90 @@
+//! The lease: the time until which this node may run replicas with `onPartition: stop`.
+//!
+//! The leader extends the lease with each heartbeat reply. After the lease has expired it replaces these replicas on
+//! other nodes, and relies on this node to have stopped them, so that at most one runs. Without a lease none is
+//! started, and running ones are drained and stopped. SIGKILL follows [`Settings::LEASE_GRACE`] after the end of the
+//! lease, even if their own grace period or the drain is not over. They start again under a new lease if they are still
+//! desired.
+//!
+//! Times are those of the agent's clock, which continues while the host sleeps. If the agent is dead or hangs, the
+//! keepers kill their containers at [`Lease::kills_at`]. The agent therefore writes this time to the lease file before
+//! it tells the core about a lease.
+
+use model::{OnPartition, Settings, Timestamp};
+
+use crate::{ShutdownReason, replica::Replica};
+
+/// The latest lease. The default has already expired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lease {
+    until: Timestamp,
+}
+
+impl Lease {
+    /// Extends the lease. A delayed heartbeat reply cannot shorten it.
+    pub(super) fn renew(&mut self, until: Timestamp) {
+        self.until = self.until.max(until);
+    }
+
+    fn is_held(self, now: Timestamp) -> bool {
+        now < self.until
+    }
+
+    /// The time at which replicas that still run without a lease are killed.
+    fn kills_at(self) -> Timestamp {
+        self.until + Settings::LEASE_GRACE
+    }
+}
+
+/// Whether a replica may run, regardless of its desired state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RunPermission {
+    Allowed,
+    /// Everything on the host stops.
+    ShuttingDown(ShutdownReason),
+    /// The replica stops, and is killed at this time.
+    LeaseExpired {
+        kill_at: Timestamp,
+    },
+}
+
+impl RunPermission {
+    pub(super) fn requires_stop(self) -> bool {
+        match self {
+            RunPermission::Allowed => false,
+            RunPermission::ShuttingDown(_) | RunPermission::LeaseExpired { .. } => true,
+        }
+    }
+
+    pub(super) fn kill_at(self) -> Option<Timestamp> {
+        match self {
+            RunPermission::Allowed | RunPermission::ShuttingDown(_) => None,
+            RunPermission::LeaseExpired { kill_at } => Some(kill_at),
+        }
+    }
+}
+
+impl Replica {
+    pub(super) fn needs_lease(&self) -> bool {
+        self.record.assignment.template.on_partition == OnPartition::Stop
+    }
+
+    pub(super) fn run_permission(
+        &self,
+        now: Timestamp,
+        shutdown: Option<ShutdownReason>,
+        lease: Lease,
+    ) -> RunPermission {
+        match (self.needs_lease() && !lease.is_held(now), shutdown) {
+            (true, _) => RunPermission::LeaseExpired { kill_at: lease.kills_at() },
+            (false, Some(reason)) => RunPermission::ShuttingDown(reason),
+            (false, None) => RunPermission::Allowed,
+        }
+    }
+
+    /// Returns the next time at which the lease changes the run permission of this replica.
+    pub(super) fn lease_wake(&self, now: Timestamp, lease: Lease) -> Option<Timestamp> {
+        let changes = [lease.until, lease.kills_at()];
+        changes.into_iter().find(|at| self.needs_lease() && now < *at)
+    }
+}

@@ -1,0 +1,209 @@
+//! The schedule of a probe, and the evaluation of its results.
+//!
+//! Before its first success a probe is *eager*: it runs after short, growing pauses, so that a container that starts in
+//! 40 ms is ready then, and not an interval later. Eager failures count at most once per interval, so a container still
+//! has `failures` times `interval` to start.
+
+use backoff::Backoff;
+use model::{Millis, Probe, Timestamp};
+
+use crate::{ActionError, Fault};
+
+/// The pauses of an eager probe. They stay short even if its interval is long, because rollouts wait for readiness.
+const EAGER_PAUSES: Backoff = Backoff::from_millis(10, 5_000);
+
+/// The longest pause after a probe that could not run because of the node.
+const NODE_PAUSE: Millis = Millis(1_000);
+
+/// Steady probes run at multiples of this time, so that one wake of the agent serves many replicas. Probes with an
+/// interval below [`MIN_ALIGNED_INTERVAL`] are not aligned.
+const ALIGNMENT_MS: u64 = 100;
+const MIN_ALIGNED_INTERVAL: Millis = Millis(1_000);
+
+/// Returns the time of the next steady probe.
+fn next(now: Timestamp, interval: Millis) -> Timestamp {
+    let at = now + interval;
+    if interval < MIN_ALIGNED_INTERVAL { at } else { Timestamp(at.0 / ALIGNMENT_MS * ALIGNMENT_MS) }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Prober {
+    next_at: Timestamp,
+    in_flight: bool,
+    pace: Pace,
+    successes: u32,
+    failures: u32,
+    /// The last failure, until the probe succeeds.
+    pub(super) last_error: Option<ActionError>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Pace {
+    /// Until the first success. A failure counts if `counted_at` is at least one interval ago.
+    Eager { pauses: Backoff, counted_at: Timestamp },
+    /// Once per interval. Every failure counts.
+    Steady,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Undecided,
+    Succeeds,
+    /// The failure threshold is reached. Contains the last failure.
+    Fails(String),
+}
+
+impl Prober {
+    /// Creates the prober of a container that has just started.
+    pub(super) fn eager(now: Timestamp) -> Prober {
+        let mut pauses = EAGER_PAUSES;
+        Prober::new(now + Millis::from(pauses.next_pause()), Pace::Eager { pauses, counted_at: now })
+    }
+
+    /// Creates a prober that runs once per interval, starting at `first`.
+    pub(super) fn steady(first: Timestamp) -> Prober {
+        Prober::new(first, Pace::Steady)
+    }
+
+    fn new(next_at: Timestamp, pace: Pace) -> Prober {
+        Prober { next_at, in_flight: false, pace, successes: 0, failures: 0, last_error: None }
+    }
+
+    /// Returns whether the probe is due, and marks it as running.
+    pub(super) fn begin(&mut self, now: Timestamp) -> bool {
+        let due = !self.in_flight && self.next_at <= now;
+        self.in_flight |= due;
+        due
+    }
+
+    pub(super) fn wake(&self) -> Option<Timestamp> {
+        (!self.in_flight).then_some(self.next_at)
+    }
+
+    /// Handles the result of a probe. Ignores a result if no probe is running, for example one from an earlier attempt.
+    pub(super) fn handle_result(
+        &mut self,
+        now: Timestamp,
+        probe: &Probe,
+        result: Result<(), ActionError>,
+    ) -> Verdict {
+        if !self.in_flight {
+            return Verdict::Undecided;
+        }
+        self.in_flight = false;
+        // An interval of zero would never let the core rest.
+        let interval = Millis(probe.interval.0.max(1));
+        match result {
+            Ok(()) => {
+                self.last_error = None;
+                self.pace = Pace::Steady;
+                self.next_at = next(now, interval);
+                self.failures = 0;
+                self.successes = self.successes.saturating_add(1);
+                if self.successes >= probe.successes { Verdict::Succeeds } else { Verdict::Undecided }
+            }
+            // The probe did not reach the container, so it proves nothing about it.
+            Err(error @ ActionError { fault: Fault::Node, .. }) => {
+                self.last_error = Some(error);
+                self.next_at = now + interval.min(NODE_PAUSE);
+                Verdict::Undecided
+            }
+            Err(error @ ActionError { fault: Fault::Replica, .. }) => {
+                let detail = error.reason.clone();
+                self.successes = 0;
+                let counts = self.after_failure(now, interval);
+                self.failures = self.failures.saturating_add(u32::from(counts));
+                self.last_error = Some(error);
+                if self.failures >= probe.failures.max(1) {
+                    Verdict::Fails(detail)
+                } else {
+                    Verdict::Undecided
+                }
+            }
+        }
+    }
+
+    /// Schedules the next probe. Returns whether this failure counts.
+    fn after_failure(&mut self, now: Timestamp, interval: Millis) -> bool {
+        match &mut self.pace {
+            Pace::Steady => {
+                self.next_at = next(now, interval);
+                true
+            }
+            Pace::Eager { pauses, counted_at } => {
+                let pause = interval.min(pauses.next_pause().into());
+                let due = *counted_at + interval;
+                let counts = now >= due;
+                if counts {
+                    *counted_at = now;
+                }
+                // The next probe must not run later than the time from which a failure counts.
+                let limit = if counts { now + interval } else { due };
+                self.next_at = (now + pause).min(limit);
+                counts
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::ProbeAction;
+
+    fn probe(interval_ms: u64, successes: u32, failures: u32) -> Probe {
+        let action = ProbeAction::Exec { command: vec![] };
+        Probe { action, interval: Millis(interval_ms), timeout: Millis(1_000), successes, failures }
+    }
+
+    /// Runs a probe that always fails. Returns the times of its runs, and the time at which it reached the threshold.
+    fn always_failing(mut prober: Prober, probe: &Probe) -> (Vec<u64>, u64) {
+        let mut asked = Vec::new();
+        loop {
+            let now = prober.wake().unwrap();
+            assert!(prober.begin(now));
+            asked.push(now.0);
+            if let Verdict::Fails(_) =
+                prober.handle_result(now, probe, Err(ActionError::of_replica("refused")))
+            {
+                return (asked, now.0);
+            }
+        }
+    }
+
+    #[test]
+    fn an_eager_probe_runs_often_and_fails_after_its_intervals() {
+        let (asked, failed_at) = always_failing(Prober::eager(Timestamp(0)), &probe(1_000, 1, 2));
+        assert_eq!(asked, [10, 30, 70, 150, 310, 630, 1_000, 2_000]);
+        assert_eq!(failed_at, 2_000);
+    }
+
+    #[test]
+    fn a_steady_probe_counts_every_failure() {
+        let (asked, failed_at) = always_failing(Prober::steady(Timestamp(0)), &probe(1_000, 1, 3));
+        assert_eq!((asked, failed_at), (vec![0, 1_000, 2_000], 2_000));
+    }
+
+    #[test]
+    fn only_consecutive_successes_count() {
+        let probe = probe(100, 2, 1);
+        let mut prober = Prober::steady(Timestamp(0));
+        let mut ask = |result| {
+            let now = prober.wake().unwrap();
+            prober.begin(now);
+            prober.handle_result(now, &probe, result)
+        };
+        assert_eq!(ask(Ok(())), Verdict::Undecided);
+        assert_eq!(ask(Err(ActionError::of_node("no descriptors"))), Verdict::Undecided);
+        assert_eq!(ask(Err(ActionError::of_replica("x"))), Verdict::Fails("x".into()));
+        assert_eq!(ask(Err(ActionError::of_node("no descriptors"))), Verdict::Undecided);
+        assert_eq!(ask(Ok(())), Verdict::Undecided);
+        assert_eq!(ask(Ok(())), Verdict::Succeeds);
+    }
+
+    #[test]
+    fn ignores_a_result_without_a_running_probe() {
+        let mut prober = Prober::steady(Timestamp(0));
+        assert_eq!(prober.handle_result(Timestamp(0), &probe(100, 1, 1), Ok(())), Verdict::Undecided);
+    }
+}

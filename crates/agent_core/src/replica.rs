@@ -1,0 +1,361 @@
+//! The state of one replica, and the step that brings it closer to its desired state.
+//!
+//! Events only change the state. `step` then derives the next actions from the state alone, and repeats until the phase
+//! no longer changes. The order of events therefore does not matter, nor does the loss of events when the agent
+//! restarts. Start reading at [`next_step`].
+
+use std::net::Ipv4Addr;
+
+use model::{ContainerSpec, Desired, Observed, ObservedIpv6, Phase, ReplicaId, Timestamp};
+
+use crate::{
+    Action, ActionError, ContainerId, Fault, Prepared, Record, ShutdownReason, Stage,
+    action::ContainerExit,
+    attempts::Attempts,
+    balancer::BalanceState,
+    container::{Live, Role},
+    lease::{Lease, RunPermission},
+    writers::OtherWriter,
+};
+
+#[derive(Debug)]
+pub(super) struct Replica {
+    pub(super) record: Record,
+    /// In the order of `record.containers`.
+    pub(super) live: Vec<Live>,
+    pub(super) sandbox: Sandbox,
+    pub(super) registration: Registration,
+    /// Whether the directory has listed the service, so that others know its name.
+    pub(super) is_listed: bool,
+    pub(super) drain: Drain,
+    /// Whether the proxy of this node has removed the replica, and still has requests to it.
+    pub(super) has_proxy_requests: bool,
+    pub(super) cleaning: Attempts,
+    /// The run permission at the last step.
+    pub(super) permission: RunPermission,
+    /// The next time at which the permission can change without an event.
+    pub(super) permission_changes_at: Option<Timestamp>,
+    /// The writer of its volumes that the replica had to wait for at the last step.
+    pub(super) other_writer: Option<OtherWriter>,
+    /// The time at which a client supplied the command, if the replica is an attached attempt.
+    pub(super) attached_at: Option<Timestamp>,
+    /// The state that the last load balancer order is based on.
+    pub(super) last_balanced: Option<BalanceState>,
+    /// The restriction in the last action, or in the record from which the host has adopted the replica.
+    pub(super) ordered_restriction: Option<std::sync::Arc<model::Restriction>>,
+    /// The record in the ledger. `None` before the first save.
+    pub(super) saved: Option<Record>,
+    /// The last observed state that was reported to the control plane.
+    pub(super) reported: Option<Observed>,
+}
+
+/// The environment of the containers: network namespace, address, files and unpacked images.
+#[derive(Clone, Debug)]
+pub(super) enum Sandbox {
+    /// The sandbox does not exist, or was not confirmed yet.
+    Missing(Attempts),
+    Ready(Ipv4Addr),
+}
+
+/// The registration of a ready replica in the load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Registration {
+    /// The last order does not include the replica.
+    Absent,
+    Ordered {
+        serial: u64,
+    },
+    /// An order that includes the replica is in effect.
+    Active,
+}
+
+/// The removal of a replica from the load balancer, before one of its containers is stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Drain {
+    /// No container has to be stopped.
+    NotRequested,
+    /// The replica may be registered. The next order removes it.
+    Requested,
+    /// The order with this serial number removes the replica. Without a confirmation, the stop continues at `deadline`.
+    Ordered {
+        serial: u64,
+        deadline: Timestamp,
+    },
+    /// The replica is removed, but the kernel may still hold connections that the program has not accepted yet.
+    Settling {
+        until: Timestamp,
+    },
+    /// The proxy of this node finishes its requests. Its supervisor limits the time, by the timeouts of the routes.
+    AwaitsProxy,
+    Complete,
+}
+
+/// The results of a step besides the changed state.
+#[derive(Debug, Default)]
+pub(super) struct Effects {
+    pub(super) actions: Vec<Action>,
+    pub(super) exits: Vec<ContainerExit>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Prepare,
+    /// Keep the sandbox, but start no container.
+    Hold,
+    /// Change from prepared to running.
+    Launch,
+    /// Start, supervise and restart containers.
+    Run,
+    /// The replica has completed or failed: stop its remaining containers, but keep their files.
+    EndRemaining,
+    /// Enter the phase `Stopping`.
+    BeginStop,
+    /// Stop the containers, then clean up.
+    Remove,
+    Nothing,
+}
+
+/// The table of transitions: returns the next step for a replica in this phase.
+fn next_step(phase: Phase, desired: Desired) -> Step {
+    match (phase, desired) {
+        (Phase::Assigned | Phase::Preparing, Desired::Prepared | Desired::Running) => Step::Prepare,
+        (Phase::Prepared, Desired::Prepared) => Step::Hold,
+        (Phase::Prepared, Desired::Running) => Step::Launch,
+        (Phase::Running, Desired::Prepared | Desired::Running) => Step::Run,
+        (Phase::Assigned | Phase::Preparing | Phase::Prepared | Phase::Running, Desired::Stopped) => {
+            Step::BeginStop
+        }
+        // This includes an interrupted shutdown: it is completed first, then the replica is reset.
+        (Phase::Stopping, Desired::Prepared | Desired::Running | Desired::Stopped) => Step::Remove,
+        (Phase::Completed | Phase::Failed, Desired::Prepared | Desired::Running) => Step::EndRemaining,
+        (Phase::Completed | Phase::Failed, Desired::Stopped) => Step::Remove,
+        (Phase::Removed, Desired::Prepared | Desired::Running | Desired::Stopped) => Step::Nothing,
+    }
+}
+
+/// Returns the next step while the agent shuts down or the lease has expired. Everything stops, and clean replicas stay
+/// unchanged until the next start.
+fn next_step_while_ending(phase: Phase) -> Step {
+    match phase {
+        Phase::Preparing | Phase::Prepared | Phase::Running => Step::BeginStop,
+        Phase::Stopping | Phase::Completed | Phase::Failed => Step::Remove,
+        Phase::Assigned | Phase::Removed => Step::Nothing,
+    }
+}
+
+impl Replica {
+    pub(super) fn new(record: Record) -> Replica {
+        let live = record.containers.iter().map(|_| Live::default()).collect();
+        Replica {
+            ordered_restriction: record.assignment.restriction.clone(),
+            record,
+            live,
+            sandbox: Sandbox::Missing(Attempts::Idle),
+            registration: Registration::Absent,
+            is_listed: false,
+            drain: Drain::NotRequested,
+            has_proxy_requests: false,
+            cleaning: Attempts::Idle,
+            permission: RunPermission::Allowed,
+            permission_changes_at: None,
+            other_writer: None,
+            attached_at: None,
+            last_balanced: None,
+            saved: None,
+            reported: None,
+        }
+    }
+
+    pub(super) fn id(&self) -> ReplicaId {
+        self.record.id()
+    }
+
+    pub(super) fn spec(&self, index: usize) -> &ContainerSpec {
+        let template = &self.record.assignment.template;
+        match self.role(index) {
+            Role::Init => &template.init[index],
+            Role::Sidecar => &template.sidecars[index - template.init.len()],
+            Role::Main => &template.main,
+        }
+    }
+
+    pub(super) fn role(&self, index: usize) -> Role {
+        let template = &self.record.assignment.template;
+        if index < template.init.len() {
+            Role::Init
+        } else if index < template.init.len() + template.sidecars.len() {
+            Role::Sidecar
+        } else {
+            Role::Main
+        }
+    }
+
+    /// Returns the id of the current attempt of a container.
+    pub(super) fn container_id(&self, index: usize) -> ContainerId {
+        let attempt = self.record.containers[index].attempt;
+        ContainerId { replica: self.id(), container: self.spec(index).name.clone(), attempt }
+    }
+
+    /// Returns the index of the container if `id` is its current attempt.
+    pub(super) fn index_of(&self, id: &ContainerId) -> Option<usize> {
+        let index =
+            self.record.assignment.template.containers().position(|spec| spec.name == id.container)?;
+        (self.record.containers[index].attempt == id.attempt).then_some(index)
+    }
+
+    pub(super) fn address(&self) -> Option<Ipv4Addr> {
+        match self.sandbox {
+            Sandbox::Ready(address) => Some(address),
+            Sandbox::Missing(_) => None,
+        }
+    }
+
+    /// Returns how others reach the service over IPv6. The containers of a replica share its ports.
+    pub(super) fn ipv6(&self) -> Option<ObservedIpv6> {
+        let seen = self.live.iter().find_map(|live| live.ipv6.as_ref())?;
+        let ports = self.record.assignment.template.ports.iter().map(|port| (port.protocol, port.port));
+        let ports = ports.filter(|port| seen.ports.contains(port)).collect();
+        Some(ObservedIpv6 { address: seen.address, ports })
+    }
+
+    /// Brings the replica as close to its desired state as is possible now. `shutdown` stops every replica.
+    pub(super) fn step(
+        &mut self,
+        now: Timestamp,
+        shutdown: Option<ShutdownReason>,
+        lease: Lease,
+        out: &mut Effects,
+    ) {
+        self.permission = self.run_permission(now, shutdown, lease);
+        self.permission_changes_at = self.lease_wake(now, lease);
+        self.interrupt_attempt(now);
+        self.order_restriction(out);
+        loop {
+            let phase = self.record.phase;
+            let step = match self.permission.requires_stop() {
+                true => next_step_while_ending(phase),
+                false => next_step(phase, self.record.assignment.desired),
+            };
+            match step {
+                Step::Prepare => self.prepare(now, out),
+                Step::Hold => {
+                    self.sandbox_is_ready(now, out);
+                }
+                Step::Launch if self.other_writer.is_some() => {
+                    self.sandbox_is_ready(now, out);
+                }
+                Step::Launch => self.record.phase = Phase::Running,
+                Step::Run => self.run(now, out),
+                // A cleanup that began without a lease has failed, and is completed under the new one.
+                Step::EndRemaining if self.cleaning.last_error().is_some() => self.remove(now, out),
+                Step::EndRemaining => {
+                    if self.is_drained(now) {
+                        self.end_containers(now, out);
+                    }
+                }
+                Step::BeginStop => self.begin_stop(now),
+                Step::Remove => self.remove(now, out),
+                Step::Nothing => {}
+            }
+            if self.record.phase == phase {
+                break;
+            }
+        }
+        self.settle_readiness(now);
+    }
+
+    fn prepare(&mut self, now: Timestamp, out: &mut Effects) {
+        self.record.phase = Phase::Preparing;
+        if self.sandbox_is_ready(now, out) {
+            self.record.phase = Phase::Prepared;
+        }
+    }
+
+    /// Returns whether the sandbox exists. Requests it otherwise.
+    pub(super) fn sandbox_is_ready(&mut self, now: Timestamp, out: &mut Effects) -> bool {
+        match &mut self.sandbox {
+            Sandbox::Ready(_) => true,
+            Sandbox::Missing(attempts) => {
+                if attempts.begin(now) {
+                    let (assignment, address) = (self.record.assignment.clone(), self.record.address);
+                    out.actions.push(Action::Prepare { assignment, address });
+                }
+                false
+            }
+        }
+    }
+
+    pub(super) fn prepared(&mut self, now: Timestamp, result: Result<Prepared, ActionError>) {
+        let Sandbox::Missing(attempts) = &mut self.sandbox else { return };
+        match result {
+            Ok(Prepared { address, image_probes }) => {
+                for (container, probe) in self.record.containers.iter_mut().zip(image_probes) {
+                    container.image_probe = probe;
+                }
+                self.sandbox = Sandbox::Ready(address);
+                self.record.address = Some(address);
+                self.record.timeline.image_ready.get_or_insert(now);
+            }
+            Err(ActionError { reason, fault: Fault::Node }) => attempts.failed(now, reason),
+            // The replica ran here before, so the missing part may come back, for example a file system that is mounted
+            // late.
+            Err(ActionError { reason, .. }) if self.record.timeline.started.is_some() => {
+                attempts.failed(now, reason);
+            }
+            Err(ActionError { reason, fault: Fault::Replica }) => {
+                *attempts = Attempts::Idle;
+                if self.record.phase < Phase::Stopping {
+                    self.fail(format!("cannot be prepared: {reason}"));
+                }
+            }
+        }
+    }
+
+    pub(super) fn fail(&mut self, reason: String) {
+        self.record.phase = Phase::Failed;
+        self.record.failure = Some(reason);
+    }
+
+    /// Updates readiness, which load balancers and rollouts use: all containers that should run do, and no readiness
+    /// probe fails.
+    fn settle_readiness(&mut self, now: Timestamp) {
+        let ready = self.record.phase == Phase::Running && !self.is_attempt() && self.containers_are_ready();
+        if !ready {
+            self.record.end_readiness(now);
+        } else if self.record.ready_since.is_none() {
+            self.drain = Drain::NotRequested;
+            self.record.ready_since = Some(now);
+            self.record.timeline.ready.get_or_insert(now);
+        }
+    }
+
+    fn containers_are_ready(&self) -> bool {
+        self.record.containers.iter().zip(&self.live).all(|(container, live)| match container.stage {
+            Stage::Running { ready, .. } => ready && live.pending_end.is_none() && live.ending.is_none(),
+            // Init containers that succeeded, and sidecars that ended successfully under a restart policy that allows
+            // it.
+            Stage::Ended => true,
+            Stage::Waiting | Stage::Starting | Stage::BackingOff { .. } => false,
+        })
+    }
+
+    /// Returns the next time at which the replica needs a step without an event.
+    pub(super) fn wake(&self) -> Option<Timestamp> {
+        let sandbox = match &self.sandbox {
+            Sandbox::Missing(attempts) if self.record.phase < Phase::Stopping => attempts.wake(),
+            Sandbox::Missing(_) | Sandbox::Ready(_) => None,
+        };
+        // Running containers without a pending end do not wait for the drain.
+        let is_awaited = |live: &Live| live.pending_end.is_some();
+        let drain = match self.drain {
+            _ if self.record.phase == Phase::Running && !self.live.iter().any(is_awaited) => None,
+            Drain::Ordered { deadline, .. } => Some(deadline),
+            Drain::Settling { until } => Some(until),
+            Drain::NotRequested | Drain::Requested | Drain::AwaitsProxy | Drain::Complete => None,
+        };
+        let containers = (0..self.live.len()).filter_map(|index| self.container_wake(index));
+        let others =
+            [self.cleaning.wake(), self.permission_changes_at, self.attempt_wake()].into_iter().flatten();
+        containers.chain(sandbox).chain(drain).chain(others).min()
+    }
+}

@@ -1,0 +1,100 @@
+//! One writer per volume, whatever the control plane sends, unless all its writers share it.
+//!
+//! The control plane starts a replica only after its predecessor has ended. But it gives up the replicas of a node that
+//! is down, and forgets replicas when a backup is restored. So the node decides last: a replica starts no container
+//! while another one uses a volume with the same namespace, name and slot, unless both share the same copy
+//! of it. Even then, a stop-first replica waits for its predecessors in its slot: it may be a database.
+//!
+//! A replica takes its volumes when it enters the phase `Running`, and keeps them until it has left that phase and all
+//! its containers have ended. So no other replica writes between an init container and the main container, or between
+//! two attempts. Both facts are in the ledger, and survive a restart of the agent. A replica that waits to enter the
+//! phase holds nothing, which rules out a deadlock, and has not started, so its `healthyDeadline` does not run.
+
+use std::fmt;
+
+use model::{Assignment, CopyId, Desired, Name, Phase, ReplicaId, VolumeUse};
+
+use crate::{Core, Stage, replica::Replica};
+
+/// The reason why a replica must not start a container yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum OtherWriter {
+    Replica {
+        id: ReplicaId,
+        volume: Name,
+    },
+    /// An orphan without a record, which may use any volume.
+    Unknown {
+        id: ReplicaId,
+    },
+}
+
+impl fmt::Display for OtherWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OtherWriter::Replica { id, volume } => {
+                write!(f, "waiting until replica {id} has stopped, which still uses volume {volume}")
+            }
+            OtherWriter::Unknown { id } => {
+                write!(f, "waiting until the unknown replica {id} is killed, which may use the same volumes")
+            }
+        }
+    }
+}
+
+impl Core {
+    /// Returns a writer that a replica has to wait for. `None` also if the replica has no container to start.
+    pub(super) fn other_writer(&self, id: ReplicaId) -> Option<OtherWriter> {
+        let replica = self.replicas.get(&id).filter(|replica| replica.wants_to_write())?;
+        // Older agents let several replicas enter the phase. These wait only for each other's containers.
+        let has_entered = replica.record.phase == Phase::Running;
+        let holds_volumes = |other: &&Replica| {
+            let is_between_containers = other.record.phase == Phase::Running && !has_entered;
+            let hands_over =
+                other.record.phase != Phase::Removed && other.record.assignment.heirs().next().is_some();
+            hands_over
+                || is_between_containers
+                || other.has_processes()
+                || self.orphans.has_containers(other.id())
+        };
+        let mut others = self.replicas.values().filter(|other| other.id() != id).filter(holds_volumes);
+        let known = others.find_map(|other| {
+            let volume = contested_volume(replica, &other.record.assignment)?;
+            Some(OtherWriter::Replica { id: other.id(), volume })
+        });
+        let unknown = || self.orphans.running().find(|orphan| !self.replicas.contains_key(orphan));
+        known.or_else(|| unknown().map(|id| OtherWriter::Unknown { id }))
+    }
+}
+
+impl Replica {
+    /// Whether the replica has volumes, and a container that is still to be started.
+    fn wants_to_write(&self) -> bool {
+        let Assignment { volumes, desired, .. } = &self.record.assignment;
+        let is_due = |stage| matches!(stage, Stage::Waiting | Stage::BackingOff { .. });
+        !volumes.is_empty()
+            && *desired == Desired::Running
+            && self.record.phase <= Phase::Running
+            && self.record.containers.iter().any(|container| is_due(container.stage))
+    }
+
+    /// Whether a container runs or is being started.
+    pub(super) fn has_processes(&self) -> bool {
+        let runs = |stage| matches!(stage, Stage::Starting | Stage::Running { .. });
+        self.record.containers.iter().any(|container| runs(container.stage))
+    }
+}
+
+/// Returns a volume that a replica must not use while another one does.
+fn contested_volume(replica: &Replica, other: &Assignment) -> Option<Name> {
+    let one = &replica.record.assignment;
+    // Once it has started, other replicas of its slot are successors, whose order may be start-first.
+    let is_predecessor = one.is_stop_first
+        && replica.record.phase < Phase::Running
+        && (&other.service, other.slot, other.attempt) == (&one.service, one.slot, None);
+    let is_contested = |(own, own_copy): &(VolumeUse, CopyId)| {
+        let mut same_volume = other.copies().filter(|(theirs, _)| theirs.key == own.key);
+        same_volume.any(|(theirs, copy)| theirs.excludes(own) || copy != *own_copy || is_predecessor)
+    };
+    one.copies().find(is_contested).map(|(own, _)| own.key.name)
+}
