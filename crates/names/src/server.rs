@@ -3,7 +3,6 @@
 use std::{
     io, net,
     net::{Ipv4Addr, SocketAddr, SocketAddrV4},
-    panic::{self, AssertUnwindSafe},
     path::PathBuf,
     sync::Arc,
     time::Duration,
@@ -80,7 +79,7 @@ impl Resolver {
         let zone = Arc::clone(&self.zone.borrow());
         let random = fastrand::usize(..);
         let decide = || core::decide(&zone, client, message, transport, random);
-        panic::catch_unwind(AssertUnwindSafe(decide)).unwrap_or_else(|_| {
+        supervision::contain_call(decide).unwrap_or_else(|_| {
             tracing::error!(%client, "a DNS query caused a panic");
             Decision::Ignore
         })

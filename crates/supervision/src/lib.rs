@@ -1,6 +1,8 @@
 //! Notifies systemd of a daemon's state, by the protocol of sd_notify(3). Without systemd, nothing is sent.
+//! A daemon with a defect ends, so that systemd restarts it: see `panics.rs`.
 
 mod kept_sockets;
+mod panics;
 
 use std::future::pending;
 
@@ -8,6 +10,7 @@ use sd_notify::NotifyState;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 pub use kept_sockets::KeptSockets;
+pub use panics::{Panicked, contain, contain_call, exit_on_panic};
 
 /// Reports that the daemon has started; units that are ordered after it may start.
 pub fn ready() {

@@ -12,21 +12,17 @@ mod reserve;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
+use agent_core::{Change, Record};
 use error_chain::chain;
 use model::{ReplicaId, Timestamp};
+use parking_lot::Mutex;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 
-use crate::{
-    core::{Change, Record},
-    fault::is_full_disk,
-};
+use crate::fault::is_full_disk;
 
 pub use entry::EntryError;
 
@@ -206,7 +202,7 @@ impl Ledger {
     }
 
     fn attempt<T>(&self, what: impl FnOnce(&Database) -> Result<T, redb::Error>) -> Result<T, LedgerError> {
-        let mut open = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.database.lock();
         let database = open.take();
         attempt(&self.path, || {
             let database = database.map_or_else(|| open_database(&self.path), Ok)?;
@@ -219,7 +215,7 @@ impl Ledger {
 
 /// Runs an operation of redb, which can panic on a damaged file.
 fn attempt<T>(path: &Path, what: impl FnOnce() -> Result<T, redb::Error>) -> Result<T, LedgerError> {
-    match std::panic::catch_unwind(std::panic::AssertUnwindSafe(what)) {
+    match supervision::contain_call(what) {
         Ok(result) => {
             result.map_err(|source| LedgerError::Database { path: path.to_owned(), source: Box::new(source) })
         }
@@ -238,7 +234,7 @@ mod tests {
     use model::{Phase, Timestamp};
 
     use super::*;
-    use crate::core::Stage;
+    use agent_core::Stage;
 
     #[test]
     fn saved_records_survive_reopening() {

@@ -50,6 +50,7 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     allocator::prefer_low_memory();
     let runtime = runtime::Runtime::fork(containers).or_fail("the launcher cannot be started")?;
     crate::output::logging::start(args.log.format);
+    supervision::exit_on_panic();
     memory::disable_huge_pages();
     // After the fork, because the launcher survives for a moment if this process is killed, and would keep the lock.
     let _lock = take_lock(&args.prefix)?;

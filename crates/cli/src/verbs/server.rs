@@ -17,6 +17,7 @@ const MIN_CERTIFICATE_LIFETIME: Millis = Millis(6_000);
 
 pub fn run(args: args::Server) -> Result<ExitCode, Failure> {
     crate::output::logging::start(args.log.format);
+    supervision::exit_on_panic();
     memory::disable_huge_pages();
     if args.supervised {
         end_with_parent()?;

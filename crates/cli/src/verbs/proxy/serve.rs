@@ -40,6 +40,7 @@ pub(crate) fn run() -> Result<ExitCode, Failure> {
     let args = Serve::parse_from(std::env::args_os().skip(WORDS.len()));
     close_inherited_files().or_fail("the proxy cannot start")?;
     logging::start(args.log_format);
+    supervision::exit_on_panic();
     agent::proxy::serve(&args.access_log).or_fail("the proxy cannot start")?;
     Ok(Code::Done.into())
 }
