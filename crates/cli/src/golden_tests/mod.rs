@@ -1,7 +1,7 @@
 //! Golden tests of the output for users: tables, descriptions, plans, results of waiting and help texts.
 //!
 //! The input is the fixed cluster in [`fixtures`], the expected output is in `tests/golden`. To update the files, run
-//! `UPDATE_GOLDENS=1 cargo test -p wharf` and review their diff.
+//! `UPDATE_EXPECT=1 cargo test -p wharf` and review their diff.
 
 mod callers;
 pub(crate) mod fixtures;
@@ -34,12 +34,7 @@ use crate::{
 fn check(name: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.txt"));
     let text = anstream::adapter::strip_str(text).to_string();
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        std::fs::write(&path, &text).expect("the golden can be written");
-    }
-    let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    let differs = similar::TextDiff::from_lines(&expected, &text).unified_diff().to_string();
-    assert!(expected == text, "{} differs; UPDATE_GOLDENS=1 writes it anew:\n{differs}", path.display());
+    expect_test::expect_file![path].assert_eq(&text);
 }
 
 fn replicas(answer: &ClusterStatus) -> Vec<&ReplicaView> {

@@ -1,6 +1,6 @@
 //! The meaning of Compose files. Each file in `tests/translations` has its manifests and messages beside it.
 //!
-//! `UPDATE_GOLDENS=1 cargo test -p compose` updates them and the manual. Review the differences before committing them.
+//! `UPDATE_EXPECT=1 cargo test -p compose` updates them and the manual. Review the differences before committing them.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -95,12 +95,7 @@ fn shown(result: &Result<Translation, Errors>) -> String {
 }
 
 fn compare(path: &Path, actual: &str) {
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        fs::write(path, actual).unwrap();
-    }
-    let expected = fs::read_to_string(path).unwrap();
-    let differing = expected.lines().zip(actual.lines()).find(|(expected, actual)| expected != actual);
-    assert!(expected == actual, "{} differs: {differing:#?}", path.display());
+    expect_test::expect_file![path].assert_eq(actual);
 }
 
 /// Returns the Compose files of these tests, with their paths.
@@ -184,8 +179,7 @@ fn refuses_more_services_or_list_items_than_the_limits() {
 
 #[test]
 fn manual_lists_all_keys_and_has_valid_examples() {
-    const MARKER: &str =
-        "<!-- From here on, `UPDATE_GOLDENS=1 cargo test -p compose` writes this file. -->\n";
+    const MARKER: &str = "<!-- From here on, `UPDATE_EXPECT=1 cargo test -p compose` writes this file. -->\n";
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/compose-keys.md");
     let text = fs::read_to_string(&path).unwrap();
     let (introduction, _) = text.split_once(MARKER).unwrap();

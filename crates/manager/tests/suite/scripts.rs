@@ -1,7 +1,7 @@
 //! Runs `scripts/*.txt`: each script contains commands, and the output that is expected from the servers.
 //!
 //! A script consists of blocks: commands, a line `----`, and their output up to the next empty line.
-//! `UPDATE_GOLDENS=1` writes the current output into the scripts; review the difference before committing it. The
+//! `UPDATE_EXPECT=1` writes the current output into the scripts; review the difference before committing it. The
 //! commands are described in `script.rs`.
 
 use std::{fs, path::Path};
@@ -10,26 +10,16 @@ use crate::script::Script;
 
 #[test]
 fn scripts_produce_the_expected_output() {
-    let update = std::env::var_os("UPDATE_GOLDENS").is_some();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let mut paths: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(paths.len() >= 30, "the scripts are in {}", folder.display());
-    let mut differing = Vec::new();
     for path in paths {
         let text = fs::read_to_string(&path).unwrap();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         let answered = run(&name, &text);
-        if answered == text {
-            continue;
-        }
-        if update {
-            fs::write(&path, &answered).unwrap();
-        } else {
-            differing.push(format!("{name} answers now:\n{answered}"));
-        }
+        expect_test::expect_file![path].assert_eq(&answered);
     }
-    assert!(differing.is_empty(), "{}\n(UPDATE_GOLDENS=1 writes them)", differing.join("\n"));
 }
 
 /// Returns the script with its current output.

@@ -1,6 +1,6 @@
 //! Golden files: inputs with their expected outputs.
 //!
-//! `UPDATE_GOLDENS=1 cargo test -p manifest` updates them. Review the differences before committing them.
+//! `UPDATE_EXPECT=1 cargo test -p manifest` updates them. Review the differences before committing them.
 
 use std::{fs, path::Path, path::PathBuf};
 
@@ -22,20 +22,7 @@ pub(crate) fn name(file: &Path) -> &str {
     file.file_name().and_then(|name| name.to_str()).unwrap()
 }
 
-/// Compares an output with a golden file, or updates the file if `UPDATE_GOLDENS` is set. Returns the difference as an
-/// error.
-pub(crate) fn compare(golden: &Path, actual: &str) -> Result<(), String> {
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        fs::write(golden, actual).unwrap();
-        return Ok(());
-    }
-    let expected = fs::read_to_string(golden).unwrap_or_default();
-    if expected == actual {
-        return Ok(());
-    }
-    Err(format!("{} differs\n--- expected\n{expected}\n--- actual\n{actual}", golden.display()))
-}
-
-pub(crate) fn fail_if_any(differences: Vec<String>) {
-    assert!(differences.is_empty(), "{}\n{} differ", differences.join("\n"), differences.len());
+/// Compares an output with a golden file, or updates the file if `UPDATE_EXPECT` is set.
+pub(crate) fn compare(golden: &Path, actual: &str) {
+    expect_test::expect_file![golden].assert_eq(actual);
 }

@@ -1,4 +1,4 @@
-//! Tests of the public interface. `UPDATE_GOLDENS=1` updates the expected outputs.
+//! Tests of the public interface. `UPDATE_EXPECT=1` updates the expected outputs.
 
 #![allow(clippy::unwrap_used)] // What a test unwraps is what it tests.
 

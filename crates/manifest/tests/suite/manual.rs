@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::golden;
 
 /// The reference follows this line, up to the end of the file.
-const MARKER: &str = "<!-- From here on, `UPDATE_GOLDENS=1 cargo test -p manifest` writes this file. -->\n";
+const MARKER: &str = "<!-- From here on, `UPDATE_EXPECT=1 cargo test -p manifest` writes this file. -->\n";
 
 fn readme() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../manifests/README.md")
@@ -16,7 +16,7 @@ fn reference_names_every_field_of_the_description() {
     let text = golden::read(&readme());
     let (introduction, _) = text.split_once(MARKER).unwrap_or_else(|| panic!("{MARKER:?} is missing"));
     let expected = format!("{introduction}{MARKER}\n{}", manifest::manual());
-    golden::compare(&readme(), &expected).unwrap_or_else(|difference| panic!("{difference}"));
+    golden::compare(&readme(), &expected);
 }
 
 #[test]

@@ -10,20 +10,19 @@ use crate::golden;
 fn reports_the_expected_errors_for_malformed_manifests() {
     let files = golden::files("tests/malformed", "yaml");
     assert!(files.len() >= 25, "only {} malformed manifests", files.len());
-    let differences = files.iter().filter_map(|file| {
+    for file in files.iter() {
         let text = golden::read(file);
         let shown = match manifest::parse(golden::name(file), &text) {
             Ok(_) => panic!("{} is accepted", file.display()),
             Err(errors) => errors.to_string(),
         };
-        golden::compare(&file.with_extension("txt"), &shown).err()
-    });
-    golden::fail_if_any(differences.collect());
+        golden::compare(&file.with_extension("txt"), &shown);
+    }
 }
 
 #[test]
 fn writes_both_forms_of_valid_manifests() {
-    let differences = golden::files("tests/good", "yaml").into_iter().filter_map(|file| {
+    for file in golden::files("tests/good", "yaml") {
         let text = golden::read(&file);
         let manifests =
             manifest::parse(golden::name(&file), &text).unwrap_or_else(|errors| panic!("{errors}"));
@@ -43,9 +42,8 @@ fn writes_both_forms_of_valid_manifests() {
             );
         }
         let shown = format!("# Short.\n{}\n# Full.\n{}", short.join("---\n"), full.join("---\n"));
-        golden::compare(&file.with_extension("txt"), &shown).err()
-    });
-    golden::fail_if_any(differences.collect());
+        golden::compare(&file.with_extension("txt"), &shown);
+    }
 }
 
 /// Each file contains the old and the new version of a service, or only a new service.
@@ -53,7 +51,7 @@ fn writes_both_forms_of_valid_manifests() {
 fn formats_diffs_of_services() {
     let files = golden::files("tests/diffs", "yaml");
     assert!(!files.is_empty());
-    let differences = files.into_iter().filter_map(|file| {
+    for file in files {
         let text = golden::read(&file);
         let documents: Vec<&str> = text.split("---\n").collect();
         let sources = documents.iter().map(|text| Source { name: "document", text });
@@ -72,16 +70,15 @@ fn formats_diffs_of_services() {
             "{}new revision because of: {restarts}\n",
             manifest::render_diff(&changes, &Style::PLAIN)
         );
-        golden::compare(&file.with_extension("txt"), &shown).err()
-    });
-    golden::fail_if_any(differences.collect());
+        golden::compare(&file.with_extension("txt"), &shown);
+    }
 }
 
 #[test]
 fn schema_equals_the_golden_file() {
     let shown = format!("{:#}\n", manifest::schema());
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/schema.json");
-    golden::fail_if_any(golden::compare(&golden, &shown).err().into_iter().collect());
+    golden::compare(&golden, &shown);
 }
 
 #[test]

@@ -6,13 +6,12 @@ use crate::golden;
 
 #[test]
 fn warns_of_values_that_are_probably_not_meant() {
-    let differences = golden::files("tests/suspicious", "yaml").into_iter().filter_map(|file| {
+    for file in golden::files("tests/suspicious", "yaml") {
         let manifests = manifest::parse(golden::name(&file), &golden::read(&file));
         let manifests = manifests.unwrap_or_else(|errors| panic!("{errors}"));
         let shown = manifest::render_warnings(&manifests.warnings, &Style::PLAIN);
-        golden::compare(&file.with_extension("txt"), &shown).err()
-    });
-    golden::fail_if_any(differences.collect());
+        golden::compare(&file.with_extension("txt"), &shown);
+    }
 }
 
 #[test]

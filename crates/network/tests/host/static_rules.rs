@@ -103,9 +103,5 @@ fn without_generation(line: &str) -> String {
 
 fn check(seen: &str, golden: &str) {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/host").join(golden);
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        std::fs::write(&path, seen).unwrap();
-    }
-    let expected = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(seen == expected, "differs from {golden}; with UPDATE_GOLDENS=1 it is written anew:\n{seen}");
+    expect_test::expect_file![path].assert_eq(seen);
 }

@@ -4,7 +4,7 @@
 //! value, and the value still encodes to the same bytes. A new format version ends the second check for these files,
 //! and gets files of its own.
 //!
-//! `UPDATE_GOLDENS=1` creates missing files. It never overwrites existing ones, because such data is on users' disks.
+//! `UPDATE_EXPECT=1` creates missing files. It never overwrites existing ones, because such data is on users' disks.
 
 // Failing to read a golden file or to create a value is a failure of the test.
 #![allow(clippy::unwrap_used)]
@@ -33,15 +33,15 @@ fn check<T: PartialEq + Debug>(
     assert_eq!(to_hex(&encode(&value)), to_hex(&golden), "the encoding of {name} must not change");
 }
 
-/// Returns the contents of a golden file. Creates it first if it is missing and `UPDATE_GOLDENS` is set.
+/// Returns the contents of a golden file. Creates it first if it is missing and `UPDATE_EXPECT` is set.
 fn golden(name: &str, now: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/format-1/{name}.hex"));
-    if !path.exists() && std::env::var_os("UPDATE_GOLDENS").is_some() {
+    if !path.exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
         fs::write(&path, to_hex(now)).unwrap();
     }
     let hex = fs::read_to_string(&path);
     from_hex(
-        &hex.unwrap_or_else(|error| panic!("{}: {error}; set UPDATE_GOLDENS to create it", path.display())),
+        &hex.unwrap_or_else(|error| panic!("{}: {error}; set UPDATE_EXPECT to create it", path.display())),
     )
 }
 

@@ -1,7 +1,7 @@
 //! Runs `scripts/*.txt`: each script describes nodes and pending replicas, and the placements that are expected.
 //!
 //! A script consists of blocks: commands, a line `----`, and their output up to the next empty line. Each block starts
-//! without nodes. `UPDATE_GOLDENS=1` writes the current output into the scripts; review the difference before
+//! without nodes. `UPDATE_EXPECT=1` writes the current output into the scripts; review the difference before
 //! committing it.
 //!
 //! ```text
@@ -20,9 +20,7 @@ use scheduler::{Amount, Decision, NodeView, Pending, place};
 
 #[test]
 fn scripts_produce_the_expected_output() {
-    let update = std::env::var_os("UPDATE_GOLDENS").is_some();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let mut differing = Vec::new();
     let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty());
@@ -30,13 +28,8 @@ fn scripts_produce_the_expected_output() {
         let text = fs::read_to_string(&path).unwrap();
         let answered: Vec<String> = text.split("\n\n").map(answer).collect();
         let answered = answered.join("\n\n") + "\n";
-        if answered != text && update {
-            fs::write(&path, answered).unwrap();
-        } else if answered != text {
-            differing.push(format!("{} answers now:\n{answered}", path.display()));
-        }
+        expect_test::expect_file![path].assert_eq(&answered);
     }
-    assert!(differing.is_empty(), "{}\n(UPDATE_GOLDENS=1 writes them)", differing.join("\n"));
 }
 
 /// Returns a block with its current output.

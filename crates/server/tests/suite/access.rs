@@ -55,7 +55,7 @@ fn word(result: &Result<(), Status>) -> &'static str {
 
 /// The result of an empty message to each call, for each kind of caller.
 ///
-/// `unauth` and `denied` are refusals, `-` means unimplemented, and `ok` is any later result. `UPDATE_GOLDENS=1` writes
+/// `unauth` and `denied` are refusals, `-` means unimplemented, and `ok` is any later result. `UPDATE_EXPECT=1` writes
 /// the table again; read its diff before you commit it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_refuses_callers_without_permission() {
@@ -85,10 +85,7 @@ async fn every_call_refuses_callers_without_permission() {
         writeln!(table, "{path:27} {nobody:8}{agent:8}{server:8}{viewer:8}{deployer:10}{scoped}").unwrap();
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/access.txt");
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        fs::write(path, &table).unwrap();
-    }
-    assert_eq!(table, fs::read_to_string(path).unwrap());
+    expect_test::expect_file![path].assert_eq(&table);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

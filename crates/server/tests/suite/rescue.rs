@@ -161,12 +161,12 @@ fn a_backup_file_needs_its_key_and_every_change_is_detected() {
     assert!(matches!(backup::read(&mixed[..], Open::KeyFile(&key)), Err(ReadError::Damaged { .. })));
 }
 
-/// The golden file was written by an earlier version, because backups must stay readable. `UPDATE_GOLDENS=1` writes it
+/// The golden file was written by an earlier version, because backups must stay readable. `UPDATE_EXPECT=1` writes it
 /// only if it is missing.
 #[test]
 fn reads_backups_of_earlier_versions() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/backup-1.txt");
-    if !path.exists() && std::env::var_os("UPDATE_GOLDENS").is_some() {
+    if !path.exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
         let key = KeyFile::make().unwrap();
         let line = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
         let bytes: String = file(&small(), &key).chunks(32).map(line).collect();

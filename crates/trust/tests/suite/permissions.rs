@@ -34,14 +34,11 @@ fn table() -> String {
     lines.join("\n") + "\n"
 }
 
-/// `UPDATE_GOLDENS=1` rewrites the file. Review the difference before you commit it.
+/// `UPDATE_EXPECT=1` rewrites the file. Review the difference before you commit it.
 #[test]
 fn table_equals_golden_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/permissions.txt");
-    if std::env::var_os("UPDATE_GOLDENS").is_some() {
-        std::fs::write(path, table()).unwrap();
-    }
-    assert_eq!(table(), std::fs::read_to_string(path).unwrap());
+    expect_test::expect_file![path].assert_eq(&table());
 }
 
 #[test]

@@ -194,12 +194,12 @@ fn changed_locked_key_ring_is_refused() {
     assert_eq!(older.active(), KeyId(1));
 }
 
-/// The golden file was written by an earlier build: later versions must read it forever. `UPDATE_GOLDENS=1` only
+/// The golden file was written by an earlier build: later versions must read it forever. `UPDATE_EXPECT=1` only
 /// creates it if it is missing.
 #[test]
 fn reads_data_of_earlier_builds() {
     let path = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/sealed.txt"));
-    if !path.exists() && std::env::var_os("UPDATE_GOLDENS").is_some() {
+    if !path.exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(path, golden()).unwrap();
     }
     let text = std::fs::read_to_string(path).unwrap();

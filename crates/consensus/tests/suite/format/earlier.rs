@@ -10,7 +10,7 @@ use crate::format::{
     snapshots::{DATA, plain_file, snapshot, snapshot_file},
 };
 
-/// The golden files were written by earlier builds: later versions must read them forever. `UPDATE_GOLDENS=1` only
+/// The golden files were written by earlier builds: later versions must read them forever. `UPDATE_EXPECT=1` only
 /// creates missing files.
 #[test]
 fn reads_and_still_writes_the_unencrypted_format_of_earlier_builds() {
@@ -78,7 +78,7 @@ fn encrypted_format_of_earlier_builds_is_unchanged() {
 /// Reads a golden file with 32 bytes per line in hex.
 fn golden(name: &str, now: &[u8]) -> Vec<u8> {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    if !path.exists() && std::env::var_os("UPDATE_GOLDENS").is_some() {
+    if !path.exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
         let line = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
         std::fs::write(&path, now.chunks(32).map(line).collect::<String>()).expect("a golden file");
