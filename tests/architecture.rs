@@ -26,7 +26,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("manager", &["reference", "model", "store", "consensus", "orchestrator", "scheduler"]),
     ("generate", &[]),
     ("proto", &["model", "store"]),
-    ("trust", &["model"]),
+    ("trust", &["model", "durable_file"]),
     ("oidc", &["model"]),
     ("supervision", &[]),
     ("metrics", &[]),
@@ -88,7 +88,6 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "supervision",
             "durable_file",
             "model",
             "manifest",
@@ -99,15 +98,32 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "dial",
             "client",
             "dashboard",
+            "runtime",
+            "image",
+            "registry",
+            "volumes",
+        ],
+    ),
+    (
+        "host",
+        &[
+            "cli",
+            "durable_file",
+            "dial",
+            "client",
+            "model",
+            "proto",
+            "trust",
             "server",
             "agent",
             "runtime",
             "image",
             "registry",
             "network",
-            "volumes",
+            "supervision",
         ],
     ),
+    ("wharf", &["cli", "host"]),
     (
         "sim",
         &[
@@ -222,7 +238,7 @@ fn imported_modules(code: &str) -> BTreeSet<String> {
 #[test]
 fn top_level_modules_of_cli_and_agent_have_no_import_cycle() {
     let mut cycles = BTreeMap::new();
-    for name in ["cli", "agent"] {
+    for name in ["cli", "host", "agent"] {
         let sources = crates().join(name).join("src");
         let mut imports = BTreeSet::new();
         for file in rust_files(&sources) {

@@ -10,9 +10,10 @@ use crate::exit::{Code, Failure, OrFail as _};
 /// The number of listeners for Ctrl-C that were created.
 static LISTENERS: AtomicU64 = AtomicU64::new(0);
 /// The exit code after SIGTERM, as in shells.
-const TERMINATED: i32 = 128 + libc::SIGTERM;
+const TERMINATED: i32 = 128 + SignalKind::terminate().as_raw_value();
 
 /// A listener for signals. After its creation, these signals no longer end the process.
+#[derive(Debug)]
 pub struct Signals(Vec<Signal>);
 
 impl Signals {

@@ -1,8 +1,8 @@
 //! Security of a cluster: host certificates, tokens and permissions of users, encryption at rest, and the
 //! certificates of routes.
 //!
-//! Except for random numbers, which come from the operating system, this crate is pure: it uses no network and no
-//! clock. Times are arguments, and TLS configurations take a `TimeProvider`.
+//! This crate uses no network and no clock, and only [`folder`] and [`key_file`] use files. Random numbers come from the
+//! operating system. Times are arguments, and TLS configurations take a `TimeProvider`.
 //!
 //! Invariants:
 //!
@@ -35,6 +35,7 @@
 //!
 //! Start reading at [`identity`], then [`ca`] and [`tls`]; for encryption at rest, at [`seal`].
 
+pub mod backup;
 pub mod bundle;
 pub mod ca;
 pub mod certificate;
@@ -42,6 +43,7 @@ pub mod folder;
 mod hex;
 pub mod identity;
 pub mod key;
+pub mod key_file;
 mod pem;
 pub mod permissions;
 mod random;

@@ -1,7 +1,7 @@
 //! Golden tests of the output for users: tables, descriptions, plans, results of waiting and help texts.
 //!
 //! The input is the fixed cluster in [`fixtures`], the expected output is in `tests/golden`. To update the files, run
-//! `UPDATE_EXPECT=1 cargo test -p wharf` and review their diff.
+//! `UPDATE_EXPECT=1 cargo test -p cli` and review their diff.
 
 mod callers;
 pub(crate) mod fixtures;

@@ -10,10 +10,10 @@ use super::{
     verdicts::told,
 };
 use crate::{
-    host::ports,
     output::{
         describe,
         plan::{self, Detail},
+        ports,
         routes::table,
         tables::{self, Width},
     },

@@ -1,4 +1,4 @@
-//! Output for users and programs: tables, JSON, YAML, progress and logs.
+//! Output for users and programs: tables, JSON, YAML and progress.
 //!
 //! Pure functions in the submodules create the text, with colours. The functions in this file write it. They remove the
 //! colours in pipes, on dumb terminals, and as `NO_COLOR`, `CLICOLOR` and `CLICOLOR_FORCE` specify. They
@@ -13,12 +13,10 @@ pub mod describe;
 pub mod format;
 pub mod json_path;
 pub mod live;
-mod log_format;
-mod log_lines;
-pub mod logging;
 pub mod notices;
 pub mod options;
 pub mod plan;
+pub mod ports;
 pub mod progress;
 pub mod routes;
 pub mod runs;

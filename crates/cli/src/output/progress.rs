@@ -36,6 +36,7 @@ impl Step {
 const FRAMES: [char; 6] = ['⠋', '⠙', '⠸', '⠴', '⠦', '⠇'];
 
 /// Shows the progress of several operations by name. Removes the updated lines when it is dropped.
+#[derive(Debug)]
 pub struct Progress {
     live: Option<Live>,
     /// The operations in progress, by name.
@@ -49,6 +50,7 @@ impl Progress {
     /// The interval at which [`Progress::tick`] must be called.
     pub const TICK: Duration = Duration::from_millis(120);
 
+    #[expect(clippy::new_without_default, reason = "it depends on the terminal and the time")]
     pub fn new() -> Progress {
         Progress {
             live: Live::on_terminal().filter(|_| !is_quiet()),
@@ -138,7 +140,7 @@ impl Drop for Progress {
 }
 
 /// The last output about one operation, if standard output is not a terminal.
-#[derive(Default)]
+#[derive(Default, Debug)]
 struct Printed {
     headline: String,
     /// The details that were printed with this headline, without their numbers.

@@ -6,7 +6,7 @@ use client::{ClusterClient, Consistency, views};
 use model::{MemberId, Settings};
 use proto::v1::{self, HostRole, MemberPart};
 
-use super::{authority, members, recovery};
+use super::{authority, backup, members};
 use crate::{
     args::{Cluster, ClusterSettings, Global, ListOptions, NewToken, Output, Token},
     connect,
@@ -19,20 +19,16 @@ use crate::{
 };
 
 pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
-    let verb = match verb {
-        Cluster::Init(init) => return super::join::init(global, init).await,
-        Cluster::Restore(restore) => return recovery::restore(restore),
-        Cluster::Recover(recover) => return recovery::recover(recover),
-        Cluster::Lock(lock) => return recovery::lock(lock),
-        verb => verb,
-    };
+    if matches!(verb, Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_)) {
+        return Err(super::needs_linux());
+    }
     let connection = connect::connect(global).await?;
     let mut client = connection.cluster();
     match verb {
         Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_) => {
-            unreachable!("they need no server, and were handled before")
+            unreachable!("they were refused before")
         }
-        Cluster::Backup(backup) => recovery::backup(&mut client, backup).await,
+        Cluster::Backup(args) => backup::run(&mut client, args).await,
         Cluster::RotateDataKey => {
             let key = client.rotate_data_key(v1::RotateDataKeyRequest {}).await?.into_inner().key;
             say(format_args!("the server now encrypts with data key {key}"));

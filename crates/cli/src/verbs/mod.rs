@@ -1,9 +1,9 @@
 //! The commands of the CLI, with one file per command.
 
-pub mod agent;
 pub mod apply;
 mod audit;
 mod authority;
+mod backup;
 mod cluster;
 pub mod completion;
 mod context;
@@ -11,9 +11,8 @@ mod convert;
 mod cp;
 mod delete;
 mod describe;
-mod dev;
+pub mod dev;
 mod diff;
-mod doctor;
 mod drain;
 mod edit;
 mod events;
@@ -22,7 +21,6 @@ mod explain;
 mod get;
 mod image;
 mod job;
-mod join;
 mod logs;
 mod maintenance;
 mod man;
@@ -34,19 +32,16 @@ mod oidc;
 mod port_forward;
 mod previews;
 mod project;
-pub mod proxy;
+mod proxy;
 mod rebalance;
-pub mod recovery;
 mod registry;
 mod rollout;
 mod run;
 mod scale;
-pub mod server;
 pub mod status;
-mod support;
 mod token;
 mod top;
-mod ui;
+pub mod ui;
 mod value_set;
 mod version;
 mod volume;
@@ -63,7 +58,7 @@ use crate::{
     output::{be_quiet, format, print},
 };
 
-/// Runs a command, except for the daemons. Commands that read manifests connect after reading them, so that errors in
+/// Runs a command of a user. Commands that read manifests connect after reading them, so that errors in
 /// files are reported without a server.
 pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     if matches!(verb, Verb::Run(_) | Verb::ComposeRun(_)) {
@@ -73,7 +68,6 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     let in_folder = project::folder::options(global, &verb).await;
     let global = in_folder.as_ref().unwrap_or(global);
     let code = match verb {
-        Verb::Dev(args) => dev::run(global, args).await?,
         Verb::Apply(args) => apply::run(global, args).await?,
         Verb::Diff(args) => diff::run(global, args).await?,
         Verb::Convert(args) => convert::run(global, &args)?,
@@ -147,9 +141,6 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Whoami(format) => whoami::run(&mut connect(global).await?, &format.output).await?,
         Verb::Context(verb) => context::run(verb)?,
         Verb::Cluster(verb) => cluster::run(global, verb).await?,
-        Verb::Join(args) => join::join(args).await?,
-        Verb::Support(args) => support::run(global, args).await?,
-        Verb::Doctor(args) => doctor::run(args)?,
         Verb::Schema => {
             print(&format::json(&manifest::schema())?)?;
             Code::Done
@@ -157,13 +148,22 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Completion { shell } => completion::run(shell)?,
         Verb::Man { folder } => man::run(&folder)?,
         Verb::Version(format) => version::run(global, &format.output).await?,
-        Verb::Server(_) | Verb::Agent(_) => {
-            unreachable!("these do not run under the async runtime")
-        }
+        Verb::Server(_)
+        | Verb::Agent(_)
+        | Verb::Dev(_)
+        | Verb::Join(_)
+        | Verb::Doctor(_)
+        | Verb::Support(_) => return Err(needs_linux()),
     };
     Ok(code.into())
 }
 
 async fn list(global: &Global, kind: Kind, objects: SelectedObjects) -> Result<Code, Failure> {
     get::run(&mut connect_for(global, objects.stale.consistency()).await?, global, kind, objects).await
+}
+
+/// Returns the error for the commands of the crate `host`, which get here only on other systems than Linux.
+fn needs_linux() -> Failure {
+    Failure::new("this command works only on Linux, because it acts on a host of a cluster")
+        .help("run it on that host; to use a cluster from this machine, see `wharf context add --help`")
 }

@@ -22,7 +22,6 @@
 use std::{
     collections::BTreeSet,
     fs, io,
-    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -30,10 +29,10 @@ use std::{
 use consensus::format::DataKey;
 use model::ClusterId;
 use trust::{
-    RandomError,
+    RandomError, key_file,
     seal::{
-        self, KdfParams, KeyFile, KeyFileError, KeyId, KeyRing, Lock, LockError, LockedKeys, LockedTextError,
-        Passphrase, UnlockError, UnlockMethod,
+        self, KdfParams, KeyId, KeyRing, Lock, LockError, LockedKeys, LockedTextError, Passphrase,
+        UnlockError, UnlockMethod,
     },
 };
 
@@ -83,10 +82,8 @@ pub enum DataKeysError {
     Missing { path: PathBuf, dir: PathBuf },
     #[error("the key file {} is missing, but the data keys are locked with it: restore it, or name its new path", .0.display())]
     MissingKeyFile(PathBuf),
-    #[error("{} can be read by other users (mode {mode:03o}); make it private: chmod 600", path.display())]
-    Exposed { path: PathBuf, mode: u32 },
-    #[error("{} cannot be used", path.display())]
-    KeyFile { path: PathBuf, source: KeyFileError },
+    #[error(transparent)]
+    KeyFile(#[from] key_file::Error),
     #[error("{} cannot be used", path.display())]
     Text { path: PathBuf, source: LockedTextError },
     #[error("{} cannot be unlocked", path.display())]
@@ -210,7 +207,7 @@ fn open_ring(path: &Path, text: &str, opener: &Opener) -> Result<KeyRing, DataKe
             if let UnlockMethod::Passphrase(_) = locked.unlocks_with() {
                 return Err(refused(UnlockError::WantsPassphrase));
             }
-            let key = read_key_file(file)?.ok_or_else(|| DataKeysError::MissingKeyFile(file.clone()))?;
+            let key = key_file::read(file)?.ok_or_else(|| DataKeysError::MissingKeyFile(file.clone()))?;
             locked.unlock(seal::Unlock::KeyFile(&key)).map_err(refused)
         }
     }
@@ -220,37 +217,9 @@ fn open_ring(path: &Path, text: &str, opener: &Opener) -> Result<KeyRing, DataKe
 fn store(dir: &Path, ring: &KeyRing, opener: &Opener) -> Result<(), DataKeysError> {
     let locked = match opener {
         Opener::Passphrase(passphrase) => ring.lock(Lock::Passphrase(passphrase, KdfParams::DEFAULT))?,
-        Opener::KeyFile(file) => ring.lock(Lock::KeyFile(&read_or_create_key_file(file)?))?,
+        Opener::KeyFile(file) => ring.lock(Lock::KeyFile(&key_file::read_or_create(file)?))?,
     };
     let path = dir.join(KEYS_FILE);
     let written = durable_file::replace(&path, locked.encode());
     written.map_err(|source| DataKeysError::Io { path, action: "written", source })
-}
-
-/// Returns the key file, or `None` if it does not exist. Fails if other users can read it.
-pub fn read_key_file(path: &Path) -> Result<Option<KeyFile>, DataKeysError> {
-    let failed = |source| DataKeysError::Io { path: path.to_owned(), action: "read", source };
-    let metadata = match fs::metadata(path) {
-        Ok(metadata) => metadata,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed(error)),
-    };
-    let mode = metadata.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
-        return Err(DataKeysError::Exposed { path: path.to_owned(), mode });
-    }
-    let text = zeroize::Zeroizing::new(fs::read_to_string(path).map_err(failed)?);
-    let key = KeyFile::decode(&text);
-    key.map(Some).map_err(|source| DataKeysError::KeyFile { path: path.to_owned(), source })
-}
-
-/// Returns the key file. Creates it if it does not exist, readable only for this user and durable.
-pub fn read_or_create_key_file(path: &Path) -> Result<KeyFile, DataKeysError> {
-    if let Some(key) = read_key_file(path)? {
-        return Ok(key);
-    }
-    let key = KeyFile::make()?;
-    let written = durable_file::replace(path, key.encode().as_bytes());
-    written.map_err(|source| DataKeysError::Io { path: path.to_owned(), action: "written", source })?;
-    Ok(key)
 }

@@ -1,6 +1,6 @@
 //! Backup and disaster recovery of a cluster. Except for writing a backup, this works on the files of stopped servers.
 //!
-//! - [`backup`]: writes and reads the encrypted backup file.
+//! - [`trust::backup`]: writes and reads the encrypted backup file.
 //! - [`restore`]: turns a backup into the data directory of a cluster with one server.
 //! - [`lock`]: changes the key file or passphrase that protects a server's data keys.
 //! - [`recover`]: makes the last server that is left the only member of the cluster, after the loss of the quorum.
@@ -10,7 +10,6 @@
 //! server has a new id, its initial state lists all others as removed, and its versions start after everything that the
 //! lost servers can have written. A copy of a cluster for experiments must be where no agent can reach it.
 
-pub mod backup;
 mod recover;
 mod restore;
 

@@ -8,10 +8,11 @@ use model::{
     ClusterId, ClusterTrust, FeatureLevel, HostRole, Member, MemberId, MemberPart, Name, NodeId, Timestamp,
 };
 use trust::{
-    bundle::TrustBundle, ca::CertificateAuthority, folder::IdentityFolder, identity::Identity, validity,
+    backup::Backup, bundle::TrustBundle, ca::CertificateAuthority, folder::IdentityFolder,
+    identity::Identity, validity,
 };
 
-use super::{Directory, IdentityError, RecoveryError, backup::Backup, removed_members};
+use super::{Directory, IdentityError, RecoveryError, removed_members};
 use crate::{
     codec::WireCodec,
     log::{Log, SegmentSizes, data_keys::UnlockSource},

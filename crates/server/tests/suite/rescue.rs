@@ -13,13 +13,12 @@ use proto::v1::{self, backup_part::Part};
 use server::{
     Error,
     log::data_keys::UnlockSource,
-    recovery::{
-        NewServer, RecoveryError,
-        backup::{self, Backup, ReadError, Writer},
-        recover, restore,
-    },
+    recovery::{NewServer, RecoveryError, recover, restore},
 };
-use trust::seal::{KeyFile, Lock, Unlock as Open, UnlockError};
+use trust::{
+    backup::{self, Backup, ReadError, Writer},
+    seal::{KeyFile, Lock, Unlock as Open, UnlockError},
+};
 
 use crate::{
     agent::Agent,

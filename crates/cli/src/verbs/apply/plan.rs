@@ -22,11 +22,10 @@ use super::{
 };
 use crate::{
     exit::Failure,
-    host::ports,
     output::{
         eprint,
         plan::{self as show, Detail},
-        say,
+        ports, say,
     },
     wait::WaitTarget,
 };

@@ -1,7 +1,7 @@
 //! `wharf ui`: serves the dashboard on this machine until Ctrl-C, or publishes it under a route.
 
 mod browser;
-mod publish;
+pub mod publish;
 mod replica;
 
 use client::{Client, ConnectionTarget};

@@ -1,6 +1,6 @@
 //! `wharf ui publish` and `unpublish`: the published dashboard is an ordinary service with a route.
 //!
-//! Its image is the one that each agent makes of its own program (`demo::image`), so it needs no registry. It has a
+//! Its image is the one that each agent makes of its own program (`host::demo`), so it needs no registry. It has a
 //! namespace that only admins of the cluster can change, because the service sees the tokens of its users.
 //!
 //! Start at [`publish`].
@@ -19,7 +19,6 @@ use trust::{permissions::DASHBOARD_NAMESPACE, token::login::Locator};
 use super::replica::PORT;
 use crate::{
     args::{CLUSTER_VARIABLE, Publish, Waiting},
-    demo::image::{PROGRAM, REPOSITORY},
     exit::{Code, Failure, OrFail as _},
     output::{print, say},
     verbs::{
@@ -29,6 +28,10 @@ use crate::{
     wait::{self, WaitTarget},
 };
 
+/// The image that agents make of their own program.
+pub const DEMO_REPOSITORY: &str = "wharf.local/hello";
+/// The path of the program in that image.
+pub const DEMO_PROGRAM: &str = "/wharf";
 /// Far more than the replicas need to stop.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -114,7 +117,7 @@ async fn facts(client: &mut Client, addresses: Vec<String>) -> Result<Facts, Fai
     let locator = locator.parse().or_fail("the answer of the server is invalid")?;
     let nodes = query::status(client, StatusQuery::nodes()).await?.nodes;
     let images = client.list_images(v1::ListImagesRequest::default()).await?.into_inner().images;
-    let tag = format!("{REPOSITORY}:1");
+    let tag = format!("{DEMO_REPOSITORY}:1");
     let builds = images.iter().filter(|image| image.reference == tag).filter_map(|image| {
         let node = nodes.iter().find(|node| node.node.info.id.0 == image.node)?;
         Some((image.digest.as_str(), node.node.info.agent_version.as_str()))
@@ -136,7 +139,7 @@ fn choose_image<'a>(tag: &str, builds: impl Iterator<Item = (&'a str, &'a str)>)
         ranks.entry(digest).or_insert((numbers, 0)).1 += 1;
     }
     let (digest, _) = ranks.iter().max_by_key(|(_, rank)| *rank)?;
-    Some(if ranks.len() == 1 { tag.to_owned() } else { format!("{REPOSITORY}@{digest}") })
+    Some(if ranks.len() == 1 { tag.to_owned() } else { format!("{DEMO_REPOSITORY}@{digest}") })
 }
 
 fn manifest(host: &str, args: &Publish, Facts { locator, image, nodes }: &Facts) -> Json {
@@ -151,7 +154,7 @@ fn manifest(host: &str, args: &Publish, Facts { locator, image, nodes }: &Facts)
     let spec = json!({
         "replicas": args.replicas.unwrap_or(if *nodes > 1 { 2 } else { 1 }),
         "image": image,
-        "command": [PROGRAM, "ui", "serve", host],
+        "command": [DEMO_PROGRAM, "ui", "serve", host],
         "env": { CLUSTER_VARIABLE: locator.to_string() },
         // The server of `wharf dev` listens only on the loopback interface of the host.
         "hostNetwork": locator.addresses.iter().all(is_loopback),
@@ -178,7 +181,7 @@ mod tests {
     #[test]
     fn names_the_most_common_build_of_the_latest_version_if_nodes_differ() {
         let chosen = |builds: &[(&str, &str)]| choose_image("tag", builds.iter().copied());
-        let pinned = |digest| Some(format!("{REPOSITORY}@{digest}"));
+        let pinned = |digest| Some(format!("{DEMO_REPOSITORY}@{digest}"));
         assert_eq!(chosen(&[]), None);
         assert_eq!(chosen(&[("a", "0.9.0"), ("a", "0.9.0")]).as_deref(), Some("tag"));
         assert_eq!(chosen(&[("a", "0.9.0"), ("z", "0.9.0"), ("a", "0.9.0")]), pinned("a"));

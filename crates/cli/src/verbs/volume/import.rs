@@ -21,7 +21,7 @@ use volumes::{Compression, LocalVolume, Writers};
 use super::archive::{self, Upload};
 use crate::{
     exit::{Failure, OrFail as _},
-    host::node_name::host_name,
+    host_name::host_name,
     output::eprint,
 };
 

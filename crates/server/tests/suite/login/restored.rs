@@ -6,9 +6,10 @@ use serde_json::json;
 use server::{
     cluster::local_member::{MemberConfig, StartMode},
     log::data_keys::UnlockSource,
-    recovery::{NewServer, backup::Backup, restore},
+    recovery::{NewServer, restore},
 };
 use store::{Command, OidcChange, State, TrustChange};
+use trust::backup::Backup;
 
 use super::{Issuer, Signer, add, claims, locator, log_in, rule, works};
 use crate::{

@@ -1,0 +1,39 @@
+//! The deploy of `wharf dev`, whose cluster the crate `host` runs.
+
+use std::time::Duration;
+
+use client::{
+    Client,
+    query::{self, StatusQuery},
+};
+
+use super::apply;
+use crate::{
+    exit::{Code, Failure},
+    manifests::Input,
+    wait::{self, WaitTarget},
+};
+
+/// How long to wait for healthy services. The cluster keeps running after that.
+const HEALTHY_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Applies the manifests. Waits until their services and those of earlier runs are healthy.
+pub async fn make_healthy(client: &mut Client, input: &Input) -> Result<Code, Failure> {
+    let mut targets = if input.manifests.objects.is_empty() {
+        Vec::new()
+    } else {
+        apply::start(client, input.clone()).await?
+    };
+    let known = query::status(client, StatusQuery::all()).await?.services;
+    for found in known.iter().filter(|found| !found.service.spec.is_job()) {
+        let service = &found.service;
+        let is_applied = targets.iter().any(|target| *target.service() == service.key);
+        // A rollout that failed in an earlier run does not succeed because of a restart.
+        let may_succeed = matches!(wait::rollout_result(found), None | Some((Code::Done, _)));
+        if !is_applied && may_succeed && service.deleting_since.is_none() {
+            let (generation, revision) = (service.rollout.generation, service.rollout.to);
+            targets.push(WaitTarget::Runs { service: service.key.clone(), generation, revision });
+        }
+    }
+    wait::follow(client, targets, HEALTHY_TIMEOUT, wait::Scope::Routes).await
+}

@@ -1,0 +1,207 @@
+//! `wharf agent`: runs the node agent until it is told to stop.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, UdpSocket},
+    path::Path,
+    process::ExitCode,
+};
+
+use agent::{Config, KeptSockets, ServerAddress};
+use cli::{Code, Failure, OrFail as _, args};
+use model::{Bytes, MilliCpu};
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::server::{end_with_parent, stop_signal};
+use crate::{allocator, demo, memory, node_name, process_lock::ProcessLock};
+
+/// How long SIGTERM waits for a SIGPWR that was sent before it.
+const SIGPWR_WAIT: std::time::Duration = std::time::Duration::from_millis(100);
+/// The resources that replicas cannot use, because the system and wharf need them.
+const RESERVED_CPU: MilliCpu = MilliCpu(100);
+const RESERVED_MEMORY: Bytes = Bytes(256 << 20);
+/// The number of network namespaces that are created in advance: enough for the simultaneous starts of a small
+/// deployment.
+const WARM_SANDBOXES: usize = 8;
+/// The size of the thread pool for blocking work. If hundreds of replicas end at once, they must not get a thread each,
+/// because the agent would keep the memory that the threads used. Pulls, copies, starts and removals have their own
+/// limits, 18 in total. The remaining threads are for short, urgent work such as kills.
+const BLOCKING_THREADS: usize = 32;
+/// The time after which an idle thread of that pool ends.
+const IDLE_THREAD_LIFE: std::time::Duration = std::time::Duration::from_secs(1);
+
+pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(
+            Failure::new("the agent must run as root, to manage containers and networks").help("use sudo")
+        );
+    }
+    if args.supervised {
+        end_with_parent()?;
+    }
+    // First, because both need a process without threads, and the second forks it.
+    let kept_sockets = KeptSockets::take();
+    let containers =
+        runtime::Config { state_dir: args.run.join("containers"), cgroup_parent: args.prefix.clone() };
+    // Before the fork, because each start copies the page tables of the launcher twice.
+    allocator::prefer_low_memory();
+    let runtime = runtime::Runtime::fork(containers).or_fail("the launcher cannot be started")?;
+    crate::logging::start(args.log.format);
+    supervision::exit_on_panic();
+    memory::disable_huge_pages();
+    // After the fork, because the launcher survives for a moment if this process is killed, and would keep the lock.
+    let _lock = take_lock(&args.prefix)?;
+    import_demo_images(&args)?;
+    let (stop_now, stop_on_exit) = (args.stop_now, args.stop_on_exit);
+    let config = config(args)?;
+    let mut tokio = tokio::runtime::Builder::new_multi_thread();
+    // The end of a thread suggests that a burst of work is over.
+    tokio.thread_keep_alive(IDLE_THREAD_LIFE).on_thread_stop(allocator::release_freed);
+    let tokio = tokio.worker_threads(2).max_blocking_threads(BLOCKING_THREADS).enable_all().build();
+    let tokio = tokio.or_fail("the agent cannot start")?;
+    let stop = async move {
+        match (stop_now, stop_on_exit) {
+            (false, _) => shutdown().await,
+            (true, true) => agent::Shutdown::Agent,
+            (true, false) => agent::Shutdown::Program,
+        }
+    };
+    tokio.spawn(memory::release_code_pages());
+    let result = tokio.block_on(async { agent::run(config, runtime, kept_sockets, stop).await });
+    tokio.shutdown_background();
+    result.or_fail("the agent ended")?;
+    Ok(Code::Done.into())
+}
+
+/// Waits for a signal to stop. SIGPWR means that the host shuts down: the agent stops all containers before it ends.
+/// The agent's systemd unit sends SIGPWR, followed by SIGTERM.
+async fn shutdown() -> agent::Shutdown {
+    let Ok(mut power) = signal(SignalKind::from_raw(libc::SIGPWR)) else {
+        tracing::error!("SIGPWR cannot be received: containers will not be stopped when the host shuts down");
+        stop_signal().await;
+        return agent::Shutdown::Agent;
+    };
+    tokio::select! {
+        biased;
+        _ = power.recv() => agent::Shutdown::Host,
+        // If both signals arrive before the agent runs again, tokio announces SIGTERM first, and SIGPWR just afterwards.
+        () = stop_signal() => match tokio::time::timeout(SIGPWR_WAIT, power.recv()).await {
+            Ok(_) => agent::Shutdown::Host,
+            Err(_) => agent::Shutdown::Agent,
+        },
+    }
+}
+
+/// Two agents with the same prefix would use the same bridge and firewall table.
+fn take_lock(prefix: &str) -> Result<ProcessLock, Failure> {
+    let taken = ProcessLock::try_acquire(&ProcessLock::agent(prefix));
+    let taken = taken.or_fail("cannot acquire the agent's lock")?;
+    taken.ok_or_else(|| {
+        let failure =
+            Failure::new(format!("an agent with the prefix {prefix:?} is already running on this machine"));
+        failure.help("stop it, or start this agent with another --prefix and --subnet")
+    })
+}
+
+/// Imports the demo images before the agent opens the store, so that its first report contains them. If that fails, for
+/// example because the disk is full, the agent still manages its replicas.
+fn import_demo_images(args: &args::Agent) -> Result<(), Failure> {
+    let store = image::Store::open(&args.data.join("images")).or_fail("the image store cannot be opened")?;
+    if let Err(error) = demo::image::import(&store, &args.data.join("demo-image")) {
+        let error: &(dyn std::error::Error + 'static) = &error;
+        tracing::error!(error, "cannot create the demo image; the agent retries at its next start");
+    }
+    Ok(())
+}
+
+fn config(args: args::Agent) -> Result<Config, Failure> {
+    Ok(Config {
+        name: node_name::choose(&args.data, args.name.as_deref())?,
+        labels: Default::default(),
+        server: match Config::trust_dir(&args.data).exists() {
+            true => ServerAddress::Joined,
+            false => ServerAddress::Unix(args.server),
+        },
+        network: args.prefix.clone(),
+        subnet: args.subnet,
+        user_namespaces: args.user_namespaces.then_some(Config::FIRST_HOST_ID),
+        warm_sandboxes: WARM_SANDBOXES,
+        address: args.address.unwrap_or_else(|| source_address_for_servers(&args.data, &args.prefix)),
+        reserved_cpu: RESERVED_CPU,
+        reserved_memory: RESERVED_MEMORY,
+        registries: registries(args.registries)?,
+        open_firewalls: args.open_firewalls,
+        stop_on_exit: args.stop_on_exit,
+        proxy_arguments: super::proxy::arguments(args.log.format),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        data_dir: args.data,
+        run_dir: args.run,
+    })
+}
+
+fn registries(args: args::Registries) -> Result<agent::Registries, Failure> {
+    let mut client =
+        registry::Config { plain_http: args.plain_http.into_iter().collect(), ..Default::default() };
+    for mirror in args.mirrors {
+        let wrong = || Failure::new(format!("--registry-mirror {mirror:?} is invalid; expected DOMAIN=URL"));
+        let (domain, url) = mirror.split_once('=').ok_or_else(wrong)?;
+        client.mirrors.entry(domain.to_owned()).or_default().push(url.to_owned());
+    }
+    if let Some(path) = args.authorities {
+        client.extra_authorities = std::fs::read(&path).or_cannot("read", &path)?;
+    }
+    let proxies = registry::Proxies::from_variables(|name| std::env::var(name).ok());
+    client.proxies = proxies.or_fail("a proxy environment variable is invalid")?;
+    let allowed = match args.allowed.as_slice() {
+        [] => None,
+        [none] if none == "none" => Some(Default::default()),
+        domains => Some(domains.iter().cloned().collect()),
+    };
+    let helper = |text: &String| match text.split_once('=') {
+        Some((domain, name)) if !domain.is_empty() && !domain.contains(['/', '*']) && !name.is_empty() => {
+            Ok((domain.to_ascii_lowercase(), registry::Helper::named(name)))
+        }
+        _ => Err(Failure::new(format!(
+            "--registry-helper {text:?} is invalid; expected DOMAIN=NAME, such as gcr.io=gcr"
+        ))),
+    };
+    let helpers = args.helpers.iter().map(helper).collect::<Result<_, _>>()?;
+    Ok(agent::Registries { allowed, client, helpers })
+}
+
+/// Returns the address that this host uses to reach a server, because other hosts probably reach it there too. Loopback
+/// addresses are skipped: they only mean that the server runs on this host.
+fn source_address_for_servers(data: &Path, prefix: &str) -> Ipv4Addr {
+    let servers = std::fs::read_to_string(Config::servers_path(data)).unwrap_or_default();
+    let mut towards = servers.lines().filter_map(|server| source_address_for(server.trim()));
+    towards.find(|address| !address.is_loopback()).unwrap_or_else(|| host_address(prefix))
+}
+
+fn source_address_for(destination: &str) -> Option<Ipv4Addr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect(destination).ok()?;
+    match socket.local_addr().ok()?.ip() {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// Returns the address that this host uses to reach other networks. Connecting a UDP socket looks up the route without
+/// sending a packet. The destination is reserved for documentation (RFC 5737).
+pub(super) fn host_address(prefix: &str) -> Ipv4Addr {
+    let towards = source_address_for("192.0.2.1:9").filter(|address| !address.is_loopback());
+    towards.or_else(|| first_address(prefix)).unwrap_or(Ipv4Addr::LOCALHOST)
+}
+
+/// Returns the address of the first network interface, for hosts without a default route. The interfaces of containers
+/// and virtual machines are created after those of the hardware. The agent's own interfaces, whose names start with
+/// `prefix`, do not count: a tunnel over its own bridge would lower the MTU at every start.
+fn first_address(prefix: &str) -> Option<Ipv4Addr> {
+    let is_meant = |address: &Ipv4Addr| !address.is_loopback() && !address.is_link_local();
+    let address = |found: InterfaceAddress| Some(found.address?.as_sockaddr_in()?.ip());
+    getifaddrs()
+        .ok()?
+        .filter(|found| !found.interface_name.starts_with(prefix))
+        .filter_map(address)
+        .find(is_meant)
+}

@@ -1,0 +1,204 @@
+//! `wharf cluster init` and `wharf join`: make this host a member or a node of a cluster.
+
+mod again;
+
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+};
+
+use cli::{Code, Failure, OrFail as _, args, host_name, report_wait, say};
+use model::{FeatureLevel, HostRole, MemberId, Millis, Name, ReplicaRange};
+use proto::v1;
+use server::cluster::bootstrap;
+use trust::{
+    bundle::TrustBundle, certificate::NodeCertificate, folder::IdentityFolder, token::join::JoinTokenText,
+};
+
+use self::again::Replacement;
+use crate::{
+    membership::{Membership, trust_dir},
+    node_name, services,
+    verbs::agent::host_address,
+};
+
+const PORT: u16 = model::reserved_ports::SERVERS;
+/// The lifetime of the join token that `cluster init` creates for the agent on the same host.
+const OWN_TOKEN_LIFETIME: Millis = Millis(600_000);
+
+pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failure> {
+    let args::Init { data, server_only, replica_range, address } = init;
+    let membership = membership(address, true, BTreeMap::new())?;
+    let failed = |error| Failure::new("cannot create the cluster").caused_by(error);
+    bootstrap::check_unused(&data, &trust_dir(&data)).map_err(failed)?;
+    let host = membership.advertise.rsplit_once(':').and_then(|(host, _)| host.parse::<Ipv4Addr>().ok());
+    let usual = ReplicaRange::default().range();
+    if let (Some(range), Some(host)) =
+        (replica_range.map(ReplicaRange::range).filter(|range| *range != usual), host)
+        && range.contains(host)
+    {
+        let failure =
+            Failure::new(format!("--replica-range {range} contains the address of this host, {host}"));
+        return Err(failure.help("choose a range that your network does not use"));
+    }
+    // The certificate is written last: the cluster exists once it is there, and the command can be repeated until then.
+    membership.write(&data)?;
+    let identity =
+        bootstrap::create_cluster(&data, &trust_dir(&data), replica_range, cli::now()).map_err(failed)?;
+    if let (None, Some(host)) = (replica_range, host)
+        && usual.contains(host)
+    {
+        say(format_args!(
+            "warning: the address range of replicas, {usual}, contains the address of this host, {host}. If \
+             `wharf doctor` reports an overlapping network, change the subnet of this node with `wharf agent \
+             --subnet`, and the range for new nodes with `wharf cluster settings --replica-range`"
+        ));
+    }
+    let Membership { name, advertise, listen, .. } = membership;
+    say(format_args!("created cluster {} with the first server {name} at {advertise}", identity.cluster));
+    if is_supervised(HostRole::Server, &data).await {
+        services::start(HostRole::Server).await?;
+        if !server_only {
+            let joined = join_itself(global, listen).await;
+            joined.map_err(|failure| {
+                failure.help(
+                    "the server is running; to run containers on this host, create a token with `wharf cluster token \
+                     create --role agent` and use it with `wharf join`",
+                )
+            })?;
+        }
+    } else {
+        say(format_args!("start the server with: wharf server{}", data_flag(&data, HostRole::Server)));
+    }
+    say("create tokens for other hosts with: wharf cluster token create --role server|agent");
+    Ok(Code::Done)
+}
+
+/// Joins the cluster as an agent, so that the host of the first server runs containers too.
+async fn join_itself(global: &args::Global, listen: SocketAddr) -> Result<(), Failure> {
+    let mut server = cli::at_socket(&global.socket).await?.cluster();
+    let request = v1::CreateJoinTokenRequest {
+        role: v1::HostRole::Agent.into(),
+        expires_after_ms: Some(OWN_TOKEN_LIFETIME.0),
+        uses: Some(1),
+        replaces_others: false,
+    };
+    let token = server.create_join_token(request).await?.into_inner().token;
+    let ip = if listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen.ip() };
+    let addresses = vec![SocketAddr::new(ip, listen.port()).to_string()];
+    let address = args::ServerAddress { advertise: None, listen, name: None };
+    join(args::Join { token, addresses, data: None, again: false, address }).await.map(drop)
+}
+
+/// Whether systemd runs this daemon with this data folder.
+async fn is_supervised(role: HostRole, data: &Path) -> bool {
+    data == default_data(role) && services::is_installed(role).await
+}
+
+pub async fn join(join: args::Join) -> Result<Code, Failure> {
+    let args::Join { token, addresses, data, again, address } = join;
+    let token = JoinTokenText::parse(&token).or_fail("this host cannot join")?;
+    let data = data.unwrap_or_else(|| default_data(token.role));
+    let replacement = again.then(|| Replacement::begin(&data, token.role)).transpose()?;
+    let trust = replacement.as_ref().map_or_else(|| trust_dir(&data), Replacement::trust_dir);
+    let folder = IdentityFolder::open(&trust).or_cannot("use", &data)?;
+    if let Some(stored) = folder.load().or_cannot("use", &data)? {
+        let identity = stored.credentials.identity();
+        let failure = Failure::new(format!("{} already belongs to a cluster, as {identity}", data.display()));
+        return Err(failure.help(match identity.role {
+            HostRole::Server => "to join as a new server, stop it and use an empty folder",
+            HostRole::Agent => {
+                "if the node was removed, stop the agent and add --again, which keeps its volumes"
+            }
+        }));
+    }
+    let node = (token.role == HostRole::Agent)
+        .then(|| node_name::choose(&data, address.name.as_deref()))
+        .transpose()?;
+    let key = folder.next_key().or_cannot("use", &data)?;
+    let request = key.request().or_fail("cannot create a certificate request")?;
+    let request = v1::JoinRequest {
+        token: token.reveal().to_string(),
+        role: v1::HostRole::from(token.role).into(),
+        certificate_request: request.der().to_vec().into(),
+        level: FeatureLevel::NEWEST.0,
+        node_name: node.as_ref().map(Name::to_string),
+    };
+    let answer = request_certificate(&token, &addresses, request).await?;
+    let damaged = |error: String| Failure::new("the answer of the server is invalid").because(error);
+    let bundle = TrustBundle::from_pem(&answer.trust).map_err(|error| damaged(error.to_string()))?;
+    let certificate =
+        NodeCertificate::from_pem(&answer.certificate).map_err(|error| damaged(error.to_string()))?;
+    let name = match node {
+        None => {
+            let contacts = answer.servers.iter();
+            let contacts = contacts.map(|server| (MemberId(server.id).to_string(), server.address.clone()));
+            let membership = membership(address, false, contacts.collect())?;
+            membership.write(&data)?;
+            membership.name
+        }
+        Some(name) => {
+            let known: Vec<String> = answer.servers.into_iter().map(|server| server.address).collect();
+            let known = if known.is_empty() { addresses } else { known };
+            let path = agent::Config::servers_path(&data);
+            agent::write_servers(&path, &known).or_cannot("write", &path)?;
+            if address.name.is_some() {
+                node_name::store(&data, &name)?;
+            }
+            name.to_string()
+        }
+    };
+    // The certificate is written last: the host has joined once it is there.
+    folder.store_bundle(&bundle).or_cannot("use", &data)?;
+    folder.install(certificate).or_cannot("use", &data)?;
+    replacement.map(Replacement::finish).transpose()?;
+    let (role, cluster) = (token.role.as_str(), token.token.cluster);
+    say(format_args!("{name} joined cluster {cluster} as {role}"));
+    if is_supervised(token.role, &data).await {
+        services::start(token.role).await?;
+    } else {
+        say(format_args!("start the {role} with: wharf {role}{}", data_flag(&data, token.role)));
+    }
+    Ok(Code::Done)
+}
+
+/// Sends the join request to the first server that answers.
+async fn request_certificate(
+    token: &JoinTokenText,
+    addresses: &[String],
+    request: v1::JoinRequest,
+) -> Result<v1::JoinResponse, Failure> {
+    let mut client =
+        client::join_client(token.token.cluster, token.token.pin, addresses, report_wait).await?;
+    let answer = client.join(request).await;
+    answer
+        .map(tonic::Response::into_inner)
+        .map_err(|status| Failure::new("this host cannot join").because(status.message()))
+}
+
+pub(super) fn membership(
+    address: args::ServerAddress,
+    founded: bool,
+    contacts: BTreeMap<String, String>,
+) -> Result<Membership, Failure> {
+    let args::ServerAddress { advertise, listen, name } = address;
+    let name = name.unwrap_or_else(host_name);
+    let name = Name::new(&name).or_fail(format!("--name {name:?} is not a valid server name"))?.to_string();
+    let advertise = advertise.unwrap_or_else(|| format!("{}:{PORT}", host_address(args::Agent::PREFIX)));
+    if !dial::is_address(&advertise) {
+        let failure = Failure::new(format!("--advertise {advertise:?} is not a valid address"));
+        return Err(
+            failure.help("use the address at which other hosts reach this one, such as 10.0.0.1:7400")
+        );
+    }
+    Ok(Membership { name, listen, advertise, founded, contacts })
+}
+
+fn default_data(role: HostRole) -> PathBuf {
+    PathBuf::from("/var/lib/wharf").join(role.as_str())
+}
+
+fn data_flag(data: &Path, role: HostRole) -> String {
+    if data == default_data(role) { String::new() } else { format!(" --data {}", data.display()) }
+}
