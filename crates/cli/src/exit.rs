@@ -126,6 +126,10 @@ impl Failure {
         text
     }
 
+    pub fn error(&self) -> &client::Error {
+        &self.error
+    }
+
     pub fn exit_code(&self) -> Code {
         self.code
     }

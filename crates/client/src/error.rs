@@ -2,12 +2,13 @@
 
 use std::error::Error as StdError;
 
-use proto::v1::Reason;
+use model::ServiceKey;
+use proto::{reason::holders, v1::Reason};
 
 use crate::text::nearest;
 
 /// A message, its causes and a suggestion.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Default, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub message: String,
@@ -18,11 +19,13 @@ pub struct Error {
     pub reason: Option<Reason>,
     /// Whether the token of the caller is not valid, or its role lacks a permission.
     pub is_denied: bool,
+    /// The services that have a port or volume which the refused request needs.
+    pub holders: Vec<ServiceKey>,
 }
 
 impl Error {
     pub fn new(message: impl Into<String>) -> Error {
-        Error { message: message.into(), causes: Vec::new(), help: None, reason: None, is_denied: false }
+        Error { message: message.into(), ..Error::default() }
     }
 
     /// Adds an error and its sources as causes. A cause that repeats the previous one is omitted.
@@ -64,7 +67,7 @@ impl From<tonic::Status> for Error {
     /// when the connection broke.
     fn from(status: tonic::Status) -> Error {
         match proto::reason::reason(&status) {
-            reason @ Some(_) => Error { reason, ..Error::new(status.message()) },
+            reason @ Some(_) => Error { reason, holders: holders(&status), ..Error::new(status.message()) },
             None if is_connection_lost(&status) => {
                 let help =
                     "the request may or may not have been executed; check the server with `wharf version`";

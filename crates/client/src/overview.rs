@@ -105,7 +105,9 @@ async fn without_leader(
 }
 
 impl Overview {
-    fn read(answer: v1::GetOverviewResponse) -> Result<Overview, DecodeError> {
+    fn read(mut answer: v1::GetOverviewResponse) -> Result<Overview, DecodeError> {
+        let unknown = answer.problems.iter_mut().filter(|it| v1::Severity::try_from(it.severity).is_err());
+        unknown.for_each(|problem| problem.set_severity(v1::Severity::Warning));
         Ok(Overview {
             problems: answer.problems.into_iter().map(Problem::try_from).collect::<Result<_, _>>()?,
             is_complete: answer.is_complete,

@@ -1,14 +1,14 @@
 //! Status answers of servers, decoded into types of `model`.
 //!
-//! [`ClusterStatus::read`] is the only place that decodes them. It replaces node IDs in messages by node names, because
-//! users know nodes by their names. It also replaces the template of a spec that was rolled back by the one that runs, so
-//! that no command shows or deploys a failed revision by accident.
+//! [`ClusterStatus::read`] is the only place that decodes them. It writes reasons and events with the names of nodes,
+//! because users do not know their IDs. It replaces the template of a spec that was rolled back by the one that runs, so
+//! that no command shows or deploys a failed revision by accident. Reasons and states of newer servers are no error.
 
 use std::collections::BTreeMap;
 
 use model::{
     AllowRule, Bytes, Event, EventKind, MilliCpu, Mode, Node, NodeId, NodeReadiness, Observed, Replica,
-    Revision, RevisionNumber, Service, ServiceKey, Timestamp, Usage,
+    Revision, RevisionNumber, Service, ServiceKey, Timestamp, UpdateOrder, Usage, WaitingOn,
 };
 use proto::{DecodeError, allow_from_from_wire, v1};
 
@@ -50,6 +50,10 @@ pub struct ServiceView {
     pub ready: u32,
     pub available: u32,
     pub up_to_date: u32,
+    /// The revision to which an abort of the rollout returns, if any. The outer `None` is that of an older server.
+    pub abort_to: Option<Option<RevisionNumber>>,
+    /// Whether replicas stop before their successors start.
+    pub stops_first: bool,
     /// The rules of the namespace, if they apply to the service.
     pub namespace_allow_from: Option<Vec<AllowRule>>,
     /// The nodes that do not enforce the rules about callers.
@@ -68,7 +72,8 @@ pub struct ReplicaView {
 /// A condition that a service waits for, as a value and in words.
 #[derive(Clone, Debug)]
 pub struct Waiting {
-    pub on: model::WaitingOn,
+    /// A reason that this version or the server has no kind for is a `Decision`, although the rollout is not paused.
+    pub on: WaitingOn,
     pub text: String,
 }
 
@@ -106,10 +111,9 @@ impl ClusterStatus {
     pub fn read(response: v1::StatusResponse) -> Result<ClusterStatus, Error> {
         let mut nodes: Vec<NodeView> = all(response.nodes, NodeView::read)?;
         nodes.sort_by(|one, other| by_name(one.name(), other.name()));
-        let names = NodeNames::of(&nodes);
         Ok(ClusterStatus {
-            services: all(response.services, |found| ServiceView::read(found, &names))?,
-            events: all(response.events, |event| EventView::read(event, &names))?,
+            services: all(response.services, |found| ServiceView::read(found, &nodes))?,
+            events: all(response.events, |event| EventView::read(event, &nodes))?,
             nodes,
             now: Timestamp(response.now_unix_ms),
             narrowed_to: response.narrowed_to,
@@ -146,11 +150,8 @@ impl ServiceView {
         self.replicas.iter().chain(&self.attempts)
     }
 
-    fn read(found: v1::ServiceStatus, names: &NodeNames) -> Result<ServiceView, DecodeError> {
-        let waiting = |waiting: v1::WaitingOnStatus| {
-            let on = model::WaitingOn::try_from(waiting.waiting_on.unwrap_or_default())?;
-            Ok(Waiting { on, text: names.put_into(&waiting.text) })
-        };
+    fn read(mut found: v1::ServiceStatus, nodes: &[NodeView]) -> Result<ServiceView, DecodeError> {
+        replace_unknown_states(&mut found);
         let mut service: Service = found.service.unwrap_or_default().try_into()?;
         let revisions: Vec<_> =
             found.revisions.into_iter().map(Revision::try_from).collect::<Result<_, _>>()?;
@@ -168,13 +169,15 @@ impl ServiceView {
             found.wanted.filter(|_| service.spec.mode == Mode::Global || !service.spent_slots().is_empty());
         Ok(ServiceView {
             wanted: wanted.unwrap_or(service.spec.replicas),
+            abort_to: found.abort_to.map(|number| (number > 0).then_some(RevisionNumber(number))),
+            stops_first: found.stops_first.unwrap_or(service.spec.update.order == UpdateOrder::StopFirst),
             service,
             rolled_back,
             revisions,
             replicas,
             attempts,
             attempt_nodes: found.attempt_nodes.into_iter().map(|(id, name)| (NodeId(id), name)).collect(),
-            waiting_on: found.waiting_on.into_iter().map(waiting).collect::<Result<_, DecodeError>>()?,
+            waiting_on: found.waiting_on.into_iter().map(|waiting| Waiting::read(waiting, nodes)).collect(),
             ready: found.ready,
             available: found.available,
             up_to_date: found.up_to_date,
@@ -186,9 +189,20 @@ impl ServiceView {
 }
 
 impl Waiting {
+    fn read(wire: v1::WaitingOnStatus, nodes: &[NodeView]) -> Waiting {
+        use WaitingOn::{Decision, Lease, Node, NodeReturn, Preparation};
+        match wire.waiting_on.unwrap_or_default().try_into() {
+            Ok(on @ (Preparation { .. } | Node { .. } | NodeReturn { .. } | Lease { .. })) => {
+                Waiting { text: on.describe(|id| node_name(nodes, id)), on }
+            }
+            Ok(on) => Waiting { on, text: wire.text },
+            Err(_) => Waiting { on: Decision { reason: wire.text.clone() }, text: wire.text },
+        }
+    }
+
     /// Whether it names a node that a global service leaves out. Nothing waits for such a node.
     pub fn is_skipped_node(&self) -> bool {
-        matches!(self.on, model::WaitingOn::SkippedNode { .. })
+        matches!(self.on, WaitingOn::SkippedNode { .. })
     }
 }
 
@@ -196,7 +210,7 @@ impl ReplicaView {
     fn read(found: v1::ReplicaStatus) -> Result<ReplicaView, DecodeError> {
         Ok(ReplicaView {
             replica: found.replica.unwrap_or_default().try_into()?,
-            observed: found.observed.map(Observed::try_from).transpose()?,
+            observed: found.observed.and_then(|observed| observed.try_into().ok()),
             node: found.node_name,
         })
     }
@@ -226,31 +240,41 @@ impl NodeView {
 
 impl EventView {
     /// Events of newer servers may be of an unknown kind. They are kept with a placeholder text.
-    fn read(event: v1::Event, names: &NodeNames) -> Result<EventView, DecodeError> {
+    fn read(event: v1::Event, nodes: &[NodeView]) -> Result<EventView, DecodeError> {
         let at = Timestamp(event.at_unix_ms);
         let service = event.service.clone().map(ServiceKey::try_from).transpose()?;
         let kind = Event::try_from(event).ok().map(|event| event.kind);
         let what = match &kind {
-            Some(kind) => names.put_into(&kind.to_string()),
+            Some(kind) => kind.describe(|id| node_name(nodes, id)),
             None => "unknown event of a newer server version".to_owned(),
         };
         Ok(EventView { at, service, kind, what })
     }
 }
 
-/// The names of nodes by their IDs, to replace the IDs in messages of the server.
-struct NodeNames(Vec<(String, String)>);
+/// Returns the name of a node, or its id if it was removed.
+fn node_name(nodes: &[NodeView], id: NodeId) -> String {
+    nodes.iter().find(|node| node.node.info.id == id).map_or(id.to_string(), |node| node.name().to_owned())
+}
 
-impl NodeNames {
-    fn of(nodes: &[NodeView]) -> NodeNames {
-        let name = |node: &NodeView| (NodeId::to_string(&node.node.info.id), node.name().to_owned());
-        NodeNames(nodes.iter().map(name).collect())
+/// Replaces states of newer servers, which have no text, by those that promise least.
+fn replace_unknown_states(found: &mut v1::ServiceStatus) {
+    let rollout = found.service.as_mut().and_then(|service| service.rollout.as_mut());
+    if let Some(rollout) = rollout.filter(|rollout| rollout.phase.is_none()) {
+        rollout.phase = Some(v1::rollout::Phase::Progressing(Default::default()));
+        let text = "the rollout is in a phase that only a newer version of wharf knows".to_owned();
+        found.waiting_on.push(v1::WaitingOnStatus { waiting_on: None, text });
     }
-
-    fn put_into(&self, text: &str) -> String {
-        self.0.iter().fold(text.to_owned(), |text, (id, name)| {
-            // Messages with both, such as that of a registration, stay as they are.
-            if text.contains(&format!("({id})")) { text } else { text.replace(id, name) }
-        })
+    for revision in &mut found.revisions {
+        revision.status.get_or_insert(v1::revision::Status::Untried(Default::default()));
+    }
+    for v1::ReplicaStatus { replica, observed, .. } in &mut found.replicas {
+        if let Some(replica) = replica {
+            replica.stop_reason.take_if(|stop| stop.reason.is_none());
+        }
+        let containers = observed.iter_mut().flat_map(|observed| &mut observed.containers);
+        for exit in containers.flat_map(|container| &mut container.last_exit) {
+            exit.cause.get_or_insert(v1::exit::Cause::Unknown(Default::default()));
+        }
     }
 }

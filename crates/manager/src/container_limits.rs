@@ -46,5 +46,9 @@ pub(crate) fn has_new_oom_kill(before: &Observed, seen: &Observed) -> bool {
 
 /// An event about a replica, with a text for people.
 pub(crate) fn event(replica: &Replica, at: Timestamp, change: String) -> Event {
-    Event { at, service: Some(replica.service.clone()), kind: EventKind::Applied { change } }
+    Event {
+        at,
+        service: Some(replica.service.clone()),
+        kind: EventKind::Applied { change, slot: Some(replica.slot) },
+    }
 }

@@ -175,7 +175,7 @@ impl<C: Codec> Manager<C> {
                 events.push(Event {
                     at: now,
                     service: Some(key.clone()),
-                    kind: EventKind::Applied { change },
+                    kind: EventKind::Applied { change, slot: None },
                 });
                 commands.push(Command::Progress {
                     service: key.clone(),

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use consensus::{Membership, Status};
 use imbl::OrdMap;
-use model::{FeatureLevel, MemberId, Millis, Node, NodeReadiness, ServiceKey, Timestamp, Version, WaitingOn};
+use model::{
+    FeatureLevel, MemberId, Millis, Node, NodeReadiness, RevisionNumber, Service, ServiceKey, Timestamp,
+    UpdateOrder, Version, WaitingOn,
+};
 use store::{Observations, State};
 
 use crate::{
@@ -54,6 +57,16 @@ impl View {
             Some(digests) => *digests == reported,
             None => reported.is_empty() || names.is_full() || self.state.level() < IMAGE_NAMES,
         }
+    }
+
+    /// Returns the revision to which an abort of the rollout of a service would return.
+    pub fn abort_target(&self, service: &Service) -> Option<RevisionNumber> {
+        orchestrator::rollback_target(&self.state, service, service.revision)
+    }
+
+    /// Whether the replicas of a service stop before their successors start.
+    pub fn stops_first(&self, service: &Service) -> bool {
+        orchestrator::RolloutLimits::of(&self.state, service).order == UpdateOrder::StopFirst
     }
 
     /// Counts the ready, available and up-to-date slots of a service. `now` is the cluster's time: see [`View::clock`].

@@ -59,6 +59,8 @@ pub enum EventKind {
     /// that it has lost, or the start, end or omission of a run. Older clients refuse further kinds.
     Applied {
         change: String,
+        /// The slot that the event is about, if there is one.
+        slot: Option<Slot>,
     },
     Deleted,
     RolloutStarted {
@@ -124,55 +126,72 @@ pub enum EventKind {
     },
 }
 
-impl fmt::Display for EventKind {
-    /// Writes one sentence, without the service and the time.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl EventKind {
+    /// Returns the slot that the event is about.
+    pub fn slot(&self) -> Option<Slot> {
         match self {
-            EventKind::Applied { change } => write!(f, "{change}"),
-            EventKind::Deleted => f.write_str("deleted"),
-            EventKind::RolloutStarted { from: None, to } => write!(f, "rollout to revision {to} started"),
+            EventKind::Applied { slot, .. } => *slot,
+            EventKind::ReplicaPlaced { slot, .. }
+            | EventKind::ReplicaUnplaceable { slot, .. }
+            | EventKind::ReplicaStopping { slot, .. }
+            | EventKind::ReplicaFailed { slot, .. }
+            | EventKind::ContainerExited { slot, .. } => Some(*slot),
+            _ => None,
+        }
+    }
+
+    /// Returns one sentence, without the service and the time.
+    pub fn describe(&self, node_name: impl Fn(NodeId) -> String) -> String {
+        match self {
+            EventKind::Applied { change, .. } => change.clone(),
+            EventKind::Deleted => "deleted".to_owned(),
+            EventKind::RolloutStarted { from: None, to } => format!("rollout to revision {to} started"),
             EventKind::RolloutStarted { from: Some(from), to } => {
-                write!(f, "rollout from revision {from} to revision {to} started")
+                format!("rollout from revision {from} to revision {to} started")
             }
-            EventKind::RolloutCompleted { to } => write!(f, "rollout to revision {to} completed"),
+            EventKind::RolloutCompleted { to } => format!("rollout to revision {to} completed"),
             EventKind::RollbackStarted { from, back_to, reason } => {
-                write!(f, "revision {from} failed, going back to revision {back_to}: {reason}")
+                format!("revision {from} failed, going back to revision {back_to}: {reason}")
             }
-            EventKind::RollbackCompleted { back_to } => write!(f, "gone back to revision {back_to}"),
-            EventKind::RolloutPaused { to, reason } => write!(f, "rollout to revision {to} paused: {reason}"),
+            EventKind::RollbackCompleted { back_to } => format!("gone back to revision {back_to}"),
+            EventKind::RolloutPaused { to, reason } => format!("rollout to revision {to} paused: {reason}"),
             EventKind::ReplicaPlaced { replica, slot, node } => {
-                write!(f, "slot {slot}: replica {replica} placed on node {node}")
+                format!("slot {slot}: replica {replica} placed on node {}", node_name(*node))
             }
             EventKind::ReplicaUnplaceable { slot, reason } => {
-                write!(f, "slot {slot}: no node can take it: {reason}")
+                format!("slot {slot}: no node can take it: {reason}")
             }
             EventKind::ReplicaStopping { replica, slot, reason } => {
-                write!(f, "slot {slot}: replica {replica} stops: {reason}")
+                format!("slot {slot}: replica {replica} stops: {reason}")
             }
             EventKind::ReplicaFailed { replica, slot, reason } => {
-                write!(f, "slot {slot}: replica {replica} failed: {reason}")
+                format!("slot {slot}: replica {replica} failed: {reason}")
             }
             EventKind::ContainerExited { replica, slot, container, exit, restarts: _, stop: Some(stop) } => {
                 let (took, cause) = (roughly(stop.took), &exit.cause);
-                write!(f, "slot {slot}: container {container} of replica {replica} ")?;
-                match stop.killed {
-                    false => write!(f, "stopped within {took}: {cause}"),
-                    true => write!(f, "did not stop within its grace period, killed after {took}: {cause}"),
-                }
+                let end = match stop.killed {
+                    false => "stopped within",
+                    true => "did not stop within its grace period, killed after",
+                };
+                format!("slot {slot}: container {container} of replica {replica} {end} {took}: {cause}")
             }
             EventKind::ContainerExited { replica, slot, container, exit, restarts, stop: None } => {
-                let ran = roughly(exit.ran_for);
-                write!(
-                    f,
-                    "slot {slot}: container {container} of replica {replica} ended after {ran}: {}",
-                    exit.cause
-                )?;
-                if *restarts > 0 { write!(f, " (restarted {restarts} times before)") } else { Ok(()) }
+                let (ran, cause) = (roughly(exit.ran_for), &exit.cause);
+                let text = format!(
+                    "slot {slot}: container {container} of replica {replica} ended after {ran}: {cause}"
+                );
+                if *restarts > 0 { format!("{text} (restarted {restarts} times before)") } else { text }
             }
-            EventKind::NodeRegistered { node, name } => write!(f, "node {name} ({node}) registered"),
-            EventKind::NodeChanged { node, name, change } => write!(f, "node {name} ({node}) {change}"),
-            EventKind::SettingsChanged { change } => write!(f, "cluster: {change}"),
+            EventKind::NodeRegistered { node, name } => format!("node {name} ({node}) registered"),
+            EventKind::NodeChanged { node, name, change } => format!("node {name} ({node}) {change}"),
+            EventKind::SettingsChanged { change } => format!("cluster: {change}"),
         }
+    }
+}
+
+impl fmt::Display for EventKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe(|node| node.to_string()))
     }
 }
 

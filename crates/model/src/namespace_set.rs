@@ -66,6 +66,15 @@ impl From<Name> for NamespacePattern {
 pub struct NamespaceSet(BTreeSet<NamespacePattern>);
 
 impl NamespaceSet {
+    /// Returns the set in words: `namespace shop`, `namespaces shop, pr-*`.
+    pub fn describe(&self) -> String {
+        match self.texts().as_slice() {
+            [] => "no namespace".to_owned(),
+            [name] if !self.has_wildcard() => format!("namespace {name}"),
+            names => format!("namespaces {}", names.join(", ")),
+        }
+    }
+
     pub fn contains(&self, namespace: &(impl std::borrow::Borrow<str> + ?Sized)) -> bool {
         self.0.iter().any(|pattern| pattern.matches(namespace.borrow()))
     }

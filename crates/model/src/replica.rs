@@ -86,20 +86,27 @@ pub enum StopReason {
     VolumesCopied,
 }
 
+impl StopReason {
+    /// Returns the reason in words, with the name of its node instead of the id.
+    pub fn describe(&self, node_name: impl Fn(NodeId) -> String) -> String {
+        match self {
+            StopReason::ScaledDown => "scaled down".to_owned(),
+            StopReason::Replaced { by } => format!("replaced by revision {by}"),
+            StopReason::Failed { reason } => format!("failed: {reason}"),
+            StopReason::Deleted => "service deleted".to_owned(),
+            StopReason::NodeDown { node } => format!("node {} is down", node_name(*node)),
+            StopReason::NodeDrained { node } => format!("node {} is drained", node_name(*node)),
+            StopReason::Misplaced { node } => {
+                format!("node {} does not satisfy the placement rules", node_name(*node))
+            }
+            StopReason::Surplus => "another replica has its slot".to_owned(),
+            StopReason::VolumesCopied => "its volumes are being copied or replaced".to_owned(),
+        }
+    }
+}
+
 impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StopReason::ScaledDown => f.write_str("scaled down"),
-            StopReason::Replaced { by } => write!(f, "replaced by revision {by}"),
-            StopReason::Failed { reason } => write!(f, "failed: {reason}"),
-            StopReason::Deleted => f.write_str("service deleted"),
-            StopReason::NodeDown { node } => write!(f, "node {node} is down"),
-            StopReason::NodeDrained { node } => write!(f, "node {node} is drained"),
-            StopReason::Misplaced { node } => {
-                write!(f, "node {node} does not satisfy the placement rules")
-            }
-            StopReason::Surplus => f.write_str("another replica has its slot"),
-            StopReason::VolumesCopied => f.write_str("its volumes are being copied or replaced"),
-        }
+        f.write_str(&self.describe(|node| node.to_string()))
     }
 }

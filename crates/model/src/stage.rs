@@ -127,6 +127,12 @@ impl Service {
             && self.stage().is_some_and(|(stage, progress)| stage.pause.is_none() && progress.since.is_some())
     }
 
+    /// Returns the target of a paused rollout, which any change of the service sets going again. A paused rollback has none.
+    pub fn paused_target(&self) -> Option<RevisionNumber> {
+        let is_paused = matches!(self.rollout.phase, RolloutPhase::Paused { .. });
+        (is_paused && self.revision == self.rollout.to).then_some(self.revision)
+    }
+
     pub fn split(&self) -> Option<Split> {
         let StageProgress { baseline, traffic, .. } = self.rollout.stage?;
         Some(Split { new: self.rollout.to, old: baseline, percent: traffic })

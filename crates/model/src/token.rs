@@ -176,11 +176,7 @@ impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Scope::Everywhere => f.write_str("everywhere"),
-            Scope::Namespaces(namespaces) => match namespaces.texts().as_slice() {
-                [] => f.write_str("in no namespace"),
-                [name] if !namespaces.has_wildcard() => write!(f, "in namespace {name}"),
-                names => write!(f, "in namespaces {}", names.join(", ")),
-            },
+            Scope::Namespaces(namespaces) => write!(f, "in {}", namespaces.describe()),
         }
     }
 }

@@ -20,6 +20,11 @@ pub fn is_anonymous(volume: &Name) -> bool {
     volume.as_str().starts_with("anon--")
 }
 
+/// Returns the `owner` of a volume that [`anonymous`] has named.
+pub fn owner_of(volume: &Name) -> Option<&str> {
+    Some(volume.as_str().strip_prefix("anon--")?.split_once("--")?.0)
+}
+
 /// Returns the volume for a relative path. `kind` is a word in lower case.
 pub fn joined(kind: &str, path: &str) -> Name {
     let parts: Vec<String> = path.split('/').filter_map(label).map(|it| it.to_string()).collect();

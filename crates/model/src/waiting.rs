@@ -40,47 +40,55 @@ pub enum WaitingOn {
     SkippedNode { node: String, reason: String },
 }
 
-impl fmt::Display for WaitingOn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl WaitingOn {
+    /// Returns the reason in words, with the names of nodes instead of their ids.
+    pub fn describe(&self, node_name: impl Fn(NodeId) -> String) -> String {
         let message = |m: &Option<String>| m.as_ref().map(|m| format!(": {m}")).unwrap_or_default();
         match self {
-            WaitingOn::Placement { slot, reason } => write!(f, "slot {slot}: no node can take it: {reason}"),
+            WaitingOn::Placement { slot, reason } => format!("slot {slot}: no node can take it: {reason}"),
             WaitingOn::Preparation { slot, node, message: m } => {
-                write!(f, "slot {slot}: being prepared on node {node}{}", message(m))
+                format!("slot {slot}: being prepared on node {}{}", node_name(*node), message(m))
             }
             WaitingOn::Readiness { slot, since, deadline, message: m } => {
-                write!(
-                    f,
+                format!(
                     "slot {slot}: started, not ready (deadline {} after start){}",
                     deadline.since(*since),
                     message(m)
                 )
             }
-            WaitingOn::MinReady { slot, .. } => write!(f, "slot {slot}: ready, waiting for minReady"),
+            WaitingOn::MinReady { slot, .. } => format!("slot {slot}: ready, waiting for minReady"),
             WaitingOn::Stop { slot, revision } => {
-                write!(f, "slot {slot}: replica of revision {revision} is stopping")
+                format!("slot {slot}: replica of revision {revision} is stopping")
             }
             WaitingOn::Availability { ready, must_be } => {
-                write!(f, "{ready} ready, {must_be} must stay ready before another may stop")
+                format!("{ready} ready, {must_be} must stay ready before another may stop")
             }
-            WaitingOn::Dependency { service } => write!(f, "service {service} has to run first (dependsOn)"),
-            WaitingOn::Node { slot, node } => write!(f, "slot {slot}: node {node} is unreachable"),
+            WaitingOn::Dependency { service } => format!("service {service} has to run first (dependsOn)"),
+            WaitingOn::Node { slot, node } => {
+                format!("slot {slot}: node {} is unreachable", node_name(*node))
+            }
             WaitingOn::NodeReturn { slot, node, .. } => {
-                write!(f, "slot {slot}: node {node} is down; replaced unless it returns in time")
+                format!("slot {slot}: node {} is down; replaced unless it returns in time", node_name(*node))
             }
             WaitingOn::Lease { slot, node, .. } => {
-                write!(f, "slot {slot}: node {node} is down; waiting until its replica's lease is over")
-            }
-            WaitingOn::Transfer { slot, state } => write!(f, "slot {slot}: its volumes {state}"),
-            WaitingOn::Run { state } | WaitingOn::Stage { state } => f.write_str(state),
-            WaitingOn::SkippedNode { node, reason } => write!(f, "node {node} is left out: it {reason}"),
-            WaitingOn::Decision { reason } => {
-                write!(
-                    f,
-                    "paused: {reason}; `wharf rollout resume` continues, `wharf rollout undo` goes back"
+                format!(
+                    "slot {slot}: node {} is down; waiting until its replica's lease is over",
+                    node_name(*node)
                 )
             }
+            WaitingOn::Transfer { slot, state } => format!("slot {slot}: its volumes {state}"),
+            WaitingOn::Run { state } | WaitingOn::Stage { state } => state.to_owned(),
+            WaitingOn::SkippedNode { node, reason } => format!("node {node} is left out: it {reason}"),
+            WaitingOn::Decision { reason } => {
+                format!("paused: {reason}; `wharf rollout resume` continues, `wharf rollout undo` goes back")
+            }
         }
+    }
+}
+
+impl fmt::Display for WaitingOn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe(|node| node.to_string()))
     }
 }
 

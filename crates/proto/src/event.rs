@@ -24,7 +24,9 @@ table::conversions! {
 impl From<&EventKind> for Kind {
     fn from(kind: &EventKind) -> Kind {
         match kind {
-            EventKind::Applied { change } => Kind::Applied(wire::Applied { change: change.clone() }),
+            EventKind::Applied { change, slot } => {
+                Kind::Applied(wire::Applied { change: change.clone(), slot: slot.map(|slot| slot.get()) })
+            }
             EventKind::Deleted => Kind::Deleted(wire::Deleted {}),
             EventKind::RolloutStarted { from, to } => {
                 Kind::RolloutStarted(wire::RolloutStarted { from: from.map(|from| from.0), to: to.0 })
@@ -95,7 +97,9 @@ impl TryFrom<Kind> for EventKind {
     type Error = DecodeError;
     fn try_from(kind: Kind) -> Result<EventKind, DecodeError> {
         Ok(match kind {
-            Kind::Applied(kind) => EventKind::Applied { change: kind.change },
+            Kind::Applied(kind) => {
+                EventKind::Applied { change: kind.change, slot: kind.slot.map(field::slot).transpose()? }
+            }
             Kind::Deleted(_) => EventKind::Deleted,
             Kind::RolloutStarted(kind) => {
                 EventKind::RolloutStarted { from: kind.from.map(RevisionNumber), to: RevisionNumber(kind.to) }

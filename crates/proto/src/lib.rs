@@ -30,6 +30,7 @@ pub mod exec;
 mod field;
 pub mod history;
 mod log;
+mod log_gaps;
 mod member;
 mod network_policy;
 mod node;

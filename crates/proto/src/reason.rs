@@ -1,11 +1,19 @@
 //! Refused requests: a gRPC status with a message for people, and a [`v1::Reason`] in a trailer for programs.
 
+use model::ServiceKey;
+use prost::Message as _;
 use tonic::{Code, Status, codegen::http, metadata::MetadataValue};
 
-use crate::{DecodeError, v1::Reason};
+use crate::{
+    DecodeError,
+    v1::{self, Reason},
+};
 
 /// The name of the trailer with the reason, such as `port-taken`.
 pub const REASON_TRAILER: &str = "wharf-reason";
+
+/// The name of the trailers with the services that have a port or volume which the request needs.
+const HOLDER_TRAILER: &str = "wharf-holder-bin";
 
 const PREFIX: &str = "REASON_";
 
@@ -22,6 +30,19 @@ pub fn refuse(reason: Reason, message: impl Into<String>) -> Status {
 /// Returns the reason of a refusal. Returns `None` if the peer gave none, or one that only newer versions know.
 pub fn reason(status: &Status) -> Option<Reason> {
     named(status.metadata().get(REASON_TRAILER)?.to_str().ok()?)
+}
+
+/// Adds a service that has a port or volume which the refused request needs.
+pub fn with_holder(mut status: Status, holder: &ServiceKey) -> Status {
+    let encoded = v1::ServiceKey::from(holder).encode_to_vec();
+    status.metadata_mut().append_bin(HOLDER_TRAILER, MetadataValue::from_bytes(&encoded));
+    status
+}
+
+/// Returns the services that [`with_holder`] has added. Older servers name none.
+pub fn holders(status: &Status) -> Vec<ServiceKey> {
+    let values = status.metadata().get_all_bin(HOLDER_TRAILER).into_iter();
+    values.filter_map(|value| v1::ServiceKey::decode(value.to_bytes().ok()?).ok()?.try_into().ok()).collect()
 }
 
 /// Returns the reason from the header of a response without a body, which unary calls return when they are refused.

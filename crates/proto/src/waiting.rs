@@ -10,9 +10,8 @@ use crate::{
 
 impl From<&WaitingOn> for v1::WaitingOn {
     fn from(waiting: &WaitingOn) -> Self {
-        let decision = |reason, is_run, skipped_node| {
-            Kind::Decision(wire::Decision { reason, is_run, skipped_node, is_stage: false })
-        };
+        // Clients of the first format version refuse an answer that contains an unknown kind.
+        let as_text = || wire::Decision { reason: waiting.to_string(), ..Default::default() };
         let kind = match waiting {
             WaitingOn::Placement { slot, reason } => {
                 Kind::Placement(wire::Placement { slot: slot.get(), reason: Some(reason.into()) })
@@ -44,18 +43,21 @@ impl From<&WaitingOn> for v1::WaitingOn {
             WaitingOn::Lease { slot, node, until } => {
                 Kind::Lease(wire::Lease { slot: slot.get(), node: node.0, until_unix_ms: until.0 })
             }
-            WaitingOn::Decision { reason } => decision(reason.clone(), false, None),
-            // Clients of the first format version refuse an answer that contains an unknown kind.
-            WaitingOn::Dependency { .. } | WaitingOn::Transfer { .. } => {
-                decision(waiting.to_string(), false, None)
+            WaitingOn::Decision { reason } => {
+                Kind::Decision(wire::Decision { reason: reason.clone(), ..Default::default() })
             }
-            WaitingOn::Run { state } => decision(state.clone(), true, None),
-            WaitingOn::Stage { state } => {
-                Kind::Decision(wire::Decision { reason: state.clone(), is_stage: true, ..Default::default() })
+            WaitingOn::Dependency { service } => {
+                Kind::Decision(wire::Decision { dependency: Some(service.to_string()), ..as_text() })
             }
+            WaitingOn::Transfer { slot, state } => {
+                let transfer = Some(wire::MovingVolumes { slot: slot.get(), state: state.clone() });
+                Kind::Decision(wire::Decision { transfer, ..as_text() })
+            }
+            WaitingOn::Run { .. } => Kind::Decision(wire::Decision { is_run: true, ..as_text() }),
+            WaitingOn::Stage { .. } => Kind::Decision(wire::Decision { is_stage: true, ..as_text() }),
             WaitingOn::SkippedNode { node, reason } => {
                 let skipped = wire::SkippedNode { node_name: node.clone(), reason: reason.clone() };
-                decision(waiting.to_string(), false, Some(skipped))
+                Kind::Decision(wire::Decision { skipped_node: Some(skipped), ..as_text() })
             }
         };
         v1::WaitingOn { kind: Some(kind) }
@@ -101,6 +103,12 @@ impl TryFrom<v1::WaitingOn> for WaitingOn {
             },
             Kind::Decision(wire::Decision { skipped_node: Some(skipped), .. }) => {
                 WaitingOn::SkippedNode { node: skipped.node_name, reason: skipped.reason }
+            }
+            Kind::Decision(wire::Decision { dependency: Some(name), .. }) => {
+                WaitingOn::Dependency { service: field::parsed(&name, "dependency")? }
+            }
+            Kind::Decision(wire::Decision { transfer: Some(moving), .. }) => {
+                WaitingOn::Transfer { slot: field::slot(moving.slot)?, state: moving.state }
             }
             Kind::Decision(kind) if kind.is_run => WaitingOn::Run { state: kind.reason },
             Kind::Decision(kind) if kind.is_stage => WaitingOn::Stage { state: kind.reason },

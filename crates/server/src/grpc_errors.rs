@@ -1,7 +1,8 @@
 //! Converts errors to gRPC statuses, with a message for people and a reason for programs.
 
 use manager::{RequestError, RunError};
-use proto::v1::Reason;
+use model::ServiceKey;
+use proto::{reason::with_holder, v1::Reason};
 use store::{Rejected, RouteConflict};
 use tonic::Status;
 
@@ -30,7 +31,23 @@ pub(crate) fn read_error(error: LinearizableReadError) -> Status {
 }
 
 pub(crate) fn request_error(error: RequestError) -> Status {
-    refuse(reason_of(&error), error.to_string())
+    holders(&error).into_iter().fold(refuse(reason_of(&error), error.to_string()), with_holder)
+}
+
+fn holders(error: &RequestError) -> Vec<&ServiceKey> {
+    match error {
+        RequestError::Several(all) => all.iter().flat_map(holders).collect(),
+        RequestError::Rejected(all) => all.iter().filter_map(holder).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn holder(rejected: &Rejected) -> Option<&ServiceKey> {
+    match rejected {
+        Rejected::PortTaken { by, .. } => by.as_ref(),
+        Rejected::VolumeTaken { by, .. } => Some(by),
+        _ => None,
+    }
 }
 
 fn reason_of(error: &RequestError) -> Reason {

@@ -335,7 +335,11 @@ impl State {
         }
     }
 
-    pub(crate) fn record(&mut self, event: Event) {
+    pub(crate) fn record(&mut self, mut event: Event) {
+        // Older servers drop the slot, and all servers must have the same state.
+        if let model::EventKind::Applied { slot, .. } = &mut event.kind {
+            slot.take_if(|_| self.level() < FeatureLevel::EVENT_SUBJECTS);
+        }
         self.events.push_back(Arc::new(event));
         while self.events.len() > State::MAX_EVENTS {
             self.events.pop_front();

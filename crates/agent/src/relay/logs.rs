@@ -283,6 +283,7 @@ impl LineOrigin {
             container: container.to_string(),
             stream: stream.into(),
             unix_ns: line.unix_ns,
+            is_gap: Some(line.is_gap()),
             text: line.text.into(),
             partial: !line.complete,
             // Set by the server.

@@ -215,6 +215,8 @@ pub fn view(service: Service) -> ServiceView {
         namespace_allow_from: None,
         unprotected_nodes: Vec::new(),
         routes: None,
+        abort_to: None,
+        stops_first: false,
     }
 }
 
@@ -240,6 +242,8 @@ pub fn answer() -> ClusterStatus {
         kind: None,
         what: what.to_owned(),
     };
+    let slot = Slot::new(2).expect("a slot");
+    let placed = model::EventKind::ReplicaPlaced { replica: ReplicaId(11), slot, node: NodeId(7) };
     ClusterStatus {
         narrowed_to: Vec::new(),
         stale: None,
@@ -253,7 +257,7 @@ pub fn answer() -> ClusterStatus {
                 what: "node vm (0000000000007) registered".to_owned(),
             },
             event(1_000, "created"),
-            event(1_002, "slot 2: replica 000000000000b placed on node vm"),
+            EventView { kind: Some(placed.clone()), ..event(1_002, &placed.describe(|_| "vm".to_owned())) },
             event(64_000, "gone back to revision 1"),
         ],
         now: at(95_000),

@@ -143,6 +143,7 @@ fn plans_show_routes_stages_and_conflicts_of_the_proxy() {
             outcome: outcome.into(),
             revision: 2,
             rollout: true,
+            has_stages: outcome == Outcome::Changed,
             previous: (outcome == Outcome::Changed).then(|| (&before).into()),
             resolved: Some((&new.spec).into()),
             ..Default::default()

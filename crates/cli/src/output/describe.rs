@@ -148,9 +148,8 @@ pub fn slot(found: &ServiceView, slot: u32, events: &[EventView], clock: &Clock)
     page.title(&format!("slot {slot} of {} {}", found.service.spec.mode.noun(), found.service.key));
     let in_slot = found.in_slots().iter().filter(|found| found.replica.slot.get() == slot);
     in_slot.for_each(|found| replica(&mut page, found, clock));
-    let begins = format!("slot {slot}: ");
-    let of_slot: Vec<EventView> =
-        events.iter().filter(|event| event.what.starts_with(&begins)).cloned().collect();
+    let slot_of = |event: &EventView| Some(event.kind.as_ref()?.slot()?.get());
+    let of_slot: Vec<EventView> = events.iter().filter(|it| slot_of(it) == Some(slot)).cloned().collect();
     events_section(&mut page, &of_slot, clock);
     page.0
 }

@@ -103,3 +103,8 @@ pub fn origin(service: &ServiceKey, slots: u32, line: &v1::LogLine) -> String {
     let container = if line.container == "main" { String::new() } else { format!("/{}", line.container) };
     format!("{service}{slot}{container}")
 }
+
+/// Returns the advice for a run with missing output.
+pub fn gap_advice(service: &ServiceKey) -> String {
+    format!("write large results to a volume, or use `wharf run --from {service}`, which needs no log")
+}

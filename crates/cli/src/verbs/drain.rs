@@ -156,8 +156,7 @@ fn replicas_left(answer: &ClusterStatus, node: &NodeView) -> Step {
 fn without_a_node(found: &ServiceView) -> Option<String> {
     let key = &found.service.key;
     found.waiting_on.iter().find_map(|Waiting { on, text }| {
-        // If the volumes of the replica cannot move, the server sends the reason as the text of a decision.
-        if matches!(on, WaitingOn::Decision { .. }) && found.service.spec.placement.one_per.is_some() {
+        if matches!(on, WaitingOn::Transfer { .. }) && found.service.spec.placement.one_per.is_some() {
             return Some(format!("{key}: {text}"));
         }
         let WaitingOn::Placement { reason, .. } = on else { return None };

@@ -136,11 +136,19 @@ async fn change_node(client: &mut Client, node: &str, change: Change) -> Result<
             Err(query::no_such_node(&query::status(client, StatusQuery::nodes()).await?, &node).into())
         }
         // Servers of earlier versions drop a change that they do not know.
-        Err(status) if is_reservation && status.message() == "the request names no change" => {
+        Err(status)
+            if is_reservation && reason(&status) == Some(Reason::Invalid) && !may_reserve(client).await =>
+        {
             Err(super::apply::unsupported("reserved nodes"))
         }
         // `Invalid` has the exit code for invalid manifests, which does not apply here.
         Err(status) if reason(&status) == Some(Reason::Invalid) => Err(Failure::new(status.message())),
         Err(status) => Err(status.into()),
     }
+}
+
+/// Whether the feature level of the cluster has reserved nodes.
+async fn may_reserve(client: &Client) -> bool {
+    let answer = client.cluster().get_cluster(v1::GetClusterRequest {}).await;
+    answer.is_ok_and(|answer| answer.get_ref().level >= model::FeatureLevel::SLOT_TARGETS.0)
 }

@@ -93,7 +93,10 @@ fn list(tokens: Vec<v1::AccessToken>, options: &ListOptions, clock: &Clock) -> R
     let tokens = tokens.into_iter().map(views::access_token).collect::<Result<_, _>>()?;
     let width = options.output().width();
     options.list(tokens, &width.columns(&["NAME", "ROLE", "SCOPE", "AGE", "EXPIRES"], &["ID"]), |token| {
-        let scope = token.scope.to_string().trim_start_matches("in ").to_owned();
+        let scope = match &token.scope {
+            Scope::Everywhere => token.scope.to_string(),
+            Scope::Namespaces(namespaces) => namespaces.describe(),
+        };
         let (age, expiry) = (clock.age(token.created_at.0), clock.expiry(token.expires_at.map(|at| at.0)));
         width.cells(vec![token.name.clone(), token.role.to_owned(), scope, age, expiry], || {
             vec![token.id.clone()]

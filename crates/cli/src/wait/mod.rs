@@ -7,7 +7,6 @@
 //! deployed services have to work ([`routes`]).
 
 mod exits;
-pub mod gaps;
 mod hints;
 pub mod last_log_lines;
 mod leftovers;
@@ -308,9 +307,10 @@ impl Follower {
     fn blocked(&self, target: &WaitTarget, answer: &ClusterStatus) -> Option<Verdict> {
         let found = answer.service(target.service())?;
         found.service.dependencies().find_map(|key| {
-            // The protocol has only the text of this condition.
-            let awaited = WaitingOn::Dependency { service: key.name.clone() }.to_string();
-            let is_awaited = found.waiting_on.iter().any(|waiting| waiting.text == awaited);
+            let awaited = WaitingOn::Dependency { service: key.name.clone() };
+            // Older servers send this reason as a decision. That of a paused rollout has ended the wait already.
+            let is_meant = |on: &WaitingOn| *on == awaited || matches!(on, WaitingOn::Decision { .. });
+            let is_awaited = found.waiting_on.iter().any(|waiting| is_meant(&waiting.on));
             let (code, at) = self.failed.get(&key).filter(|_| is_awaited)?;
             // For the cluster, a rollout without a node is still in progress.
             let is_final = *code == Code::Unplaceable || at.elapsed() >= FAILED_DEPENDENCY_TIMEOUT;

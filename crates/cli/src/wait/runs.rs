@@ -11,8 +11,12 @@ use client::{
 use futures_util::future::select_all;
 use model::{RevisionNumber, Run, RunCause, RunNumber, RunResult, ServiceKey, Timestamp};
 
-use super::{WaitTarget, gaps};
-use crate::output::{clock::STARTED, is_quiet, report, runs::origin};
+use super::WaitTarget;
+use crate::output::{
+    clock::STARTED,
+    is_quiet, report,
+    runs::{gap_advice, origin},
+};
 
 /// Returns the last run that a rollout to the revision has waited for, unless it is of an earlier rollout.
 pub(super) fn of_rollout(found: &ServiceView, revision: RevisionNumber) -> Option<&Run> {
@@ -90,7 +94,7 @@ impl RunOutputs {
     /// Prints a warning for each run whose output is incomplete.
     pub(super) fn warn_of_gaps(&self) {
         for (service, Followed { number, .. }) in self.0.iter().filter(|(_, followed)| followed.has_gaps) {
-            let advice = gaps::advice(service);
+            let advice = gap_advice(service);
             report(&format!("warning: the output of run {number} of {service} is incomplete; {advice}\n"));
         }
     }
@@ -125,7 +129,7 @@ impl Followed {
     async fn next(&mut self, service: &ServiceKey) -> Option<String> {
         match self.stream.as_mut()?.next().await {
             Ok(Some(line)) => {
-                self.has_gaps |= gaps::is_notice(&line);
+                self.has_gaps |= line.reports_gap();
                 let text = printable(&String::from_utf8_lossy(&line.text));
                 Some(format!("  {} | {text}", origin(service, self.slots, &line)))
             }

@@ -29,7 +29,7 @@ impl LineAssembler {
         let origin = (line.replica, line.container.clone(), line.stream);
         if let Some((mut begun, _)) = self.begun.remove(&origin) {
             begun.text = [begun.text, line.text].concat().into();
-            line = v1::LogLine { partial: line.partial, ..begun };
+            line = v1::LogLine { partial: line.partial, is_gap: line.is_gap.max(begun.is_gap), ..begun };
         }
         if line.partial && line.text.len() < MAX_LINE_BYTES {
             self.begun.insert(origin, (line, now));

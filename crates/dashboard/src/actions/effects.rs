@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use client::{display, failed::changes_between, status::ServiceView, text::count};
-use model::{Desired, Revision, RevisionStatus, RolloutPhase, Run, RunCause, UpdateOrder};
+use model::{Desired, ReplicaTemplate, Revision, RevisionStatus, Run, RunCause};
 
-use super::{proposal::Effect, verb::way_back};
+use super::proposal::Effect;
 use crate::pages::service::difference;
 
 impl Effect {
@@ -50,7 +50,7 @@ pub(super) fn restart(found: &ServiceView) -> Effect {
     let (replicas, revision) = (count(found.wanted, "replica"), found.service.revision);
     Effect::of(format!("Replaces {replicas} with new ones that have the settings of revision {revision}."))
         .and(Some(order(found)))
-        .warn(interruption(found))
+        .warn(interruption(found, &found.service.spec.template))
         .warn(ended_pause(found))
 }
 
@@ -68,7 +68,7 @@ pub(super) fn undo(found: &ServiceView, to: &Revision) -> Effect {
         ),
         false => Effect::of(format!("Goes from revision {} to revision {number}.", service.revision))
             .and(Some(replacement(found, to)))
-            .warn(interruption(found)),
+            .warn(interruption(found, &to.template)),
     };
     let has_data =
         !service.spec.template.volumes().is_empty() || !service.spec.template.pre_deploy.is_empty();
@@ -122,7 +122,7 @@ pub(super) fn finish(found: &ServiceView) -> Effect {
 
 pub(super) fn abort(found: &ServiceView) -> Effect {
     let effect = Effect::of(format!("Ends the rollout of revision {}.", found.service.revision));
-    let Some(to) = way_back(found).and_then(|number| found.revision(number)) else { return effect };
+    let Some(to) = found.abort_to.flatten().and_then(|number| found.revision(number)) else { return effect };
     let effect =
         effect.and(Some(format!("Returns to revision {}.", to.number))).and(Some(replacement(found, to)));
     Effect { details: changes(found, to), ..effect }
@@ -169,31 +169,22 @@ fn replacement(found: &ServiceView, to: &Revision) -> String {
     format!("Stops {}, starts {missing} and keeps {}.", count(stopped.len() as u64, "replica"), kept.len())
 }
 
-fn stops_first(found: &ServiceView) -> bool {
-    let spec = &found.service.spec;
-    spec.update.order == UpdateOrder::StopFirst || spec.template.runs_once()
-}
-
 fn order(found: &ServiceView) -> String {
-    match stops_first(found) {
+    match found.stops_first {
         true => "Each replica stops before its successor starts.".to_owned(),
         false => "Each new replica is ready before the one that it replaces stops.".to_owned(),
     }
 }
 
-fn interruption(found: &ServiceView) -> Option<String> {
-    (stops_first(found) && found.wanted == 1).then(|| {
+fn interruption(found: &ServiceView, next: &ReplicaTemplate) -> Option<String> {
+    ((found.stops_first || next.runs_once()) && found.wanted == 1).then(|| {
         "The only replica stops before its successor starts, so the service is interrupted.".to_owned()
     })
 }
 
 fn ended_pause(found: &ServiceView) -> Option<String> {
-    let service = &found.service;
-    let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
-    (is_paused && service.revision == service.rollout.to).then(|| {
-        format!(
-            "The rollout of revision {} is paused. This ends the pause, and rolls out its changes.",
-            service.revision
-        )
-    })
+    let revision = found.service.paused_target()?;
+    Some(format!(
+        "The rollout of revision {revision} is paused. This ends the pause, and rolls out its changes."
+    ))
 }

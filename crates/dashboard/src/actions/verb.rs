@@ -102,7 +102,7 @@ impl ServiceVerb {
             }
             ServiceVerb::Abort if !is_progressing && !is_paused => Some("No rollout is in progress."),
             ServiceVerb::Abort => unless(
-                service.rollout.from != Some(service.revision) && way_back(found).is_some(),
+                found.abort_to != Some(None),
                 "There is no earlier revision to which this rollout can return.",
             ),
         }
@@ -114,7 +114,7 @@ pub(super) fn is_undo_target(found: &ServiceView, to: RevisionNumber) -> bool {
     to != found.service.revision || found.rolled_back.is_some()
 }
 
-/// Returns the revision that served before the present one: the baseline of a stage, or else a stable one.
+/// Returns the revision that the form of an undo preselects: the baseline of a stage, or else a stable one.
 pub(super) fn way_back(found: &ServiceView) -> Option<RevisionNumber> {
     let service = &found.service;
     let stable = found.revisions.iter().filter(|revision| revision.status == RevisionStatus::Stable);

@@ -1850,6 +1850,9 @@ pub mod event {
     pub struct Applied {
         #[prost(string, tag = "1")]
         pub change: ::prost::alloc::string::String,
+        /// The slot that the event is about. Absent below feature level 22.
+        #[prost(uint32, optional, tag = "2")]
+        pub slot: ::core::option::Option<u32>,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Deleted {}
@@ -2143,6 +2146,18 @@ pub mod waiting_on {
         /// The reason describes the pause of a stage.
         #[prost(bool, tag = "4")]
         pub is_stage: bool,
+        /// The name of the service that has to run first.
+        #[prost(string, optional, tag = "5")]
+        pub dependency: ::core::option::Option<::prost::alloc::string::String>,
+        #[prost(message, optional, tag = "6")]
+        pub transfer: ::core::option::Option<MovingVolumes>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct MovingVolumes {
+        #[prost(uint32, tag = "1")]
+        pub slot: u32,
+        #[prost(string, tag = "2")]
+        pub state: ::prost::alloc::string::String,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct SkippedNode {
@@ -6108,6 +6123,9 @@ pub struct LogLine {
     /// If present, the message is no line and has no other fields. It replaces the previous one of its kind.
     #[prost(message, optional, tag = "10")]
     pub silent: ::core::option::Option<SilentNodes>,
+    /// Whether the line is a notice about missing output. Absent from agents and servers below feature level 22.
+    #[prost(bool, optional, tag = "11")]
+    pub is_gap: ::core::option::Option<bool>,
 }
 /// The nodes that may have selected lines, but do not answer.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6716,6 +6734,9 @@ pub struct ApplyResult {
     /// Sentences about data and networks of the service that users may not expect.
     #[prost(string, repeated, tag = "27")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the rollout has canary or blue-green stages ahead.
+    #[prost(bool, tag = "28")]
+    pub has_stages: bool,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -7316,6 +7337,12 @@ pub struct ServiceStatus {
         u64,
         ::prost::alloc::string::String,
     >,
+    /// The revision to which an abort of the rollout returns; 0 if there is none. Absent from older servers.
+    #[prost(uint64, optional, tag = "13")]
+    pub abort_to: ::core::option::Option<u64>,
+    /// Whether replicas stop before their successors start. Absent from older servers.
+    #[prost(bool, optional, tag = "14")]
+    pub stops_first: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatus {

@@ -356,7 +356,7 @@ pub(crate) fn event() -> impl Strategy<Value = Event> {
 
 fn rollout_event() -> impl Strategy<Value = EventKind> {
     prop_oneof![
-        text().prop_map(|change| EventKind::Applied { change }),
+        (text(), proptest::option::of(slot())).prop_map(|(change, slot)| EventKind::Applied { change, slot }),
         Just(EventKind::Deleted),
         (option::of(number()), number()).prop_map(|(from, to)| EventKind::RolloutStarted { from, to }),
         number().prop_map(|to| EventKind::RolloutCompleted { to }),
@@ -473,6 +473,8 @@ pub(crate) fn waiting_on() -> impl Strategy<Value = WaitingOn> {
         (slot(), node_id()).prop_map(|(slot, node)| WaitingOn::Node { slot, node }),
         text().prop_map(|reason| WaitingOn::Decision { reason }),
         text().prop_map(|state| WaitingOn::Run { state }),
+        name().prop_map(|service| WaitingOn::Dependency { service }),
+        (slot(), text()).prop_map(|(slot, state)| WaitingOn::Transfer { slot, state }),
         text().prop_map(|state| WaitingOn::Stage { state }),
         (text(), text()).prop_map(|(node, reason)| WaitingOn::SkippedNode { node, reason }),
         (slot(), node_id(), time()).prop_map(|(slot, node, until)| WaitingOn::NodeReturn {

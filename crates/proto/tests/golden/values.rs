@@ -75,7 +75,7 @@ fn events() -> Vec<Event> {
         stop: None,
     };
     let kinds = vec![
-        EventKind::Applied { change: "created".into() },
+        EventKind::Applied { change: "created".into(), slot: None },
         EventKind::Deleted,
         EventKind::RolloutStarted { from: Some(from), to },
         EventKind::RolloutStarted { from: None, to: from },

@@ -12,6 +12,18 @@ use std::os::unix::fs::MetadataExt;
 
 use super::{LogLine, Stream};
 
+const NOTICE: &str = "wharf: lines are missing here: ";
+/// Part of the entry that the keeper stores in place of those that it could not write. It belongs to the format of logs.
+const DROPPED: &str = " log entries before this one were dropped: ";
+
+impl LogLine {
+    /// Whether the entry stands for missing lines.
+    pub fn is_gap(&self) -> bool {
+        let has_mark = |text: &str| text.starts_with(NOTICE) || text.contains(DROPPED);
+        self.stream == Stream::Stderr && str::from_utf8(&self.text).is_ok_and(has_mark)
+    }
+}
+
 /// Compares the marks of a log with the entries that were read before them.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
@@ -52,8 +64,8 @@ pub(super) fn notice_at_end(file: &Metadata) -> LogLine {
     notice(unix_ns, "the log could not be written (is its disk full?)")
 }
 
-/// Returns a notice about missing lines. `wharf job run --wait` recognizes it by the beginning of its text.
+/// Returns a notice about missing lines.
 pub(super) fn notice(unix_ns: u64, reason: &str) -> LogLine {
-    let text = format!("wharf: lines are missing here: {reason}").into_bytes();
+    let text = format!("{NOTICE}{reason}").into_bytes();
     LogLine { unix_ns, stream: Stream::Stderr, complete: true, text }
 }

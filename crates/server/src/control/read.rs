@@ -255,6 +255,8 @@ fn service_status(
         namespace_allow_from: allow_from_to_wire(view.state.namespace_rules(service)),
         unprotected_nodes: unprotected_nodes(view, service),
         wanted: Some(counts.wanted),
+        abort_to: Some(view.abort_target(service).map_or(0, |revision| revision.0)),
+        stops_first: Some(view.stops_first(service)),
         attempt_nodes: attempt_nodes(view, service).collect(),
     }
 }

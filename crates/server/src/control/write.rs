@@ -4,8 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use manager::{Applied, AppliedService, Reply, Request, RequestError, Unfit, ValueWarning};
 use model::{
-    Declaration, ObjectKey, Revision, RevisionNumber, RoleBinding, RolloutPhase, Service, ServiceKey,
-    ValueSetKind,
+    Declaration, ObjectKey, Revision, RevisionNumber, RoleBinding, Service, ServiceKey, ValueSetKind,
 };
 use proto::{ObjectResult, allow_from_to_wire, v1};
 use store::Outcome;
@@ -208,6 +207,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
         value_warnings: applied.value_warnings.iter().filter(may_know).map(ToString::to_string).collect(),
         running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
         warnings: applied.warnings.clone(),
+        has_stages: applied.current.as_ref().is_some_and(|service| service.stage().is_some()),
         earlier_failure: applied.earlier_failure.clone(),
         paused_revision: paused_revision(applied),
         service: Some(v1::ServiceKey::from(&applied.service)),
@@ -241,6 +241,5 @@ fn revision(applied: &AppliedService) -> u64 {
 /// Returns the target of a paused rollout that the change sets going again. A paused rollback has none.
 fn paused_revision(applied: &AppliedService) -> Option<u64> {
     let before = applied.previous.as_ref().filter(|_| matches!(applied.outcome, Outcome::Changed { .. }))?;
-    let is_paused = matches!(before.rollout.phase, RolloutPhase::Paused { .. });
-    (is_paused && before.revision == before.rollout.to).then_some(before.revision.0)
+    before.paused_target().map(|revision| revision.0)
 }

@@ -124,7 +124,7 @@ fn new_events<'a>(before: &'a State, after: &'a State, job: &'a ServiceKey) -> i
     let added =
         after.events().rev().take_while(move |event| !last.is_some_and(|last| Arc::ptr_eq(last, event)));
     added.filter(move |event| event.service.as_ref() == Some(job)).filter_map(|event| match &event.kind {
-        EventKind::Applied { change } => Some(change.as_str()),
+        EventKind::Applied { change, .. } => Some(change.as_str()),
         _ => None,
     })
 }

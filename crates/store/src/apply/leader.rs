@@ -6,8 +6,8 @@ use std::{
 };
 
 use model::{
-    Desired, EventKind, Mode, Node, NodeInfo, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus,
-    RolloutPhase, Service, ServiceKey, StopReason, Subnet, Timestamp, Version,
+    Desired, EventKind, FeatureLevel, Mode, Node, NodeInfo, Replica, ReplicaId, Revision, RevisionNumber,
+    RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Subnet, Timestamp, Version,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -190,7 +190,8 @@ impl State {
         changes: &mut Changes,
     ) {
         let Some(slot) = self.replicas.get(&id).map(|replica| replica.slot) else { return };
-        let words = reason.to_string();
+        let has_names = self.level() >= FeatureLevel::EVENT_SUBJECTS;
+        let words = if has_names { reason.describe(|node| self.node_name(node)) } else { reason.to_string() };
         let kind = match &reason {
             StopReason::Failed { reason } => {
                 EventKind::ReplicaFailed { replica: id, slot, reason: reason.clone() }

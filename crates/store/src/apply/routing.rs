@@ -41,6 +41,6 @@ impl State {
         let Some(service) = self.services.get(key).filter(|it| it.maintenance != maintenance) else { return };
         let change = format!("maintenance mode {}", if maintenance.is_some() { "began" } else { "ended" });
         self.put_service(model::Service { maintenance, ..model::Service::clone(service) });
-        self.record_service_event(at, key, EventKind::Applied { change });
+        self.record_service_event(at, key, EventKind::Applied { change, slot: None });
     }
 }

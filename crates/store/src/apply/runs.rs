@@ -49,7 +49,7 @@ impl State {
                     service.runs.scheduled_until = until;
                 }
                 if let Some(change) = skipped {
-                    self.record_service_event(at, key, EventKind::Applied { change });
+                    self.record_service_event(at, key, EventKind::Applied { change, slot: None });
                 }
             }
         }
@@ -90,7 +90,7 @@ impl State {
         let run = Run { number, revision, cause, slots, created_at: at, halt, attempts, end };
         let change = format!("{} started {because}", run.label());
         service.runs.kept.push(Arc::new(run));
-        self.record_service_event(at, key, EventKind::Applied { change });
+        self.record_service_event(at, key, EventKind::Applied { change, slot: None });
     }
 
     fn create_attempt(
@@ -142,7 +142,7 @@ impl State {
         if result == RunResult::Succeeded && is_awaited {
             (rollout.awaited_run, rollout.progressed_at) = (None, at);
         }
-        self.record_service_event(at, key, EventKind::Applied { change });
+        self.record_service_event(at, key, EventKind::Applied { change, slot: None });
     }
 
     /// Returns the run that the rollout of a changed spec waits for.

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    EventKind, FeatureLevel, ServiceKey, Timestamp, Transfer, TransferKey, TransferPhase, TransferPurpose,
-    VolumeKey,
+    EventKind, FeatureLevel, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase,
+    TransferPurpose, VolumeKey,
 };
 
 use super::{Changes, Rejected};
@@ -37,7 +37,7 @@ impl State {
             TransferPurpose::Snapshot => format!("{volumes}: making a snapshot"),
             TransferPurpose::Restore => format!("{volumes}: changing to the restored data on node {node}"),
         };
-        self.record_transfer(&transfer, &change, at);
+        self.record_transfer(&transfer, &change, None, at);
         changes.merge(self.put_transfer(transfer));
         Ok(changes)
     }
@@ -63,20 +63,22 @@ impl State {
             true => format!("{volumes} on node {node} now"),
             false => format!("{volumes}: the snapshot is complete"),
         };
-        self.record_transfer(&transfer, &change, at);
+        self.record_transfer(&transfer, &change, None, at);
         changes
     }
 
     pub(super) fn fail_transfer(&mut self, key: &TransferKey, reason: String, at: Timestamp) -> Changes {
         let Some(transfer) = self.active_transfer(key) else { return Changes::default() };
         let mut changes = self.discard_copies(transfer.new_copies().map(|(_, copy)| copy));
-        let change = match key {
-            TransferKey::Slot { slot, .. } => format!("slot {slot}: copying its volumes failed: {reason}"),
+        let (change, slot) = match key {
+            TransferKey::Slot { slot, .. } => {
+                (format!("slot {slot}: copying its volumes failed: {reason}"), Some(*slot))
+            }
             TransferKey::Unused(_) | TransferKey::Group(_) => {
-                format!("{}: copying failed: {reason}", self.names_in(&transfer).0)
+                (format!("{}: copying failed: {reason}", self.names_in(&transfer).0), None)
             }
         };
-        self.record_transfer(&transfer, &change, at);
+        self.record_transfer(&transfer, &change, slot, at);
         changes.merge(self.set_phase(key, TransferPhase::Failed { reason, at }));
         changes
     }
@@ -141,9 +143,9 @@ impl State {
         changes
     }
 
-    fn record_transfer(&mut self, transfer: &Transfer, change: &str, at: Timestamp) {
+    fn record_transfer(&mut self, transfer: &Transfer, change: &str, slot: Option<Slot>, at: Timestamp) {
         for service in self.services_of(transfer) {
-            self.record_service_event(at, &service, EventKind::Applied { change: change.to_owned() });
+            self.record_service_event(at, &service, EventKind::Applied { change: change.to_owned(), slot });
         }
     }
 

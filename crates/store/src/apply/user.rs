@@ -63,7 +63,7 @@ impl State {
         if revision != service.revision {
             self.record_deploy(&key, revision, apply.author, apply.at);
         }
-        self.record_service_event(apply.at, &key, EventKind::Applied { change });
+        self.record_service_event(apply.at, &key, EventKind::Applied { change, slot: None });
         let mut next = Service::clone(&service);
         next.labels = apply.labels;
         next.annotations = apply.annotations;
@@ -98,7 +98,7 @@ impl State {
         let template = service.spec.template.with_platforms_of(newer)?;
         let spec = ServiceSpec { template, ..service.spec.clone() };
         let change = "the platforms of its images were looked up".to_owned();
-        self.record_service_event(apply.at, key, EventKind::Applied { change });
+        self.record_service_event(apply.at, key, EventKind::Applied { change, slot: None });
         self.put_service(Service { spec, version: self.version, ..service.clone() });
         self.services.get(key).cloned()
     }
@@ -139,7 +139,11 @@ impl State {
         let template = Arc::new(apply.spec.template.clone());
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
         self.record_deploy(&key, revision, apply.author, apply.at);
-        self.record_service_event(apply.at, &key, EventKind::Applied { change: "created".to_owned() });
+        self.record_service_event(
+            apply.at,
+            &key,
+            EventKind::Applied { change: "created".to_owned(), slot: None },
+        );
         self.record_service_event(apply.at, &key, EventKind::RolloutStarted { from: None, to: revision });
         let virtual_address = match apply.spec.is_job() {
             true => None,
@@ -188,7 +192,7 @@ impl State {
             return Ok((Outcome::Unchanged { revision }, Changes::default()));
         }
         let change = format!("scaled from {} to {replicas}", service.spec.replicas);
-        self.record_service_event(at, &key, EventKind::Applied { change });
+        self.record_service_event(at, &key, EventKind::Applied { change, slot: None });
         let mut next = Service::clone(&service);
         next.spec.replicas = replicas;
         next.advance_generation(revision);
@@ -229,7 +233,7 @@ impl State {
         self.record_service_event(
             at,
             &key,
-            EventKind::Applied { change: format!("undone to revision {to}") },
+            EventKind::Applied { change: format!("undone to revision {to}"), slot: None },
         );
         if to != service.revision {
             self.record_deploy(&key, to, author, at);

@@ -171,7 +171,7 @@ impl State {
         for service in users {
             let node = self.node_name(copy.node);
             let change = format!("volume {}.{}: adopted copy {} on node {node}", key.name, key.slot, copy.id);
-            self.record_service_event(at, &service, EventKind::Applied { change });
+            self.record_service_event(at, &service, EventKind::Applied { change, slot: None });
             self.touch_service(&service);
             changes.services.insert(service);
         }

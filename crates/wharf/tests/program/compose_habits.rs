@@ -1,7 +1,10 @@
 //! The usual sequences of commands of Compose users, on projects that are or were deployed.
 
 use model::{Name, RolloutPhase, Service, ServiceSpec, WaitingOn};
-use proto::v1;
+use proto::{
+    reason::{refuse, with_holder},
+    v1,
+};
 
 use crate::{
     compose::Project,
@@ -163,13 +166,16 @@ fn refusals_of_ports_volumes_and_secrets_name_the_next_step() {
         })
     };
     let file = "services: {web: {image: 'app:1', environment: {PASSWORD: '${PASSWORD}'}}}";
-    let taken = "service shop/new cannot publish port 80/tcp: service shop/old does; choose another port";
-    for (reason, message, line, expected) in [
-        (v1::Reason::PortTaken, taken, "up -d --remove-orphans", "run `wharf delete shop/old` first"),
-        (v1::Reason::VolumeInUse, "service shop/web uses it", "up -d", "run `wharf delete shop/web`"),
-        (v1::Reason::Unspecified, "you may not set secrets", "diff -f .", "a viewer may not compare"),
+    let held = |reason, by| {
+        let holder = model::ServiceKey { namespace: name("shop"), name: name(by) };
+        with_holder(refuse(reason, "any words"), &holder)
+    };
+    for (status, line, expected) in [
+        (held(v1::Reason::PortTaken, "old"), "up -d --remove-orphans", "run `wharf delete shop/old` first"),
+        (held(v1::Reason::VolumeInUse, "web"), "up -d", "run `wharf delete shop/web`"),
+        (tonic::Status::permission_denied("any words"), "diff -f .", "a viewer may not compare"),
     ] {
-        let refuses = Some((reason, message.to_owned()));
+        let refuses = Some(status);
         let script = Script { services: vec![owned("web"), owned("old")], refuses, ..Script::default() };
         let project = Project::new(script, &[("compose.yaml", file), (".env", "PASSWORD=opensesame")]);
         project.check(line, 1, expected);

@@ -77,7 +77,7 @@ fn invalid_manifests_are_reported_without_a_server() {
 
 #[test]
 fn an_unknown_service_is_reported_with_its_actual_namespace() {
-    let not_found = Some((v1::Reason::NotFound, "there is no service nope".to_owned()));
+    let not_found = Some(proto::reason::refuse(v1::Reason::NotFound, "there is no service nope".to_owned()));
     let services = vec![service("shop", completed())];
     let fake = Fake::start(Script { services, refuses: not_found, ..Script::default() });
     let socket = fake.socket();
@@ -99,7 +99,10 @@ fn an_unknown_service_is_reported_with_its_actual_namespace() {
 #[test]
 fn removing_an_unknown_node_fails_unless_ignore_not_found_is_set() {
     let words = "there is no node gone; `wharf get nodes` lists all".to_owned();
-    let fake = Fake::start(Script { refuses: Some((v1::Reason::NotFound, words)), ..Script::default() });
+    let fake = Fake::start(Script {
+        refuses: Some(proto::reason::refuse(v1::Reason::NotFound, words)),
+        ..Script::default()
+    });
     check(&fake.socket(), &["node", "rm", "gone"], 1, &["there is no node gone"]);
     let again = wharf(&fake.socket(), &["node", "rm", "gone", "node/gone", "--ignore-not-found"]);
     assert_eq!(

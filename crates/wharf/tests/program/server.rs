@@ -20,8 +20,8 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Clone, Debug, Default)]
 pub struct Script {
     pub services: Vec<v1::ServiceStatus>,
-    /// If present, all changes are refused with this reason and message.
-    pub refuses: Option<(v1::Reason, String)>,
+    /// If present, all changes are refused with this status.
+    pub refuses: Option<Status>,
     /// How many times all watches have been broken.
     pub breaks: usize,
     pub volumes: Vec<v1::VolumeStatus>,
@@ -143,10 +143,7 @@ impl Control {
     }
 
     fn may_change(&self) -> Result<(), Status> {
-        match self.script().refuses {
-            Some((reason, words)) => Err(proto::reason::refuse(reason, words)),
-            None => Ok(()),
-        }
+        self.script().refuses.map_or(Ok(()), Err)
     }
 
     fn check_versions(&self, request: &v1::ApplyRequest) -> Result<(), Status> {

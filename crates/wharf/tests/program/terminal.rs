@@ -111,8 +111,11 @@ fn control_characters_from_the_cluster_are_shown_as_text_and_kept_in_json() {
     let reason = TEXT.to_owned();
     let found = service("default", RolloutPhase::Paused { reason: reason.clone(), at: Timestamp(95_000) });
     let key = Service::try_from(found.service.clone().expect("a service")).expect("a service").key;
-    let event =
-        Event { at: Timestamp(95_000), service: Some(key), kind: EventKind::Applied { change: reason } };
+    let event = Event {
+        at: Timestamp(95_000),
+        service: Some(key),
+        kind: EventKind::Applied { change: reason, slot: None },
+    };
     let server =
         Fake::start(Script { services: vec![found], events: vec![(&event).into()], ..Script::default() });
     let run = |line: &str| {

@@ -110,10 +110,9 @@ fn waiting_for_an_unplaceable_replica_times_out() {
 
 #[test]
 fn refusals_are_printed_unchanged() {
-    let refuse = |reason, words: &str| Some((reason, words.to_owned()));
     for (reason, code) in [(v1::Reason::PortTaken, 1), (v1::Reason::Invalid, 2)] {
         let services = vec![service("default", completed())];
-        let refuses = refuse(reason, "port 80 is already published");
+        let refuses = Some(proto::reason::refuse(reason, "port 80 is already published"));
         let fake = Fake::start(Script { services, refuses, ..Script::default() });
         let ended = wharf(&fake.socket(), &["scale", "web", "3"]);
         assert_eq!(ended.code, code, "{ended:#?}");
@@ -281,4 +280,19 @@ fn waiting_times_out_if_the_server_does_not_return() {
     let ended = ended(child.wait_with_output().expect("it ends"));
     assert_eq!(ended.code, 5, "{ended:#?}");
     assert!(ended.stdout.contains("not finished within the timeout"), "{ended:#?}");
+}
+
+#[test]
+fn reasons_and_states_of_a_newer_server_are_shown_as_text() {
+    let mut found = service("default", completed());
+    found.service.as_mut().and_then(|service| service.rollout.as_mut()).expect("a rollout").phase = None;
+    let (waiting_on, text) = (Some(v1::WaitingOn { kind: None }), "waiting for the tide".to_owned());
+    found.waiting_on.push(v1::WaitingOnStatus { waiting_on, text });
+    let fake = Fake::start(Script { services: vec![found], ..Script::default() });
+    for (arguments, code) in [(["rollout", "status", "web"], 9), (["describe", "service", "web"], 0)] {
+        let ended = wharf(&fake.socket(), &arguments);
+        assert!(ended.code == code && ended.stdout.contains("waiting for the tide"), "{ended:#?}");
+        assert!(ended.stdout.contains("a phase that only a newer version"), "{ended:#?}");
+    }
+    fake.stop();
 }

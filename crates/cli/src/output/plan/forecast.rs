@@ -7,8 +7,8 @@ use client::{
     text::count,
 };
 use model::{
-    AwaitedRun, BlueGreen, CanaryStep, Millis, ReplicaTemplate, Revision, RolloutPhase, Service, ServiceKey,
-    ServiceSpec, Strategy, Timestamp, Trigger, rollout::without_secrets,
+    AwaitedRun, BlueGreen, CanaryStep, Millis, ReplicaTemplate, Revision, Service, ServiceKey, ServiceSpec,
+    Strategy, Timestamp, Trigger, rollout::without_secrets,
 };
 use proto::v1::{self, apply_result::Outcome};
 
@@ -45,15 +45,10 @@ pub(super) fn stages(spec: &ServiceSpec, result: &v1::ApplyResult) -> Result<Str
     let is_same_release = running.zip(resolved(result)?).is_some_and(|(old, new)| {
         old != new.template && without_secrets(&old) == without_secrets(&new.template)
     });
-    // Stages protect another revision that has served.
-    let has_baseline = previous.is_some_and(|Service { rollout, .. }| match rollout.stage {
-        Some(stage) => stage.traffic == 100 || stage.baseline.0 != result.revision,
-        None => matches!(rollout.phase, RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. }),
-    });
     let pause =
         |pause: &Option<Millis>| pause.map_or("until promoted".to_owned(), |time| format!("for {time}"));
     let line = match &spec.update.strategy {
-        Strategy::Canary(_) | Strategy::BlueGreen(_) if is_same_release => {
+        Strategy::Canary(_) | Strategy::BlueGreen(_) if is_same_release && !result.has_stages => {
             "only values of secrets change, so the rollout will have no steps and no pause".to_owned()
         }
         Strategy::Canary(steps) => {
@@ -70,7 +65,11 @@ pub(super) fn stages(spec: &ServiceSpec, result: &v1::ApplyResult) -> Result<Str
         }
         Strategy::Rolling => return Ok(String::new()),
     };
-    Ok(if result.rollout && has_baseline { format!("  {line}\n") } else { String::new() })
+    Ok(if result.rollout && (result.has_stages || is_same_release) {
+        format!("  {line}\n")
+    } else {
+        String::new()
+    })
 }
 
 /// Whether the apply itself starts a run.

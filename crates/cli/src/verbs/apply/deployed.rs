@@ -66,10 +66,7 @@ impl Deployed {
 
 /// Whether a volume has the name that the `VOLUME` of an image gets in a container of a project.
 pub fn is_anonymous_of(project: &Translation, volume: &Name) -> bool {
-    let Some((owner, _)) = volume.as_str().strip_prefix("anon--").and_then(|rest| rest.split_once("--"))
-    else {
-        return false;
-    };
+    let Some(owner) = model::volume_names::owner_of(volume) else { return false };
     project.services().any(|it| {
         let name = it.key.name.as_str();
         name == owner

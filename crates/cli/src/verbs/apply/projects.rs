@@ -3,6 +3,7 @@
 use client::{Client, text::lines};
 use compose::Translation;
 use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
+use proto::v1::Reason;
 
 use super::{
     ANNOTATION, Deployed, Deployment, Mode, Ownership, earlier_volumes, local_data, older_servers,
@@ -66,7 +67,8 @@ pub async fn preview(
         eprint(&format!("note: only an apply builds {images}, so changed sources are not shown\n"));
     }
     let has_secrets = input.projects.iter().flat_map(|it| &it.objects).any(|it| it.kind() == Kind::Secret);
-    let explain = |failure: Failure| match has_secrets && failure.render().contains("may not set secrets") {
+    // The caller has read the namespace, and a dry run needs a further permission only for secrets.
+    let explain = |failure: Failure| match has_secrets && failure.error().is_denied {
         true => failure.help(
             "the project has secrets, such as the values of .env, and a viewer may not compare those; \
              `wharf convert` checks the files without a token",
@@ -152,9 +154,9 @@ async fn plan(
 /// A project shares the volumes that several of its services mount. So if one of them blocks a volume, it is to give
 /// that volume to another one, which the cluster does not allow while the first exists.
 fn explain_handover(failure: Failure, projects: &[Translation]) -> Failure {
-    let text = failure.render();
+    let client::Error { reason, holders, .. } = failure.error();
     let mut services = projects.iter().flat_map(|it| &it.objects).filter_map(Declaration::as_service);
-    match services.find(|service| text.contains(&format!("service {} uses it", service.key))) {
+    match services.find(|service| *reason == Some(Reason::VolumeInUse) && holders.contains(&service.key)) {
         Some(service) => failure.help(format!(
             "to move the volume to another service, run `wharf delete {}`, which keeps the data, and repeat this command",
             service.key

@@ -103,9 +103,9 @@ impl Pruning {
 
     /// Adds advice if the apply was refused because a service that it would delete has a port.
     pub fn explain(&self, failure: Failure) -> Failure {
-        let text = failure.render();
+        let client::Error { reason, holders, .. } = failure.error();
         let mut services = self.deleted.iter().filter_map(ObjectKey::as_service);
-        match services.find(|key| text.contains(&format!("service {key} does;"))) {
+        match services.find(|key| *reason == Some(v1::Reason::PortTaken) && holders.contains(key)) {
             Some(key) => failure.help(format!(
                 "services are pruned only after the apply; run `wharf delete {key}` first, which keeps its volumes"
             )),

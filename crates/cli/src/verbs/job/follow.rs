@@ -20,9 +20,12 @@ use tokio::time::sleep;
 
 use crate::{
     exit::{Code, Failure},
-    output::{eprint, print_raw, report, runs, write_raw},
+    output::{
+        eprint, print_raw, report,
+        runs::{self, gap_advice},
+        write_raw,
+    },
     signals::Signals,
-    wait::gaps,
 };
 
 /// The interval at which the reasons for waiting are read. Only those that last for a whole interval are shown.
@@ -65,7 +68,7 @@ pub(super) async fn until_end(
 fn incomplete(job: &ServiceKey, number: RunNumber, result: Code) -> Failure {
     Failure::new(format!("the output of run {number} of job {job} is incomplete"))
         .because("its log was rotated faster than it was read, its disk was full, or its node was lost")
-        .help(gaps::advice(job))
+        .help(gap_advice(job))
         .code(result.max(Code::UsageOrConnection))
 }
 
@@ -85,7 +88,7 @@ async fn print_output(client: &Client, job: &ServiceKey, number: RunNumber) -> R
     let ended = loop {
         match output.next().await {
             Ok(Some(line)) => {
-                has_gaps |= gaps::is_notice(&line);
+                has_gaps |= line.reports_gap();
                 print_line(job, slots, &line)?;
             }
             ended => break ended,

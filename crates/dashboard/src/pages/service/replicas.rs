@@ -5,7 +5,7 @@ use client::{
     status::{ReplicaView, ServiceView},
 };
 use maud::{Markup, html};
-use model::{ContainerObserved, Desired, Timestamp};
+use model::{ContainerObserved, Desired, NodeId, Timestamp};
 
 use super::logs_url;
 use crate::{
@@ -51,7 +51,12 @@ fn row(found: &ServiceView, view: &ReplicaView, now: Timestamp) -> [Markup; 7] {
         None => logs_url(&found.service, "replica", replica.slot),
     };
     let (tone, word) = state(view);
-    let note = stop_reason(view).or_else(|| seen?.message.clone());
+    let node_name = |id: NodeId| view.node.clone().unwrap_or(id.to_string());
+    let note = replica
+        .stop_reason
+        .as_ref()
+        .map(|reason| reason.describe(node_name))
+        .or_else(|| seen?.message.clone());
     [
         html! {
             a.name href=(logs) title="Logs" { (replica.service.name) "." (replica.slot) }
@@ -70,15 +75,6 @@ fn row(found: &ServiceView, view: &ReplicaView, now: Timestamp) -> [Markup; 7] {
         widgets::or_dash(last_exit(containers, now)),
         html! { span.muted { (widgets::age(replica.created_at, now)) } },
     ]
-}
-
-/// The stored reason knows only the id of the node.
-fn stop_reason(view: &ReplicaView) -> Option<String> {
-    let reason = view.replica.stop_reason.as_ref()?.to_string();
-    Some(match view.replica.node.zip(view.node.as_deref()) {
-        Some((id, name)) => reason.replace(&id.to_string(), name),
-        None => reason,
-    })
 }
 
 /// Describes the latest exit of any container, except the regular end of an init container.

@@ -168,7 +168,9 @@ fn revision(found: &ServiceView, number: RevisionNumber, all: &[&ReplicaView], s
 /// Lists what a service or job waits on, and the nodes that a global service leaves out.
 pub(crate) fn waiting(found: &ServiceView) -> Markup {
     // The headline of the rollout describes a pause, and the buttons are the ways out of it.
-    let all = found.waiting_on.iter().filter(|one| !matches!(one.on, WaitingOn::Decision { .. }));
+    let is_paused = matches!(found.service.rollout.phase, RolloutPhase::Paused { .. });
+    let all =
+        found.waiting_on.iter().filter(|one| !is_paused || !matches!(one.on, WaitingOn::Decision { .. }));
     let (skipped, awaited): (Vec<&Waiting>, _) = all.partition(|one| one.is_skipped_node());
     html! {
         @for (heading, all) in [("Waiting on", awaited), ("Nodes that are left out", skipped)] {

@@ -110,6 +110,7 @@ impl Reader {
             stream: v1::OutputStream::Stderr.into(),
             unix_ns: crate::clock::wall().0 * 1_000_000,
             text: format!("the logs of this replica cannot be read: {}", status.message()).into(),
+            is_gap: Some(true),
             ..v1::LogLine::default()
         };
         // Fails if the client has disconnected.
