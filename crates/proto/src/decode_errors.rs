@@ -181,7 +181,7 @@ fn container_exit_becomes_an_event_at_its_own_time() {
         unreachable!("the sample is a report")
     };
     let exited = report.exits[0].clone();
-    let event = Event::try_from(v1::ContainerExit::from(&exited)).unwrap();
+    let event = Event::from(exited.clone());
     assert_eq!((event.at, event.service), (exited.exit.at, Some(exited.service)));
 }
 

@@ -54,15 +54,6 @@ impl TryFrom<v1::Subnet> for ReplicaRange {
 }
 
 fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
-    let endpoint = |endpoint: &Endpoint| wire::Endpoint {
-        protocol: v1::Protocol::from(endpoint.protocol).into(),
-        published: endpoint.published.into(),
-        address_ipv4: (*endpoint.backend.ip()).into(),
-        port: endpoint.backend.port().into(),
-        accepts_ipv6: endpoint.accepts_ipv6,
-        following: endpoint.count.saturating_sub(1).into(),
-        published_address: endpoint.address.map(|address| address.to_string()),
-    };
     let is_plain =
         |endpoint: &wire::Endpoint| endpoint.following == 0 && endpoint.published_address.is_none();
     let callers = listing.callers.as_ref();
@@ -73,7 +64,8 @@ fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
         address_ipv4: listing.address.into(),
         subnet: listing.subnet.map(Into::into),
         endpoints: endpoints.map(|all| {
-            let (endpoints, endpoints_with_options) = all.iter().map(endpoint).partition(is_plain);
+            let (endpoints, endpoints_with_options) =
+                all.iter().map(wire::Endpoint::from).partition(is_plain);
             let replicas = listing.replicas.iter().map(Into::into).collect();
             wire::Endpoints { endpoints, replicas, endpoints_with_options }
         }),
@@ -91,8 +83,7 @@ pub(crate) fn tunnel_key_to_wire(key: TunnelKey) -> Bytes {
 }
 
 pub(crate) fn tunnel_key(bytes: Bytes) -> Result<TunnelKey, DecodeError> {
-    let length = |_| Problem::Length { found: bytes.len(), expected: 32 };
-    bytes.as_ref().try_into().map(TunnelKey).map_err(length).within("tunnel_key")
+    field::array(&bytes, "tunnel_key").map(TunnelKey)
 }
 
 pub(crate) fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) -> wire::ListedService {
@@ -147,8 +138,8 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
 table::conversions! {
     ListedReplica as wire::ListedReplica {
         service: required,
-        slot: with(|slot| slot.get(), |number| field::slot(number)?),
-        address as address_ipv4: with(|address| (*address).into(), |number| Ipv4Addr::from(number)),
+        slot: slot,
+        address as address_ipv4: ipv4,
         is_ready: same,
         has_ipv6: same,
         revision: newtype(RevisionNumber),
@@ -156,23 +147,21 @@ table::conversions! {
 
     ListedCaller as wire::Caller {
         service: required,
-        address as address_ipv4: with(|address| (*address).into(), |number| Ipv4Addr::from(number)),
+        address as address_ipv4: ipv4,
     }
-}
-
-impl TryFrom<wire::Endpoint> for Endpoint {
-    type Error = DecodeError;
-    fn try_from(wire: wire::Endpoint) -> Result<Self, DecodeError> {
-        let address = Ipv4Addr::from(wire.address_ipv4);
-        let parsed = |text: String| text.parse().map_err(|_| Problem::Address(text));
-        Ok(Endpoint {
-            protocol: field::value::<v1::Protocol, _>(wire.protocol, "protocol")?,
-            published: field::port(wire.published, "published")?,
-            backend: SocketAddrV4::new(address, field::port(wire.port, "port")?),
-            accepts_ipv6: wire.accepts_ipv6,
-            count: field::port(wire.following.saturating_add(1), "following")?,
-            address: wire.published_address.map(parsed).transpose().within("published_address")?,
-        })
+    Endpoint as wire::Endpoint {
+        protocol: value(v1::Protocol),
+        published: port,
+        backend as address_ipv4 and port: with(
+            |backend| (backend.ip().to_bits(), backend.port().into()),
+            |(address, port)| SocketAddrV4::new(address.into(), field::port(port, "port")?),
+        ),
+        accepts_ipv6: same,
+        count as following: with(
+            |count| count.saturating_sub(1).into(),
+            |wire| field::port(wire.saturating_add(1), "following")?,
+        ),
+        address as published_address: optional(address),
     }
 }
 
@@ -204,10 +193,6 @@ impl TryFrom<wire::Listing> for (NodeId, Arc<DirectoryEntry>) {
     }
 }
 
-fn unless_default(proxies: &ListedProxies) -> Option<v1::ListedProxies> {
-    (*proxies != ListedProxies::default()).then(|| proxies.into())
-}
-
 impl From<&DirectoryUpdate> for v1::Directory {
     fn from(news: &DirectoryUpdate) -> Self {
         let kind = match news {
@@ -215,7 +200,7 @@ impl From<&DirectoryUpdate> for v1::Directory {
                 version: *version,
                 nodes: nodes.iter().map(listing).collect(),
                 services: services.iter().map(listed_service).collect(),
-                proxies: unless_default(proxies),
+                proxies: field::unless_default(&**proxies),
             }),
             DirectoryUpdate::Change { follows, version, changed, removed, services, proxies } => {
                 let known = services.iter().filter_map(|(key, listed)| Some((key, listed.as_ref()?)));
@@ -274,7 +259,7 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
         version: 0,
         nodes: directory.nodes().iter().map(listing).collect(),
         services: directory.services().iter().map(listed_service).collect(),
-        proxies: unless_default(directory.proxies()),
+        proxies: field::unless_default::<ListedProxies, _>(directory.proxies()),
     };
     v1::Directory { kind: Some(wire::Kind::Full(full)) }.encode_to_vec()
 }

@@ -33,17 +33,17 @@ pub enum Problem {
     #[error("is not a range of addresses: {0}")]
     Range(String),
     #[error("is not a name: {0}")]
-    Name(NameError),
+    Name(#[from] NameError),
     #[error("is neither a name nor a pattern: {0}")]
     Pattern(model::NamespacePatternError),
     #[error(transparent)]
-    Digest(DigestError),
+    Digest(#[from] DigestError),
     #[error(transparent)]
-    Platform(model::PlatformError),
+    Platform(#[from] model::PlatformError),
     #[error(transparent)]
-    Host(HostNameError),
+    Host(#[from] HostNameError),
     #[error("is not protobuf of the expected type: {0}")]
-    Malformed(prost::DecodeError),
+    Malformed(#[from] prost::DecodeError),
     #[error("is empty, without even a format version")]
     Empty,
     #[error(
@@ -65,7 +65,8 @@ pub enum Problem {
 impl DecodeError {
     /// Prepends `field` to the path, for the message that contains this one.
     fn within(mut self, field: &str) -> DecodeError {
-        let joint = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
+        let is_joined = field.is_empty() || self.field.is_empty() || self.field.starts_with('[');
+        let joint = if is_joined { "" } else { "." };
         self.field.insert_str(0, joint);
         self.field.insert_str(0, field);
         self
@@ -84,48 +85,18 @@ impl fmt::Display for DecodeError {
 /// `source` returns nothing, because the problem is part of this error's own text.
 impl std::error::Error for DecodeError {}
 
-impl From<Problem> for DecodeError {
-    fn from(problem: Problem) -> DecodeError {
-        DecodeError { field: String::new(), problem }
+impl<P: Into<Problem>> From<P> for DecodeError {
+    fn from(problem: P) -> DecodeError {
+        DecodeError { field: String::new(), problem: problem.into() }
     }
 }
 
-impl From<NameError> for DecodeError {
-    fn from(error: NameError) -> DecodeError {
-        Problem::Name(error).into()
-    }
-}
-
-impl From<model::NamespacePatternError> for DecodeError {
-    fn from(error: model::NamespacePatternError) -> DecodeError {
+impl From<model::NamespacePatternError> for Problem {
+    fn from(error: model::NamespacePatternError) -> Problem {
         match error {
             model::NamespacePatternError::Name(error) => error.into(),
-            model::NamespacePatternError::Wildcard => Problem::Pattern(error).into(),
+            model::NamespacePatternError::Wildcard => Problem::Pattern(error),
         }
-    }
-}
-
-impl From<HostNameError> for DecodeError {
-    fn from(error: HostNameError) -> DecodeError {
-        Problem::Host(error).into()
-    }
-}
-
-impl From<model::PlatformError> for DecodeError {
-    fn from(error: model::PlatformError) -> DecodeError {
-        Problem::Platform(error).into()
-    }
-}
-
-impl From<DigestError> for DecodeError {
-    fn from(error: DigestError) -> DecodeError {
-        Problem::Digest(error).into()
-    }
-}
-
-impl From<prost::DecodeError> for DecodeError {
-    fn from(error: prost::DecodeError) -> DecodeError {
-        Problem::Malformed(error).into()
     }
 }
 

@@ -16,7 +16,7 @@ where
 }
 
 /// Decodes an optional message.
-pub(crate) fn optional<W, M>(wire: Option<W>, field: &str) -> Result<Option<M>, DecodeError>
+pub fn optional<W, M>(wire: Option<W>, field: &str) -> Result<Option<M>, DecodeError>
 where
     M: TryFrom<W, Error = DecodeError>,
 {
@@ -33,7 +33,7 @@ where
 }
 
 /// Returns the variant of a oneof.
-pub(crate) fn kind<T>(wire: Option<T>, field: &str) -> Result<T, DecodeError> {
+pub fn kind<T>(wire: Option<T>, field: &str) -> Result<T, DecodeError> {
     wire.ok_or(Problem::UnknownKind).within(field)
 }
 
@@ -84,9 +84,17 @@ pub(crate) fn level(number: u32) -> Result<FeatureLevel, DecodeError> {
     ranged(number, 1..=u32::MAX, "level").map(FeatureLevel)
 }
 
+/// Decodes a hash, a key or an address of a fixed length.
+pub(crate) fn array<const N: usize>(bytes: &[u8], field: &str) -> Result<[u8; N], DecodeError> {
+    bytes.try_into().map_err(|_| Problem::Length { found: bytes.len(), expected: N }).within(field)
+}
+
 pub(crate) fn hash(bytes: &[u8]) -> Result<RevisionHash, DecodeError> {
-    let length = |_| Problem::Length { found: bytes.len(), expected: 32 };
-    <[u8; 32]>::try_from(bytes).map(RevisionHash).map_err(length).within("hash")
+    array(bytes, "hash").map(RevisionHash)
+}
+
+pub(crate) fn address<M: FromStr>(text: String, field: &str) -> Result<M, DecodeError> {
+    text.parse().map_err(|_| Problem::Address(text)).within(field)
 }
 
 /// Decodes an enum value.
@@ -99,32 +107,20 @@ where
     M::try_from(wire.within(field)?).within(field)
 }
 
-/// Implements both conversions for enums whose variants have the same names in `model` and on the wire. The wire value 0
-/// is `Unspecified`, which is an error, unless the list begins with `zero is the default:`.
-macro_rules! same_variants {
-    (zero is the default: $($name:ident $variants:tt)*) => {
-        $(crate::field::same_variants!(@ $name $variants);)*
-    };
-    ($($name:ident $variants:tt)*) => {
-        $(crate::field::same_variants!(@ $name $variants Unspecified);)*
-    };
-    (@ $name:ident { $($variant:ident),* } $($missing:ident)?) => {
-        impl From<model::$name> for crate::v1::$name {
-            fn from(value: model::$name) -> Self {
-                match value {
-                    $(model::$name::$variant => crate::v1::$name::$variant,)*
-                }
-            }
-        }
-        impl TryFrom<crate::v1::$name> for model::$name {
-            type Error = crate::error::DecodeError;
-            fn try_from(wire: crate::v1::$name) -> Result<Self, Self::Error> {
-                match wire {
-                    $(crate::v1::$name::$missing => Err(crate::error::Problem::Missing.into()),)?
-                    $(crate::v1::$name::$variant => Ok(model::$name::$variant),)*
-                }
-            }
-        }
-    };
+/// Decodes each element of a list or a map.
+pub(crate) fn each<W, M, C: FromIterator<M>>(
+    wire: impl IntoIterator<Item = W>,
+    decode: impl FnMut(W) -> Result<M, DecodeError>,
+) -> Result<C, DecodeError> {
+    wire.into_iter().map(decode).collect()
 }
-pub(crate) use same_variants;
+
+/// Decodes the content of a field.
+pub fn inside<M>(field: &str, decode: impl FnOnce() -> Result<M, DecodeError>) -> Result<M, DecodeError> {
+    decode().within(field)
+}
+
+/// Encodes a message that is absent for the default value, so that it adds no bytes.
+pub(crate) fn unless_default<'a, M: Default + PartialEq, W: From<&'a M>>(value: &'a M) -> Option<W> {
+    (*value != M::default()).then(|| value.into())
+}

@@ -3,7 +3,7 @@
 //! Each model type `X` on the wire has `From<&X> for v1::X` and `TryFrom<v1::X> for X`. The latter checks everything
 //! that the type and documentation of `X` guarantee. Encoded values always decode to equal values. Values that only a
 //! newer peer knows are errors and never guessed. The crate `manifest` checks whether a spec is sensible.
-//! Most structs get both conversions from one table of their fields: see `table.rs`.
+//! Most types get both conversions from one table of their fields or variants: see `table.rs`.
 //!
 //! Only `server`, `cli` and the I/O modules of `agent` use wire types. The crates that decide use `model`.
 //!
@@ -27,7 +27,7 @@ pub mod directory;
 pub mod error;
 mod event;
 pub mod exec;
-mod field;
+pub mod field;
 pub mod history;
 mod log;
 mod log_gaps;
@@ -43,6 +43,7 @@ mod problem;
 mod proxy;
 pub mod reason;
 mod receiver;
+mod redacted;
 #[cfg(test)]
 mod round_trip;
 mod route;
@@ -53,7 +54,7 @@ mod spec;
 mod state;
 #[cfg(test)]
 mod strategies;
-mod table;
+pub mod table;
 pub mod trust;
 mod values;
 pub mod volumes;

@@ -6,172 +6,103 @@ use model::{Digest, Millis, NodeId, PushedImage, PushedName, ReplicaId, Revision
 use store::{Apply, Command, PushChange, ReplicaPlacement, Step};
 
 use crate::{
-    certificate,
     error::{DecodeError, Within},
-    field, table, v1, volumes,
+    field, table,
+    v1::{self, command},
 };
 
-impl From<&Command> for v1::Command {
-    fn from(command: &Command) -> Self {
-        use v1::command::{
-            ChangeNode, Configure, Delete, DeleteNamespace, DeleteValueSet, Kind, NameImages, Place,
-            Progress, Raise, Record, Register, RemovePushedImage, Scale, SetReplicaRange, Undo,
-        };
-        let kind = match command {
-            Command::Apply(apply) => Kind::Apply(apply.into()),
-            Command::Delete { service, at } => {
-                Kind::Delete(Delete { service: Some(service.into()), at_unix_ms: at.0 })
-            }
-            Command::Scale { service, replicas, at } => {
-                Kind::Scale(Scale { service: Some(service.into()), replicas: *replicas, at_unix_ms: at.0 })
-            }
-            Command::Undo { service, to, author, at } => {
-                let author = author.as_ref().map(Into::into);
-                Kind::Undo(Undo { service: Some(service.into()), to: to.0, author, at_unix_ms: at.0 })
-            }
-            Command::Register { info, at } => {
-                Kind::Register(Register { info: Some(info.into()), at_unix_ms: at.0 })
-            }
-            Command::Place { placements, at } => Kind::Place(Place {
-                placements: placements.iter().map(Into::into).collect(),
-                at_unix_ms: at.0,
-            }),
-            Command::Progress { service, based_on, steps, at } => Kind::Progress(Progress {
-                service: Some(service.into()),
-                based_on: based_on.0,
-                steps: steps.iter().map(Into::into).collect(),
-                at_unix_ms: at.0,
-            }),
-            Command::Record { events } => {
-                Kind::Record(Record { events: events.iter().map(Into::into).collect() })
-            }
-            Command::Node { node, change, at } => {
-                Kind::ChangeNode(ChangeNode { node: node.0, change: Some(change.into()), at_unix_ms: at.0 })
-            }
-            Command::Configure { node_lost_after, at } => {
-                Kind::Configure(Configure { node_lost_after_ms: node_lost_after.0, at_unix_ms: at.0 })
-            }
-            Command::SetReplicaRange { range, at } => {
-                Kind::SetReplicaRange(SetReplicaRange { range: Some((*range).into()), at_unix_ms: at.0 })
-            }
-            Command::PutMember { member } => Kind::PutMember(member.into()),
-            Command::Trust(change) => Kind::ChangeTrust(change.into()),
-            Command::Raise { to } => Kind::Raise(Raise { to: to.0 }),
-            Command::NameImages { names } => {
-                Kind::NameImages(NameImages { names: names.iter().map(Into::into).collect() })
-            }
-            Command::PushImage(PushChange::Put(image)) => Kind::PushImage(image.into()),
+table::oneofs! {
+    Command as command::Kind, kind of v1::Command {
+        Apply(apply: message) => Apply in "apply",
+        Delete {
+            service: required,
+            at as at_unix_ms: newtype(Timestamp),
+        } => Delete(command::Delete) in "delete",
+        Scale {
+            service: required,
+            replicas: same,
+            at as at_unix_ms: newtype(Timestamp),
+        } => Scale(command::Scale) in "scale",
+        Undo {
+            service: required,
+            to: newtype(RevisionNumber),
+            author: optional,
+            at as at_unix_ms: newtype(Timestamp),
+        } => Undo(command::Undo) in "undo",
+        Register {
+            info: required,
+            at as at_unix_ms: newtype(Timestamp),
+        } => Register(command::Register) in "register",
+        Place { placements: list, at as at_unix_ms: newtype(Timestamp) } => Place(command::Place) in "place",
+        Progress {
+            service: required,
+            based_on: newtype(Version),
+            steps: list,
+            at as at_unix_ms: newtype(Timestamp),
+        } => Progress(command::Progress) in "progress",
+        Record { events: list } => Record(command::Record) in "record",
+        Node {
+            node: newtype(NodeId),
+            change: required,
+            at as at_unix_ms: newtype(Timestamp),
+        } => ChangeNode(command::ChangeNode) in "change_node",
+        Configure {
+            node_lost_after as node_lost_after_ms: newtype(Millis),
+            at as at_unix_ms: newtype(Timestamp),
+        } => Configure(command::Configure),
+        SetReplicaRange {
+            range: with(|range| Some((*range).into()), |wire| field::required(wire, "range")?),
+            at as at_unix_ms: newtype(Timestamp),
+        } => SetReplicaRange(command::SetReplicaRange) in "set_replica_range",
+        PutMember { member: message } => PutMember in "put_member",
+        Trust(change: message) => ChangeTrust in "change_trust",
+        Raise { to: with(|level| level.0, |wire| field::level(wire)?) } => Raise(command::Raise) in "raise",
+        NameImages {
+            names: with(
+                |names| names.iter().map(Into::into).collect(),
+                |wire| field::list(wire, "names")?.into_iter().collect(),
+            ),
+        } => NameImages(command::NameImages) in "name_images",
+        PutValueSet(put: message) => PutValueSet in "put_value_set",
+        DeleteValueSet {
+            set: required,
+            at as at_unix_ms: newtype(Timestamp),
+        } => DeleteValueSet(command::DeleteValueSet) in "delete_value_set",
+        PutNamespace(put: message) => PutNamespace in "put_namespace",
+        DeleteNamespace {
+            name: parsed,
+            at as at_unix_ms: newtype(Timestamp),
+        } => DeleteNamespace(command::DeleteNamespace) in "delete_namespace",
+        ClearNamespace {
+            name: parsed,
+            is_expired: same,
+            at as at_unix_ms: newtype(Timestamp),
+        } => ClearNamespace(command::ClearNamespace) in "clear_namespace",
+        Volumes {
+            change as kind: oneof,
+            at as at_unix_ms: newtype(Timestamp),
+        } => ChangeVolumes(v1::VolumeChange) in "change_volumes",
+        PutOutbox(outbox: message) => PutOutbox in "put_outbox",
+        Routing {
+            change as kind: oneof,
+            at as at_unix_ms: newtype(Timestamp),
+        } => ChangeRouting(v1::RoutingChange) in "change_routing",
+        @encode {
+            Command::PushImage(PushChange::Put(image)) => command::Kind::PushImage(image.into()),
             Command::PushImage(PushChange::Remove { name, digest }) => {
-                Kind::RemovePushedImage(RemovePushedImage {
-                    name: Some(name.into()),
-                    digest: digest.to_string(),
-                })
+                let removed = command::RemovePushedImage { name: Some(name.into()), digest: digest.to_string() };
+                command::Kind::RemovePushedImage(removed)
             }
-            Command::PutValueSet(put) => Kind::PutValueSet(put.into()),
-            Command::DeleteValueSet { set, at } => {
-                Kind::DeleteValueSet(DeleteValueSet { set: Some(set.into()), at_unix_ms: at.0 })
-            }
-            Command::PutNamespace(put) => Kind::PutNamespace(put.into()),
-            Command::DeleteNamespace { name, at } => {
-                Kind::DeleteNamespace(DeleteNamespace { name: name.to_string(), at_unix_ms: at.0 })
-            }
-            Command::ClearNamespace { name, is_expired, at } => {
-                let (name, is_expired) = (name.to_string(), *is_expired);
-                Kind::ClearNamespace(v1::command::ClearNamespace { name, is_expired, at_unix_ms: at.0 })
-            }
-            Command::Volumes { change, at } => Kind::ChangeVolumes(volumes::change_to_wire(change, *at)),
-            Command::PutOutbox(outbox) => Kind::PutOutbox(outbox.into()),
-            Command::Routing { change, at } => Kind::ChangeRouting(certificate::change_to_wire(change, *at)),
-        };
-        v1::Command { kind: Some(kind) }
-    }
-}
-
-impl TryFrom<v1::Command> for Command {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Command) -> Result<Self, DecodeError> {
-        use v1::command::Kind;
-        Ok(match field::kind(wire.kind, "kind")? {
-            Kind::Apply(apply) => Command::Apply(apply.try_into().within("apply")?),
-            Kind::Delete(delete) => Command::Delete {
-                service: field::required(delete.service, "delete.service")?,
-                at: Timestamp(delete.at_unix_ms),
-            },
-            Kind::Scale(scale) => Command::Scale {
-                service: field::required(scale.service, "scale.service")?,
-                replicas: scale.replicas,
-                at: Timestamp(scale.at_unix_ms),
-            },
-            Kind::Undo(undo) => Command::Undo {
-                service: field::required(undo.service, "undo.service")?,
-                to: RevisionNumber(undo.to),
-                author: field::optional(undo.author, "undo.author")?,
-                at: Timestamp(undo.at_unix_ms),
-            },
-            Kind::Register(register) => Command::Register {
-                info: field::required(register.info, "register.info")?,
-                at: Timestamp(register.at_unix_ms),
-            },
-            Kind::Place(place) => Command::Place {
-                placements: field::list(place.placements, "place.placements")?,
-                at: Timestamp(place.at_unix_ms),
-            },
-            Kind::Progress(progress) => Command::Progress {
-                service: field::required(progress.service, "progress.service")?,
-                based_on: Version(progress.based_on),
-                steps: field::list(progress.steps, "progress.steps")?,
-                at: Timestamp(progress.at_unix_ms),
-            },
-            Kind::Record(record) => Command::Record { events: field::list(record.events, "record.events")? },
-            Kind::ChangeNode(changed) => Command::Node {
-                node: NodeId(changed.node),
-                change: field::required(changed.change, "change_node.change")?,
-                at: Timestamp(changed.at_unix_ms),
-            },
-            Kind::Configure(configure) => Command::Configure {
-                node_lost_after: Millis(configure.node_lost_after_ms),
-                at: Timestamp(configure.at_unix_ms),
-            },
-            Kind::SetReplicaRange(set) => Command::SetReplicaRange {
-                range: field::required(set.range, "set_replica_range.range")?,
-                at: Timestamp(set.at_unix_ms),
-            },
-            Kind::PutMember(member) => Command::PutMember { member: member.try_into().within("put_member")? },
-            Kind::ChangeTrust(change) => Command::Trust(change.try_into().within("change_trust")?),
-            Kind::Raise(raise) => Command::Raise { to: field::level(raise.to).within("raise")? },
-            Kind::NameImages(named) => {
-                let names: Vec<(String, BTreeSet<Digest>)> = field::list(named.names, "name_images.names")?;
-                Command::NameImages { names: names.into_iter().collect() }
-            }
-            Kind::PushImage(image) => {
+        }
+        @decode {
+            command::Kind::PushImage(image) => {
                 Command::PushImage(PushChange::Put(image.try_into().within("push_image")?))
             }
-            Kind::RemovePushedImage(removed) => Command::PushImage(PushChange::Remove {
+            command::Kind::RemovePushedImage(removed) => Command::PushImage(PushChange::Remove {
                 name: field::required(removed.name, "remove_pushed_image.name")?,
                 digest: field::parsed(&removed.digest, "remove_pushed_image.digest")?,
             }),
-            Kind::PutNamespace(put) => Command::PutNamespace(put.try_into().within("put_namespace")?),
-            Kind::ClearNamespace(clear) => Command::ClearNamespace {
-                name: field::parsed(&clear.name, "clear_namespace.name")?,
-                is_expired: clear.is_expired,
-                at: Timestamp(clear.at_unix_ms),
-            },
-            Kind::DeleteNamespace(delete) => Command::DeleteNamespace {
-                name: field::parsed(&delete.name, "delete_namespace.name")?,
-                at: Timestamp(delete.at_unix_ms),
-            },
-            Kind::PutValueSet(put) => Command::PutValueSet(put.try_into().within("put_value_set")?),
-            Kind::DeleteValueSet(delete) => Command::DeleteValueSet {
-                set: field::required(delete.set, "delete_value_set.set")?,
-                at: Timestamp(delete.at_unix_ms),
-            },
-            Kind::PutOutbox(outbox) => Command::PutOutbox(outbox.try_into().within("put_outbox")?),
-            Kind::ChangeRouting(wire) => certificate::change_from_wire(wire).within("change_routing")?,
-            Kind::ChangeVolumes(wire) => {
-                let (change, at) = volumes::change_from_wire(wire).within("change_volumes")?;
-                Command::Volumes { change, at }
-            }
-        })
+        }
     }
 }
 
@@ -200,27 +131,13 @@ table::conversions! {
         name: required,
         digest: parsed,
         pushed_digest: parsed,
-        manifests: with(
-            |all| all.iter().map(|(digest, platform)| (digest.to_string(), platform.to_string())).collect(),
-            |wire| wire
-                .iter()
-                .map(|(digest, platform)| {
-                    Ok((field::parsed(digest, "manifests")?, field::parsed(platform, "manifests")?))
-                })
-                .collect::<Result<_, crate::DecodeError>>()?,
-        ),
+        manifests: map(parsed, parsed),
         platforms: with(
             |platforms| platforms.stored().map(ToString::to_string).collect(),
             |wire| crate::field::each_parsed(&wire, "platforms")?.into_iter().collect(),
         ),
         size_bytes: same,
-        layers: with(
-            |layers| layers.iter().map(|(digest, bytes)| (digest.to_string(), *bytes)).collect(),
-            |wire| wire
-                .into_iter()
-                .map(|(digest, bytes)| field::parsed(&digest, "layers").map(|digest| (digest, bytes)))
-                .collect::<Result<_, _>>()?
-        ),
+        layers: map(parsed, same),
         pushed_at as pushed_at_unix_ms: newtype(Timestamp),
     }
 

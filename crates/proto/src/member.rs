@@ -2,7 +2,7 @@
 
 use model::{Member, MemberId, Timestamp};
 
-use crate::{field::same_variants, table, v1};
+use crate::{table, v1};
 
 table::conversions! {
     Member as v1::Member {
@@ -14,6 +14,6 @@ table::conversions! {
     }
 }
 
-same_variants! {
+table::enums! {
     MemberPart { Voter, Learner, Removed }
 }

@@ -9,7 +9,6 @@ use model::{
 use store::PutNamespace;
 
 use crate::{
-    allowance::{allowance_from_wire, allowance_to_wire},
     domains_from_wire, domains_to_wire,
     error::{DecodeError, Problem, Within},
     field, table,
@@ -20,35 +19,30 @@ fn range(text: String) -> Result<AddressRange, DecodeError> {
     text.parse().map_err(|_| Problem::Range(text)).within("addresses")
 }
 
-impl From<&AllowRule> for v1::AllowRule {
-    fn from(allowed: &AllowRule) -> Self {
-        let from = match &allowed.from {
-            Source::Service { namespace, name } => rule::From::Service(rule::AllowedService {
-                namespace: namespace.as_ref().map(ToString::to_string),
-                name: name.to_string(),
-            }),
-            Source::Namespace(name) => rule::From::Namespace(name.to_string()),
-            Source::Addresses(range) => rule::From::Addresses(range.to_string()),
-        };
-        v1::AllowRule { from: Some(from), ports: allowed.ports.iter().map(Into::into).collect() }
+table::conversions! {
+    AllowRule as v1::AllowRule {
+        from: oneof,
+        ports: list,
     }
 }
 
-impl TryFrom<v1::AllowRule> for AllowRule {
-    type Error = DecodeError;
-    fn try_from(wire: v1::AllowRule) -> Result<Self, DecodeError> {
-        let from = match field::kind(wire.from, "from")? {
-            rule::From::Service(service) => Source::Service {
-                namespace: service
-                    .namespace
-                    .map(|name| field::parsed(&name, "service.namespace"))
-                    .transpose()?,
-                name: field::parsed(&service.name, "service.name")?,
-            },
-            rule::From::Namespace(name) => Source::Namespace(field::parsed(&name, "namespace")?),
-            rule::From::Addresses(text) => Source::Addresses(range(text)?),
-        };
-        Ok(AllowRule { from, ports: field::list(wire.ports, "ports")? })
+table::oneofs! {
+    Source as rule::From {
+        Service { namespace: optional(parsed), name: parsed } => Service(rule::AllowedService) in "service",
+        Namespace(name: parsed) => Namespace in "namespace",
+        Addresses(all: with(|all| all.to_string(), |text| range(text)?)) => Addresses,
+    }
+    ListedSource as listed::rule::From {
+        Service(key: message) => Service in "service",
+        Namespace(name: parsed) => Namespace in "namespace",
+        Addresses(all: with(|all| all.to_string(), |text| range(text)?)) => Addresses,
+    }
+}
+
+table::conversions! {
+    ListedRule as listed::Rule {
+        from: oneof,
+        ports: with(|ports| ports.as_ref().map(open_ports), |wire| open_ports_from_wire(wire)?),
     }
 }
 
@@ -65,19 +59,12 @@ pub fn allow_from_from_wire(wire: Option<v1::AllowFrom>) -> Result<Option<Vec<Al
 pub(crate) fn policy_to_wire(rules: &[ListedRule]) -> listed::Policy {
     let mut policy = listed::Policy::default();
     for rule in rules {
-        let ports = rule.ports.as_ref().map(open_ports);
-        let from = match &rule.from {
-            ListedSource::Addresses(range @ AddressRange::V6(_)) => {
-                policy.ipv6_rules.push(listed::Ipv6Rule { addresses: range.to_string(), ports });
-                continue;
-            }
-            ListedSource::Service(key) => listed::rule::From::Service(key.into()),
-            ListedSource::Namespace(name) => listed::rule::From::Namespace(name.to_string()),
-            ListedSource::Addresses(range @ AddressRange::V4(_)) => {
-                listed::rule::From::Addresses(range.to_string())
-            }
-        };
-        policy.rules.push(listed::Rule { from: Some(from), ports });
+        if let ListedSource::Addresses(range @ AddressRange::V6(_)) = &rule.from {
+            let ports = rule.ports.as_ref().map(open_ports);
+            policy.ipv6_rules.push(listed::Ipv6Rule { addresses: range.to_string(), ports });
+        } else {
+            policy.rules.push(rule.into());
+        }
     }
     policy
 }
@@ -131,20 +118,6 @@ impl TryFrom<listed::Ipv6Rule> for ListedRule {
     }
 }
 
-impl TryFrom<listed::Rule> for ListedRule {
-    type Error = DecodeError;
-    fn try_from(wire: listed::Rule) -> Result<Self, DecodeError> {
-        let from = match field::kind(wire.from, "from")? {
-            listed::rule::From::Service(key) => ListedSource::Service(key.try_into().within("service")?),
-            listed::rule::From::Namespace(name) => {
-                ListedSource::Namespace(field::parsed(&name, "namespace")?)
-            }
-            listed::rule::From::Addresses(text) => ListedSource::Addresses(range(text)?),
-        };
-        Ok(ListedRule { from, ports: open_ports_from_wire(wire.ports)? })
-    }
-}
-
 table::conversions! {
     Namespace as v1::Namespace {
         name: parsed,
@@ -152,7 +125,7 @@ table::conversions! {
         annotations: same,
         allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
         domains: with(|domains| domains_to_wire(domains.as_deref()), |wire| domains_from_wire(wire)?),
-        allowance: with(|allowance| allowance_to_wire(allowance), |wire| allowance_from_wire(wire)?),
+        allowance: named("", unless_default),
         version: newtype(Version),
         created_at as created_at_unix_ms: newtype(Timestamp),
         changed_at as changed_at_unix_ms: newtype(Timestamp),
@@ -164,7 +137,7 @@ table::conversions! {
         annotations: same,
         allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
         domains: with(|domains| domains_to_wire(domains.as_deref()), |wire| domains_from_wire(wire)?),
-        allowance: with(|allowance| allowance_to_wire(allowance), |wire| allowance_from_wire(wire)?),
+        allowance: named("", unless_default),
         at as at_unix_ms: newtype(Timestamp),
     }
 }

@@ -1,6 +1,6 @@
 //! Conversions of nodes and of the cluster's settings.
 
-use std::net::Ipv4Addr;
+use std::collections::BTreeMap;
 
 use model::{
     Bytes, MilliCpu, Millis, Node, NodeId, NodeInfo, NodeReadiness, ReplicaRange, Scheduling, Settings,
@@ -8,7 +8,10 @@ use model::{
 };
 use store::NodeChange;
 
-use crate::{error::DecodeError, field, table, v1};
+use crate::{
+    field, table,
+    v1::{self, node_change},
+};
 
 table::conversions! {
     NodeInfo as v1::NodeInfo {
@@ -17,7 +20,7 @@ table::conversions! {
         labels: same,
         cpu as cpu_millicores: newtype(MilliCpu),
         memory as memory_bytes: newtype(Bytes),
-        address as address_ipv4: with(|address| (*address).into(), |wire| Ipv4Addr::from(wire)),
+        address as address_ipv4: ipv4,
         agent_version: same,
         platform: with(
             |platform| if platform.is_amd64() { String::new() } else { platform.to_string() },
@@ -25,109 +28,52 @@ table::conversions! {
         ),
         subnet: with(|subnet| subnet.map(Into::into), |wire| field::optional(wire, "subnet")?),
     }
-}
-
-impl From<&Node> for v1::Node {
-    fn from(node: &Node) -> Self {
-        let set = |(key, value): (&String, &Option<String>)| Some((key.clone(), value.clone()?));
-        let hidden = node.labels.iter().filter(|(_, value)| value.is_none());
-        v1::Node {
-            info: Some((&node.info).into()),
-            registered_at_unix_ms: node.registered_at.0,
-            version: node.version.0,
-            labels: node.labels.iter().filter_map(set).collect(),
-            hidden_labels: hidden.map(|(key, _)| key.clone()).collect(),
-            scheduling: scheduling(&node.scheduling),
-            down_since_unix_ms: node.down_since.map(|since| since.0),
-            subnet: node.subnet.map(Into::into),
-        }
+    Node as v1::Node {
+        info: required,
+        labels as labels and hidden_labels: with(|all| labels_to_wire(all), |wire| labels_from_wire(wire)),
+        scheduling: oneof,
+        down_since as down_since_unix_ms: optional_newtype(Timestamp),
+        registered_at as registered_at_unix_ms: newtype(Timestamp),
+        version: newtype(Version),
+        subnet: with(|subnet| subnet.map(Into::into), |wire| field::optional(wire, "subnet")?),
     }
 }
 
-impl TryFrom<v1::Node> for Node {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Node) -> Result<Self, DecodeError> {
-        let set = wire.labels.into_iter().map(|(key, value)| (key, Some(value)));
-        let hidden = wire.hidden_labels.into_iter().map(|key| (key, None));
-        Ok(Node {
-            info: field::required(wire.info, "info")?,
-            labels: set.chain(hidden).collect(),
-            scheduling: read_scheduling(wire.scheduling),
-            down_since: wire.down_since_unix_ms.map(Timestamp),
-            registered_at: Timestamp(wire.registered_at_unix_ms),
-            version: Version(wire.version),
-            subnet: field::optional(wire.subnet, "subnet")?,
-        })
-    }
+/// The labels that users have set, and those that they have hidden.
+type WireLabels = (BTreeMap<String, String>, Vec<String>);
+
+fn labels_to_wire(labels: &BTreeMap<String, Option<String>>) -> WireLabels {
+    let set = labels.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
+    let hidden = labels.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.clone());
+    (set.collect(), hidden.collect())
 }
 
-fn scheduling(scheduling: &Scheduling) -> Option<v1::node::Scheduling> {
-    use v1::node::{Cordoned, Draining, Scheduling as Wire};
-    match scheduling {
-        Scheduling::Open => None,
-        Scheduling::Cordoned { since, reason } => {
-            Some(Wire::Cordoned(Cordoned { since_unix_ms: since.0, reason: reason.clone() }))
-        }
-        Scheduling::Draining { since, deadline, reason } => Some(Wire::Draining(Draining {
-            since_unix_ms: since.0,
-            deadline_unix_ms: deadline.map(|at| at.0),
-            reason: reason.clone(),
-        })),
-    }
+fn labels_from_wire((set, hidden): WireLabels) -> BTreeMap<String, Option<String>> {
+    let set = set.into_iter().map(|(key, value)| (key, Some(value)));
+    set.chain(hidden.into_iter().map(|key| (key, None))).collect()
 }
 
-fn read_scheduling(wire: Option<v1::node::Scheduling>) -> Scheduling {
-    use v1::node::Scheduling as Wire;
-    match wire {
-        None => Scheduling::Open,
-        Some(Wire::Cordoned(cordoned)) => {
-            Scheduling::Cordoned { since: Timestamp(cordoned.since_unix_ms), reason: cordoned.reason }
-        }
-        Some(Wire::Draining(draining)) => Scheduling::Draining {
-            since: Timestamp(draining.since_unix_ms),
-            deadline: draining.deadline_unix_ms.map(Timestamp),
-            reason: draining.reason,
-        },
+table::oneofs! {
+    Scheduling as v1::node::Scheduling {
+        Cordoned { since as since_unix_ms: newtype(Timestamp), reason: same } => Cordoned(v1::node::Cordoned),
+        Draining {
+            since as since_unix_ms: newtype(Timestamp),
+            deadline as deadline_unix_ms: optional_newtype(Timestamp),
+            reason: same,
+        } => Draining(v1::node::Draining),
+        _ => Open,
     }
-}
-
-impl From<&NodeChange> for v1::NodeChange {
-    fn from(change: &NodeChange) -> Self {
-        use v1::node_change::{Cordon, Down, Drain, Kind, Label, Remove, Uncordon, Up};
-        let kind = match change {
-            NodeChange::Down { silent_for } => Kind::Down(Down { silent_for_ms: silent_for.0 }),
-            NodeChange::Up => Kind::Up(Up {}),
-            NodeChange::Cordon { reason } => Kind::Cordon(Cordon { reason: reason.clone() }),
-            NodeChange::Uncordon => Kind::Uncordon(Uncordon {}),
-            NodeChange::Drain { deadline, reason } => {
-                Kind::Drain(Drain { deadline_unix_ms: deadline.map(|at| at.0), reason: reason.clone() })
-            }
-            NodeChange::Label { set, unset } => {
-                Kind::Label(Label { set: set.clone(), unset: unset.iter().cloned().collect() })
-            }
-            NodeChange::Remove { force } => Kind::Remove(Remove { force: *force }),
-        };
-        v1::NodeChange { kind: Some(kind) }
-    }
-}
-
-impl TryFrom<v1::NodeChange> for NodeChange {
-    type Error = DecodeError;
-    fn try_from(wire: v1::NodeChange) -> Result<Self, DecodeError> {
-        use v1::node_change::Kind;
-        Ok(match field::kind(wire.kind, "kind")? {
-            Kind::Down(down) => NodeChange::Down { silent_for: Millis(down.silent_for_ms) },
-            Kind::Up(_) => NodeChange::Up,
-            Kind::Cordon(cordon) => NodeChange::Cordon { reason: cordon.reason },
-            Kind::Uncordon(_) => NodeChange::Uncordon,
-            Kind::Drain(drain) => {
-                NodeChange::Drain { deadline: drain.deadline_unix_ms.map(Timestamp), reason: drain.reason }
-            }
-            Kind::Label(label) => {
-                NodeChange::Label { set: label.set, unset: label.unset.into_iter().collect() }
-            }
-            Kind::Remove(remove) => NodeChange::Remove { force: remove.force },
-        })
+    NodeChange as node_change::Kind, kind of v1::NodeChange {
+        Down { silent_for as silent_for_ms: newtype(Millis) } => Down(node_change::Down),
+        Up => Up(node_change::Up),
+        Cordon { reason: same } => Cordon(node_change::Cordon),
+        Uncordon => Uncordon(node_change::Uncordon),
+        Drain {
+            deadline as deadline_unix_ms: optional_newtype(Timestamp),
+            reason: same,
+        } => Drain(node_change::Drain),
+        Label { set: same, unset: each(same) } => Label(node_change::Label),
+        Remove { force: same } => Remove(node_change::Remove),
     }
 }
 

@@ -10,8 +10,8 @@ use model::{
 };
 
 use crate::{
-    allow_from_from_wire, allow_from_to_wire, allowance::allowance_from_wire, domains_from_wire,
-    domains_to_wire, v1, values_from_wire, values_to_wire,
+    allow_from_from_wire, allow_from_to_wire, domains_from_wire, domains_to_wire, field, v1,
+    values_from_wire, values_to_wire,
 };
 
 impl<'a> FromIterator<&'a Declaration> for v1::ApplyRequest {
@@ -153,7 +153,7 @@ fn read_namespace(wire: v1::NamespaceDeclaration) -> Result<Declaration, String>
         annotations: wire.annotations,
         allow_from: allow_from_from_wire(wire.allow_from).map_err(text)?,
         domains: domains_from_wire(wire.domains).map_err(text)?,
-        allowance: allowance_from_wire(wire.allowance).map_err(text)?,
+        allowance: field::optional(wire.allowance, "").map_err(text)?.unwrap_or_default(),
     }))
 }
 

@@ -2,9 +2,9 @@
 
 use model::{DeliveryFailure, DeployCursor, Notice, Notification, Outbox, Timestamp};
 
-use crate::{field, table, v1};
+use crate::{table, v1};
 
-field::same_variants! {
+table::enums! {
     NoticeEvent { Began, Ended, Deployed, Test }
 }
 
@@ -36,10 +36,7 @@ table::conversions! {
         event: value(v1::NoticeEvent),
         problem: same,
         kind: same,
-        severity: with(
-            |severity| severity.map(|severity| v1::Severity::from(severity).into()),
-            |number| number.map(|number| field::value::<v1::Severity, _>(number, "severity")).transpose()?,
-        ),
+        severity: optional(value(v1::Severity)),
         subject: same,
         service: optional,
         text: same,

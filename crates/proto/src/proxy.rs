@@ -1,6 +1,6 @@
 //! Conversions of the settings of the proxies, their part of the directory, their configuration and their reports.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::sync::Arc;
 
 use model::{
     ContentId, ListedProxies, ListedRoute, ListedService, Listeners, NodeId, ProxiedService, ProxyConfig,
@@ -25,23 +25,20 @@ table::conversions! {
     }
 
     Listeners as v1::ProxyListeners {
-        http_port: with(|port| (*port).into(), |wire| field::port(wire, "http_port")?),
-        https_port: with(|port| (*port).into(), |wire| field::port(wire, "https_port")?),
+        http_port: port,
+        https_port: port,
         trusted_proxies: with(|all| texts(all), |wire| ranges(wire, "trusted_proxies")?),
         proxy_protocol_from: with(|all| texts(all), |wire| ranges(wire, "proxy_protocol_from")?),
     }
 
     ListedProxies as v1::ListedProxies {
         listeners: required,
-        except: with(|nodes| nodes.iter().map(|node| node.0).collect(), |wire| wire.into_iter().map(NodeId).collect()),
+        except: each(newtype(NodeId)),
     }
 
     ListedRoute as v1::ListedRoute {
         route: required,
-        ports: with(
-            |ports| ports.iter().map(|(revision, port)| (revision.0, u32::from(*port))).collect(),
-            |wire| wire.into_iter().map(port_of_revision).collect::<Result<_, _>>()?,
-        ),
+        ports: map(newtype(RevisionNumber), port),
         is_preview: same,
         certificate: optional_newtype(ContentId),
         users: optional_newtype(ContentId),
@@ -51,14 +48,11 @@ table::conversions! {
     Split as v1::Split {
         new: newtype(RevisionNumber),
         old: newtype(RevisionNumber),
-        percent: with(|share| (*share).into(), |wire| field::ranged(wire, 0..=100, "percent")?),
+        percent: ranged(0..=100),
     }
 
     ProxyReport as v1::ProxyReport {
-        draining as draining_ipv4: with(
-            |addresses| addresses.iter().map(|address| u32::from(*address)).collect(),
-            |wire| wire.into_iter().map(Ipv4Addr::from).collect(),
-        ),
+        draining as draining_ipv4: each(ipv4),
         responses: list,
     }
 
@@ -80,10 +74,6 @@ table::conversions! {
             |wire| wire.into_iter().map(|(id, one)| (ContentId(id), values_from_wire(one.values))).collect(),
         ),
     }
-}
-
-fn port_of_revision((revision, port): (u64, u32)) -> Result<(RevisionNumber, u16), DecodeError> {
-    Ok((RevisionNumber(revision), field::port(port, "ports")?))
 }
 
 fn service_to_wire((key, service): (&ServiceKey, &ProxiedService)) -> v1::proxy_config::Service {

@@ -90,40 +90,18 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
     })
 }
 
-impl From<&Dispatch> for v1::Dispatch {
-    fn from(dispatch: &Dispatch) -> Self {
-        use v1::dispatch::{Full, Increment, Kind};
-        let kind = match dispatch {
-            Dispatch::Full { sequence, assignments } => {
-                Kind::Full(Full { sequence: *sequence, assignments: Some(assignments.as_slice().into()) })
-            }
-            Dispatch::Increment { follows, sequence, changed, removed } => Kind::Increment(Increment {
-                follows: *follows,
-                sequence: *sequence,
-                changed: Some(changed.as_slice().into()),
-                removed: removed.iter().map(|id| id.0).collect(),
-            }),
-        };
-        v1::Dispatch { kind: Some(kind) }
-    }
-}
-
-impl TryFrom<v1::Dispatch> for Dispatch {
-    type Error = DecodeError;
-    fn try_from(wire: v1::Dispatch) -> Result<Self, DecodeError> {
-        use v1::dispatch::Kind;
-        Ok(match field::kind(wire.kind, "kind")? {
-            Kind::Full(full) => Dispatch::Full {
-                sequence: full.sequence,
-                assignments: field::required(full.assignments, "assignments")?,
-            },
-            Kind::Increment(increment) => Dispatch::Increment {
-                follows: increment.follows,
-                sequence: increment.sequence,
-                changed: field::required(increment.changed, "changed")?,
-                removed: increment.removed.into_iter().map(ReplicaId).collect(),
-            },
-        })
+table::oneofs! {
+    Dispatch as v1::dispatch::Kind, kind of v1::Dispatch {
+        Full {
+            sequence: same,
+            assignments: with(|all| Some(all.as_slice().into()), |wire| field::required(wire, "assignments")?),
+        } => Full(v1::dispatch::Full),
+        Increment {
+            follows: same,
+            sequence: same,
+            changed: with(|all| Some(all.as_slice().into()), |wire| field::required(wire, "changed")?),
+            removed: each(newtype(ReplicaId)),
+        } => Increment(v1::dispatch::Increment),
     }
 }
 
@@ -147,9 +125,6 @@ table::conversions! {
         digest: parsed,
         unpacked_only: same,
         all_platforms: same,
-        indexes: with(
-            |indexes| indexes.iter().map(ToString::to_string).collect(),
-            |wire| crate::field::each_parsed(&wire, "indexes")?,
-        ),
+        indexes: each(parsed),
     }
 }

@@ -1,24 +1,22 @@
 //! Conversions of service specs and replica templates. Containers are converted in [`crate::container`].
 
-use std::net::IpAddr;
-
-use model::{Name, NodeLoss, PlacementRules, ServiceKey, ServiceSpec};
+use model::{NodeLoss, PlacementRules, ServiceKey, ServiceSpec};
 
 use crate::{
-    error::{DecodeError, Problem, Within},
+    error::Within,
     field,
     network_policy::{allow_from_from_wire, allow_from_to_wire},
-    route, runs, table, v1,
+    table, v1,
 };
 
-field::same_variants! {
+table::enums! {
     UpdateOrder { StartFirst, StopFirst }
     OnFailure { Rollback, Pause, Continue }
     Protocol { Tcp, Udp }
     RestartWhen { Always, OnFailure, Never, Once }
 }
 
-field::same_variants! {
+table::enums! {
     zero is the default:
     ImagePolicy { Always, Keep }
     SessionAffinity { None, ClientAddress }
@@ -33,7 +31,7 @@ table::conversions! {
     }
 
     ServiceSpec as v1::ServiceSpec {
-        mode: with(|mode| runs::mode_to_wire(mode), |wire| runs::mode_from_wire(wire)?),
+        mode: oneof,
         replicas: same,
         update: required,
         placement: with(
@@ -44,14 +42,8 @@ table::conversions! {
             |policy| policy.replace_after.0,
             |wire| NodeLoss { replace_after: model::Millis(wire) },
         ),
-        depends_on: with(
-            |names| names.iter().map(Name::to_string).collect(),
-            |wire| field::each_parsed(&wire, "depends_on")?,
-        ),
-        depends_on_start: with(
-            |names| names.iter().map(Name::to_string).collect(),
-            |wire| field::each_parsed(&wire, "depends_on_start")?,
-        ),
+        depends_on: each(parsed),
+        depends_on_start: each(parsed),
         image_policy: value(v1::ImagePolicy),
         allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
         on_drain: value(v1::OnDrain),
@@ -62,10 +54,7 @@ table::conversions! {
         routes: list,
         aliases: same,
         image_volumes: value(v1::ImageVolumes),
-        networks: with(
-            |names| names.iter().map(ToString::to_string).collect(),
-            |wire| crate::field::each_parsed(&wire, "networks")?,
-        ),
+        networks: each(parsed),
         template: required,
     }
 
@@ -73,14 +62,8 @@ table::conversions! {
         nodes: same,
         spread: same,
         one_per: same,
-        with: with(
-            |names| names.iter().map(Name::to_string).collect(),
-            |wire| field::each_parsed(&wire, "with")?,
-        ),
-        apart_from: with(
-            |names| names.iter().map(Name::to_string).collect(),
-            |wire| field::each_parsed(&wire, "apart_from")?,
-        ),
+        with: each(parsed),
+        apart_from: each(parsed),
         reserved: same,
         rebalance: same,
     }
@@ -93,31 +76,14 @@ table::conversions! {
         healthy_deadline as healthy_deadline_ms: newtype(model::Millis),
         progress_deadline as progress_deadline_ms: newtype(model::Millis),
         on_failure: value(v1::OnFailure),
-        strategy: with(|strategy| route::strategy_to_wire(strategy), |wire| route::strategy_from_wire(wire)?),
+        strategy: oneof,
     }
 }
 
-impl From<&model::CountOrPercent> for v1::CountOrPercent {
-    fn from(amount: &model::CountOrPercent) -> Self {
-        use v1::count_or_percent::Amount;
-        let amount = match *amount {
-            model::CountOrPercent::Count(count) => Amount::Count(count),
-            model::CountOrPercent::Percent(percent) => Amount::Percent(percent.into()),
-        };
-        v1::CountOrPercent { amount: Some(amount) }
-    }
-}
-
-impl TryFrom<v1::CountOrPercent> for model::CountOrPercent {
-    type Error = DecodeError;
-    fn try_from(wire: v1::CountOrPercent) -> Result<Self, DecodeError> {
-        use v1::count_or_percent::Amount;
-        Ok(match field::kind(wire.amount, "amount")? {
-            Amount::Count(count) => model::CountOrPercent::Count(count),
-            Amount::Percent(percent) => {
-                model::CountOrPercent::Percent(field::ranged(percent, 0..=100, "percent")?)
-            }
-        })
+table::oneofs! {
+    model::CountOrPercent as v1::count_or_percent::Amount, amount of v1::CountOrPercent {
+        Count(count: same) => Count,
+        Percent(percent: ranged(0..=100)) => Percent in "percent",
     }
 }
 
@@ -132,46 +98,23 @@ table::conversions! {
         stop_grace as stop_grace_ms: newtype(model::Millis),
         on_partition: value(v1::OnPartition),
         dns_search: same,
-        extra_hosts: with(
-            |hosts| hosts.iter().map(|(name, at)| (name.clone(), at.to_string())).collect(),
-            |wire| wire.into_iter().map(extra_host).collect::<Result<_, _>>()?,
-        ),
-        dns_servers: with(
-            |servers| servers.iter().map(IpAddr::to_string).collect(),
-            |wire| wire.into_iter().map(|text| ip_address(text, "dns_servers")).collect::<Result<_, _>>()?,
-        ),
+        extra_hosts: map(same, address),
+        dns_servers: each(address),
         hostname: same,
         sysctls: same,
         host_network: same,
         restart_nonce: same,
     }
-}
-
-fn extra_host((name, text): (String, String)) -> Result<(String, model::HostAddress), DecodeError> {
-    Ok((name, ip_address(text, "extra_hosts")?))
-}
-
-fn ip_address<T: std::str::FromStr>(text: String, field: &'static str) -> Result<T, DecodeError> {
-    text.parse().map_err(|_| Problem::Address(text)).within(field)
-}
-
-table::conversions! {
     model::Port as v1::Port {
         name: parsed,
-        port: with(|port| (*port).into(), |wire| field::port(wire, "port")?),
+        port: port,
         protocol: value(v1::Protocol),
-        publish: with(
-            |port| port.map(u32::from),
-            |wire| wire.map(|port| field::port(port, "publish")).transpose()?,
-        ),
+        publish: optional(port),
         count as following: with(
             |count| count.saturating_sub(1).into(),
             |wire| field::port(wire.saturating_add(1), "following")?,
         ),
-        address: with(
-            |only| only.as_ref().map(IpAddr::to_string),
-            |wire| wire.map(|text| ip_address(text, "address")).transpose()?,
-        ),
+        address: optional(address),
         local: same,
     }
 

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use model::{
     AwaitedRun, Generation, NodeId, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout,
-    RolloutPhase, RunNumber, Runs, ScriptRuns, ScriptState, Service, StopReason, Timestamp, Version,
+    RolloutPhase, RunNumber, ScriptRuns, ScriptState, Service, StopReason, Timestamp, Version,
 };
 
 use crate::{
-    error::{DecodeError, Within},
-    field, table, v1, volumes,
+    error::DecodeError,
+    field, table,
+    v1::{self, stop_reason},
+    volumes,
 };
 
-field::same_variants! {
+table::enums! {
     Desired { Prepared, Running, Stopped }
 }
 
@@ -33,14 +35,8 @@ table::conversions! {
         revision: newtype(RevisionNumber),
         rollout: required,
         deleting_since as deleting_since_unix_ms: optional_newtype(Timestamp),
-        virtual_address as virtual_address_ipv4: with(
-            |address| address.map(Into::into),
-            |wire| wire.map(Into::into),
-        ),
-        runs: with(
-            |runs| (*runs != Runs::default()).then(|| runs.into()),
-            |wire| wire.map(Runs::try_from).transpose().within("runs")?.unwrap_or_default(),
-        ),
+        virtual_address as virtual_address_ipv4: optional(ipv4),
+        runs: unless_default,
         scripts: optional,
         maintenance: same,
     }
@@ -115,31 +111,9 @@ impl From<v1::rollout::Phase> for RolloutPhase {
     }
 }
 
-impl From<&RevisionStatus> for v1::revision::Status {
-    fn from(status: &RevisionStatus) -> Self {
-        use v1::revision::{Failed, Stable, Untried};
-        match status {
-            RevisionStatus::Untried => Self::Untried(Untried {}),
-            RevisionStatus::Stable => Self::Stable(Stable {}),
-            RevisionStatus::Failed { reason } => Self::Failed(Failed { reason: reason.clone() }),
-        }
-    }
-}
-
-impl From<v1::revision::Status> for RevisionStatus {
-    fn from(wire: v1::revision::Status) -> Self {
-        use v1::revision::Status;
-        match wire {
-            Status::Untried(_) => RevisionStatus::Untried,
-            Status::Stable(_) => RevisionStatus::Stable,
-            Status::Failed(failed) => RevisionStatus::Failed { reason: failed.reason },
-        }
-    }
-}
-
 table::conversions! {
     Revision as v1::Revision {
-        status: with(|status| Some(status.into()), |wire| field::kind(wire, "status")?.into()),
+        status: oneof,
         number: newtype(RevisionNumber),
         hash: with(|hash| hash.0.to_vec().into(), |wire| field::hash(&wire)?),
         template: with(|shared| Some((&**shared).into()), |wire| Arc::new(field::required(wire, "template")?)),
@@ -151,7 +125,7 @@ table::conversions! {
     Replica as v1::Replica {
         id: newtype(ReplicaId),
         service: required,
-        slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
+        slot: slot,
         revision: newtype(RevisionNumber),
         node: optional_newtype(NodeId),
         desired: value(v1::Desired),
@@ -164,41 +138,21 @@ table::conversions! {
     }
 }
 
-impl From<&StopReason> for v1::StopReason {
-    fn from(reason: &StopReason) -> Self {
-        use v1::stop_reason::{
-            Deleted, Failed, Misplaced, NodeDown, NodeDrained, Reason, Replaced, ScaledDown, Surplus,
-            VolumesCopied,
-        };
-        let reason = match reason {
-            StopReason::ScaledDown => Reason::ScaledDown(ScaledDown {}),
-            StopReason::Replaced { by } => Reason::Replaced(Replaced { by: by.0 }),
-            StopReason::Failed { reason } => Reason::Failed(Failed { reason: reason.clone() }),
-            StopReason::Deleted => Reason::Deleted(Deleted {}),
-            StopReason::NodeDown { node } => Reason::NodeDown(NodeDown { node: node.0 }),
-            StopReason::NodeDrained { node } => Reason::NodeDrained(NodeDrained { node: node.0 }),
-            StopReason::Misplaced { node } => Reason::Misplaced(Misplaced { node: node.0 }),
-            StopReason::Surplus => Reason::Surplus(Surplus {}),
-            StopReason::VolumesCopied => Reason::VolumesCopied(VolumesCopied {}),
-        };
-        v1::StopReason { reason: Some(reason) }
+table::oneofs! {
+    RevisionStatus as v1::revision::Status {
+        Untried => Untried(v1::revision::Untried),
+        Stable => Stable(v1::revision::Stable),
+        Failed { reason: same } => Failed(v1::revision::Failed),
     }
-}
-
-impl TryFrom<v1::StopReason> for StopReason {
-    type Error = DecodeError;
-    fn try_from(wire: v1::StopReason) -> Result<Self, DecodeError> {
-        use v1::stop_reason::Reason;
-        Ok(match field::kind(wire.reason, "reason")? {
-            Reason::ScaledDown(_) => StopReason::ScaledDown,
-            Reason::Replaced(replaced) => StopReason::Replaced { by: RevisionNumber(replaced.by) },
-            Reason::Failed(failed) => StopReason::Failed { reason: failed.reason },
-            Reason::Deleted(_) => StopReason::Deleted,
-            Reason::NodeDown(down) => StopReason::NodeDown { node: NodeId(down.node) },
-            Reason::NodeDrained(drained) => StopReason::NodeDrained { node: NodeId(drained.node) },
-            Reason::Misplaced(misplaced) => StopReason::Misplaced { node: NodeId(misplaced.node) },
-            Reason::Surplus(_) => StopReason::Surplus,
-            Reason::VolumesCopied(_) => StopReason::VolumesCopied,
-        })
+    StopReason as stop_reason::Reason, reason of v1::StopReason {
+        ScaledDown => ScaledDown(stop_reason::ScaledDown),
+        Replaced { by: newtype(RevisionNumber) } => Replaced(stop_reason::Replaced),
+        Failed { reason: same } => Failed(stop_reason::Failed),
+        Deleted => Deleted(stop_reason::Deleted),
+        NodeDown { node: newtype(NodeId) } => NodeDown(stop_reason::NodeDown),
+        NodeDrained { node: newtype(NodeId) } => NodeDrained(stop_reason::NodeDrained),
+        Misplaced { node: newtype(NodeId) } => Misplaced(stop_reason::Misplaced),
+        Surplus => Surplus(stop_reason::Surplus),
+        VolumesCopied => VolumesCopied(stop_reason::VolumesCopied),
     }
 }

@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Content, ContentId, EnvValue, MountedValues, SecretBytes, TextPart, TextTemplate, Timestamp, ValueRef,
-    ValueSet, ValueSetKey, Values, Version,
+    Content, ContentId, EnvValue, SecretBytes, TextPart, TextTemplate, Timestamp, ValueRef, ValueSet,
+    ValueSetKey, Values, Version,
 };
 use prost::bytes::Bytes;
 use store::PutValueSet;
 
 use crate::{
     error::DecodeError,
-    field::{self, same_variants},
-    table,
+    field, table,
     v1::{self, command, text_template::part},
 };
 
-same_variants! {
+table::enums! {
     ValueSetKind { Config, Secret }
 }
 
@@ -128,39 +127,3 @@ pub(crate) fn env_from_wire((texts, templates): WireEnv) -> Result<BTreeMap<Stri
     }
     Ok(env)
 }
-
-pub(crate) fn mounted_to_wire(source: &MountedValues) -> v1::mounted_values::Source {
-    use v1::mounted_values::Source;
-    match source {
-        MountedValues::Set(set) => Source::Set(set.into()),
-        MountedValues::Template(template) => Source::Template(template.into()),
-    }
-}
-
-pub(crate) fn mounted_from_wire(
-    source: Option<v1::mounted_values::Source>,
-) -> Result<MountedValues, DecodeError> {
-    use v1::mounted_values::Source;
-    Ok(match field::kind(source, "source")? {
-        Source::Set(set) => MountedValues::Set(field::required(Some(set), "set")?),
-        Source::Template(template) => MountedValues::Template(field::required(Some(template), "template")?),
-    })
-}
-
-/// Debug forms with the number of values in place of the values, which can be secret.
-macro_rules! hides_values {
-    ($($message:ty),*) => {$(
-        impl std::fmt::Debug for $message {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                write!(f, "({} values)", self.values.len())
-            }
-        }
-    )*};
-}
-hides_values!(
-    v1::ReadSecretResponse,
-    v1::GetValuesResponse,
-    v1::ValueSetContent,
-    v1::value_set_declaration::Values,
-    command::put_value_set::Values
-);

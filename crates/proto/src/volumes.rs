@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 
 use model::{
     CopyId, KeptCopy, Name, NodeId, ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase,
-    TransferPurpose, Volume, VolumeCopy, VolumeGeneration, VolumeKey,
+    Volume, VolumeCopy, VolumeGeneration, VolumeKey,
 };
 use store::VolumeChange;
 
 pub use messages::progress_to_wire;
 
 use crate::{
-    error::{DecodeError, Within},
-    field, table,
+    error::DecodeError,
+    field,
+    table::{self, Oneof},
     v1::{self, volume_change as change, volume_transfer as transfer},
 };
 
@@ -31,7 +32,7 @@ table::conversions! {
     VolumeKey as v1::VolumeKey {
         namespace: parsed,
         name: parsed,
-        slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
+        slot: slot,
     }
 }
 
@@ -66,20 +67,6 @@ table::conversions! {
 
 impl From<&Transfer> for v1::VolumeTransfer {
     fn from(of: &Transfer) -> Self {
-        let purpose = match of.purpose {
-            TransferPurpose::Move => transfer::Purpose::Move,
-            TransferPurpose::Snapshot => transfer::Purpose::Snapshot,
-            TransferPurpose::Restore => transfer::Purpose::Restore,
-        };
-        let phase = match &of.phase {
-            TransferPhase::Copying => transfer::Phase::Copying(transfer::Copying {}),
-            TransferPhase::Switching { since } => {
-                transfer::Phase::Switching(transfer::Switching { since_unix_ms: since.0 })
-            }
-            TransferPhase::Failed { reason, at } => {
-                transfer::Phase::Failed(transfer::Failed { reason: reason.clone(), at_unix_ms: at.0 })
-            }
-        };
         let change::ServiceSlot { service, slot, is_unused, is_group } = (&of.key).into();
         let of_slot = of.copies.iter().filter(|_| !is_group);
         let of_group = of.copies.iter().filter(|_| is_group);
@@ -88,14 +75,14 @@ impl From<&Transfer> for v1::VolumeTransfer {
             slot,
             is_unused,
             is_group,
-            purpose: purpose.into(),
+            purpose: transfer::Purpose::from(of.purpose).into(),
             to: of.to.0,
             copies: of_slot.map(|(volume, id)| (volume.name.to_string(), id.0)).collect(),
             group_copies: of_group
                 .map(|(volume, id)| transfer::NewCopy { volume: Some(volume.into()), id: id.0 })
                 .collect(),
             started_at_unix_ms: of.started_at.0,
-            phase: Some(phase),
+            phase: of.phase.to_wire(),
         }
     }
 }
@@ -103,21 +90,8 @@ impl From<&Transfer> for v1::VolumeTransfer {
 impl TryFrom<v1::VolumeTransfer> for Transfer {
     type Error = DecodeError;
     fn try_from(wire: v1::VolumeTransfer) -> Result<Self, DecodeError> {
-        let purpose = match wire.purpose() {
-            transfer::Purpose::Move => TransferPurpose::Move,
-            transfer::Purpose::Snapshot => TransferPurpose::Snapshot,
-            transfer::Purpose::Restore => TransferPurpose::Restore,
-            transfer::Purpose::Unspecified => return field::kind(None, "purpose"),
-        };
-        let phase = match field::kind(wire.phase, "phase")? {
-            transfer::Phase::Copying(_) => TransferPhase::Copying,
-            transfer::Phase::Switching(phase) => {
-                TransferPhase::Switching { since: Timestamp(phase.since_unix_ms) }
-            }
-            transfer::Phase::Failed(phase) => {
-                TransferPhase::Failed { reason: phase.reason, at: Timestamp(phase.at_unix_ms) }
-            }
-        };
+        let purpose = field::kind(wire.purpose().try_into().ok(), "purpose")?;
+        let phase = TransferPhase::from_wire(wire.phase, "phase")?;
         let v1::VolumeTransfer { service, slot, is_unused, is_group, .. } = wire;
         let key: TransferKey = change::ServiceSlot { service, slot, is_unused, is_group }.try_into()?;
         let (service, slot) = service_and_slot(&key);
@@ -174,60 +148,33 @@ impl TryFrom<change::ServiceSlot> for TransferKey {
     }
 }
 
-/// Converts a change with its time.
-pub(crate) fn change_to_wire(of: &VolumeChange, at: Timestamp) -> v1::VolumeChange {
-    use change::Kind;
-    let ids = |ids: &[CopyId]| change::CopyIds { ids: ids.iter().map(|id| id.0).collect() };
-    let kind = match of {
-        VolumeChange::Start(transfer) => Kind::Start(transfer.into()),
-        VolumeChange::Switch(key) => Kind::Switch(key.into()),
-        VolumeChange::Finish(key) => Kind::Finish(key.into()),
-        VolumeChange::Fail { transfer, reason } => {
-            Kind::Fail(change::Fail { slot: Some(transfer.into()), reason: reason.clone() })
-        }
-        VolumeChange::Restore { volume, copy } => {
-            Kind::Restore(change::Restore { volume: Some(volume.into()), copy: Some(copy.into()) })
-        }
-        VolumeChange::Remove { volume } => Kind::Remove(volume.into()),
-        VolumeChange::Discard { copies } => {
-            Kind::Discard(change::Copies { copies: copies.iter().map(Into::into).collect() })
-        }
-        VolumeChange::Forget { copies } => Kind::Forget(ids(copies)),
-        VolumeChange::Adopt { volume, copy, above } => Kind::Adopt(change::Adopt {
-            volume: Some(volume.into()),
-            copy: Some(copy.into()),
-            above: above.0,
-        }),
-        VolumeChange::ShiftTime { from } => Kind::ShiftTimeFromUnixMs(from.0),
-    };
-    v1::VolumeChange { kind: Some(kind), at_unix_ms: at.0 }
+table::enums! {
+    TransferPurpose as transfer::Purpose { Move, Snapshot, Restore }
 }
 
-pub(crate) fn change_from_wire(wire: v1::VolumeChange) -> Result<(VolumeChange, Timestamp), DecodeError> {
-    use change::Kind;
-    let ids = |wire: change::CopyIds| wire.ids.into_iter().map(CopyId).collect();
-    let change = match field::kind(wire.kind, "kind")? {
-        Kind::Start(transfer) => VolumeChange::Start(transfer.try_into().within("start")?),
-        Kind::Switch(key) => VolumeChange::Switch(key.try_into().within("switch")?),
-        Kind::Finish(key) => VolumeChange::Finish(key.try_into().within("finish")?),
-        Kind::Fail(fail) => {
-            VolumeChange::Fail { transfer: field::required(fail.slot, "fail.slot")?, reason: fail.reason }
-        }
-        Kind::Restore(restore) => VolumeChange::Restore {
-            volume: field::required(restore.volume, "restore.volume")?,
-            copy: field::kind(restore.copy, "restore.copy")?.into(),
-        },
-        Kind::Remove(volume) => VolumeChange::Remove { volume: volume.try_into().within("remove")? },
-        Kind::Discard(wire) => {
-            VolumeChange::Discard { copies: wire.copies.into_iter().map(Into::into).collect() }
-        }
-        Kind::Forget(copies) => VolumeChange::Forget { copies: ids(copies) },
-        Kind::Adopt(adopt) => VolumeChange::Adopt {
-            volume: field::required(adopt.volume, "adopt.volume")?,
-            copy: field::kind(adopt.copy, "adopt.copy")?.into(),
-            above: VolumeGeneration(adopt.above),
-        },
-        Kind::ShiftTimeFromUnixMs(from) => VolumeChange::ShiftTime { from: Timestamp(from) },
-    };
-    Ok((change, Timestamp(wire.at_unix_ms)))
+table::oneofs! {
+    TransferPhase as transfer::Phase {
+        Copying => Copying(transfer::Copying),
+        Switching { since as since_unix_ms: newtype(Timestamp) } => Switching(transfer::Switching),
+        Failed { reason: same, at as at_unix_ms: newtype(Timestamp) } => Failed(transfer::Failed),
+    }
+    VolumeChange as change::Kind {
+        Start(transfer: message) => Start in "start",
+        Switch(key: message) => Switch in "switch",
+        Finish(key: message) => Finish in "finish",
+        Fail { transfer as slot: required, reason: same } => Fail(change::Fail) in "fail",
+        Restore {
+            volume: required,
+            copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
+        } => Restore(change::Restore) in "restore",
+        Remove { volume: message } => Remove in "remove",
+        Discard { copies: each(with(|copy| copy.into(), |wire| wire.into())) } => Discard(change::Copies),
+        Forget { copies as ids: each(newtype(CopyId)) } => Forget(change::CopyIds),
+        Adopt {
+            volume: required,
+            copy: with(|copy| Some(copy.into()), |wire| field::kind(wire, "copy")?.into()),
+            above: newtype(VolumeGeneration),
+        } => Adopt(change::Adopt) in "adopt",
+        ShiftTime { from: newtype(Timestamp) } => ShiftTimeFromUnixMs,
+    }
 }

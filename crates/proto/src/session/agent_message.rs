@@ -8,8 +8,8 @@ use model::{
 
 use crate::{
     directory,
-    error::{DecodeError, Within},
-    field, table, trust,
+    error::Within,
+    table, trust,
     v1::{self, agent_message::Message},
 };
 
@@ -99,79 +99,32 @@ impl From<ContainerExit> for Event {
     }
 }
 
-/// Servers convert exits directly to events, because they have no other use for them.
-impl TryFrom<v1::ContainerExit> for Event {
-    type Error = DecodeError;
-    fn try_from(wire: v1::ContainerExit) -> Result<Self, DecodeError> {
-        ContainerExit::try_from(wire).map(Event::from)
-    }
-}
-
-impl From<&AgentMessage> for v1::AgentMessage {
-    fn from(says: &AgentMessage) -> Self {
-        let message = match says {
-            AgentMessage::Hello(hello) => Message::Hello(hello.into()),
-            AgentMessage::Report(report) => Message::Report(v1::Report {
-                observed: report.observed.iter().map(Into::into).collect(),
-                exits: report.exits.iter().map(Into::into).collect(),
-                said_at_unix_ms: report.sent_at.map(|at| at.0),
-                tunnel_key: report.tunnel_key.map(directory::tunnel_key_to_wire),
-            }),
-            AgentMessage::Images(all) => {
-                Message::Images(v1::Images { images: all.iter().map(Into::into).collect() })
-            }
-            AgentMessage::Heartbeat { number, usage } => {
-                Message::Heartbeat(v1::Heartbeat { number: *number, usage: usage.clone().map(Into::into) })
-            }
-            AgentMessage::Acknowledged { sequence } => {
-                Message::Acknowledged(v1::Acknowledged { sequence: *sequence })
-            }
+table::oneofs! {
+    AgentMessage as Message, message of v1::AgentMessage {
+        Hello(hello: message) => Hello in "hello",
+        Report(report: message) => Report,
+        Images(images: list) => Images(v1::Images) in "images",
+        Heartbeat {
+            number: same,
+            usage: optional(with(|usage| usage.clone().into(), |wire| wire.into())),
+        } => Heartbeat(v1::Heartbeat),
+        Acknowledged { sequence: same } => Acknowledged(v1::Acknowledged),
+        Introduction {
+            protocol_version: same,
+            node: required,
+        } => Introduction(v1::Introduction) in "introduction",
+        DirectoryApplied { version: same } => InForce(v1::InForce),
+        Volumes(report: message) => Volumes in "volumes",
+        Proxy(report: message) => Proxy in "proxy",
+        @encode {
             AgentMessage::TrustReport(host, belief) => Message::Believes(trust::belief_of(*host, *belief)),
-            AgentMessage::Introduction { protocol_version, node } => {
-                Message::Introduction(v1::Introduction {
-                    protocol_version: *protocol_version,
-                    node: Some(node.into()),
-                })
-            }
-            AgentMessage::DirectoryApplied { version } => Message::InForce(v1::InForce { version: *version }),
-            AgentMessage::Volumes(report) => Message::Volumes(report.into()),
-            AgentMessage::Proxy(report) => Message::Proxy(report.into()),
-        };
-        v1::AgentMessage { message: Some(message) }
-    }
-}
-
-impl TryFrom<v1::AgentMessage> for AgentMessage {
-    type Error = DecodeError;
-    fn try_from(wire: v1::AgentMessage) -> Result<Self, DecodeError> {
-        Ok(match field::kind(wire.message, "message")? {
-            Message::Hello(hello) => AgentMessage::Hello(hello.try_into().within("hello")?),
-            Message::Report(report) => AgentMessage::Report(Report {
-                observed: field::list(report.observed, "report.observed")?,
-                exits: field::list(report.exits, "report.exits")?,
-                sent_at: report.said_at_unix_ms.map(Timestamp),
-                tunnel_key: report.tunnel_key.map(directory::tunnel_key).transpose()?,
-            }),
-            Message::Images(all) => AgentMessage::Images(field::list(all.images, "images.images")?),
-            Message::Heartbeat(heartbeat) => {
-                let usage = heartbeat.usage.map(Into::into);
-                AgentMessage::Heartbeat { number: heartbeat.number, usage }
-            }
-            Message::Acknowledged(acknowledged) => {
-                AgentMessage::Acknowledged { sequence: acknowledged.sequence }
-            }
+        }
+        @decode {
             Message::Believes(belief) => {
                 let (host, belief) = trust::read_belief(belief).within("believes")?;
                 AgentMessage::TrustReport(host, belief)
             }
-            Message::Introduction(introduction) => AgentMessage::Introduction {
-                protocol_version: introduction.protocol_version,
-                node: field::required(introduction.node, "introduction.node")?,
-            },
-            Message::InForce(in_force) => AgentMessage::DirectoryApplied { version: in_force.version },
-            Message::Volumes(report) => AgentMessage::Volumes(report.try_into().within("volumes")?),
-            Message::Proxy(report) => AgentMessage::Proxy(report.try_into().within("proxy")?),
-        })
+        }
     }
 }
 
@@ -215,24 +168,24 @@ table::conversions! {
         observed: list,
         images: list,
         level: with(|level| level.0, |wire| FeatureLevel::from_wire(wire)),
-        volumes: with(
-            |volumes| Some(volumes).filter(|volumes| **volumes != VolumeInventory::default()).map(Into::into),
-            |wire| wire.unwrap_or_default().try_into().within("volumes")?,
-        ),
+        volumes: unless_default,
         sent_at as said_at_unix_ms: optional_newtype(Timestamp),
-        tunnel_key: with(
-            |key| key.map(directory::tunnel_key_to_wire),
-            |wire| wire.map(directory::tunnel_key).transpose()?,
-        ),
+        tunnel_key: optional(with(|key| directory::tunnel_key_to_wire(*key), |wire| directory::tunnel_key(wire)?)),
     }
 
     ContainerExit as v1::ContainerExit {
         replica: newtype(ReplicaId),
-        slot: with(|slot| slot.get(), |wire| field::slot(wire)?),
+        slot: slot,
         service: required,
         container: parsed,
         exit: required,
         restarts: same,
-        stop: with(|stop| stop.map(Into::into), |wire| wire.map(Into::into)),
+        stop: optional,
+    }
+    Report as v1::Report {
+        observed: named("report.observed", list),
+        exits: named("report.exits", list),
+        sent_at as said_at_unix_ms: optional_newtype(Timestamp),
+        tunnel_key: optional(with(|key| directory::tunnel_key_to_wire(*key), |wire| directory::tunnel_key(wire)?)),
     }
 }

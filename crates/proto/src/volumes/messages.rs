@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    CopyHistory, CopyId, CopyProgress, CopyState, CurrentCopy, HeldCopy, IncomingCopy, NodeId,
-    VolumeGeneration, VolumeInventory, VolumeKey, VolumeOrders, VolumeReport,
+    CopyHistory, CopyId, CopyProgress, CurrentCopy, HeldCopy, IncomingCopy, NodeId, VolumeGeneration,
+    VolumeInventory, VolumeKey, VolumeOrders, VolumeReport,
 };
 
 use crate::{
@@ -20,10 +20,7 @@ table::conversions! {
             |all| all.iter().map(|(copy, node)| orders::Outgoing { copy: copy.0, node: node.0 }).collect(),
             |wire| wire.into_iter().map(|one| (CopyId(one.copy), NodeId(one.node))).collect(),
         ),
-        unwanted: with(
-            |ids| ids.iter().map(|id| id.0).collect(),
-            |wire| wire.into_iter().map(CopyId).collect(),
-        ),
+        unwanted: each(newtype(CopyId)),
         current: with(|copies| current_to_wire(copies), |wire| current_from_wire(wire).within("current")?),
     }
 
@@ -33,28 +30,25 @@ table::conversions! {
         from: with(|copy| Some(copy.into()), |wire| field::kind(wire, "from")?.into()),
         is_final: same,
     }
+    VolumeReport as v1::VolumeReport {
+        incoming: with(
+            |all| all.iter().map(|(id, progress)| progress_to_wire(*id, progress)).collect(),
+            |wire| field::each(wire, |one| Ok((CopyId(one.id), one.try_into()?))).within("incoming")?,
+        ),
+        removed: each(newtype(CopyId)),
+        inventory: optional,
+    }
 }
 
-impl From<&VolumeReport> for v1::VolumeReport {
-    fn from(of: &VolumeReport) -> Self {
-        v1::VolumeReport {
-            incoming: of.incoming.iter().map(|(id, progress)| progress_to_wire(*id, progress)).collect(),
-            removed: of.removed.iter().map(|id| id.0).collect(),
-            inventory: of.inventory.as_ref().map(Into::into),
-        }
-    }
+table::enums! {
+    CopyState as report::State { Copying, NearlyComplete, Complete }
 }
 
 /// Converts the progress of one copy.
 pub fn progress_to_wire(id: CopyId, progress: &CopyProgress) -> report::Progress {
-    let state = match progress.state {
-        CopyState::Copying => report::State::Copying,
-        CopyState::NearlyComplete => report::State::NearlyComplete,
-        CopyState::Complete => report::State::Complete,
-    };
     report::Progress {
         id: id.0,
-        state: state.into(),
+        state: report::State::from(progress.state).into(),
         total_bytes: progress.total_bytes,
         copied_bytes: progress.copied_bytes,
         problem: progress.problem.clone(),
@@ -65,31 +59,12 @@ pub fn progress_to_wire(id: CopyId, progress: &CopyProgress) -> report::Progress
 impl TryFrom<report::Progress> for CopyProgress {
     type Error = DecodeError;
     fn try_from(wire: report::Progress) -> Result<Self, DecodeError> {
-        let state = match wire.state() {
-            report::State::Copying => CopyState::Copying,
-            report::State::NearlyComplete => CopyState::NearlyComplete,
-            report::State::Complete => CopyState::Complete,
-            report::State::Unspecified => return field::kind(None, "state"),
-        };
         Ok(CopyProgress {
-            state,
+            state: field::kind(wire.state().try_into().ok(), "state")?,
             total_bytes: wire.total_bytes,
             copied_bytes: wire.copied_bytes,
             problem: wire.problem,
             has_failed: wire.has_failed,
-        })
-    }
-}
-
-impl TryFrom<v1::VolumeReport> for VolumeReport {
-    type Error = DecodeError;
-    fn try_from(wire: v1::VolumeReport) -> Result<Self, DecodeError> {
-        let progress = |wire: report::Progress| Ok((CopyId(wire.id), wire.try_into()?));
-        let incoming: Result<_, DecodeError> = wire.incoming.into_iter().map(progress).collect();
-        Ok(VolumeReport {
-            incoming: incoming.within("incoming")?,
-            removed: wire.removed.into_iter().map(CopyId).collect(),
-            inventory: wire.inventory.map(TryInto::try_into).transpose().within("inventory")?,
         })
     }
 }

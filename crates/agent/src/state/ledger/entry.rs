@@ -4,9 +4,9 @@
 //! here. Their field numbers must never be reused.
 
 use agent_core::{ContainerRecord, Record, Stage};
-use model::{Assignment, Exit, FeatureLevel, Millis, Probe, Timeline, Timestamp};
+use model::{Assignment, FeatureLevel, Millis, Timeline, Timestamp};
 use prost::Message;
-use proto::{DecodeError, v1};
+use proto::{DecodeError, table, v1};
 
 /// Returns the format of a record: the feature level of its template and restriction, because an older agent would
 /// restart the replica without some of them. Agents below level 19 read only format 1.
@@ -113,30 +113,10 @@ pub(super) fn encode(record: &Record) -> Vec<u8> {
         ending_since_ms: ms(record.ending_since),
         dropped: record.dropped,
         failure: record.failure.clone(),
-        containers: record.containers.iter().map(encode_container).collect(),
+        containers: record.containers.iter().map(Into::into).collect(),
         longest_ready_ms: record.longest_ready.map(|span| span.0),
     };
     entry.encode_to_vec()
-}
-
-fn encode_container(container: &ContainerRecord) -> ContainerEntry {
-    let stage = match container.stage {
-        Stage::Waiting => StageEntry::Waiting(Empty {}),
-        Stage::Starting => StageEntry::Starting(Empty {}),
-        Stage::Running { pid, since, started_up, ready } => {
-            StageEntry::Running(Running { pid, since_ms: since.0, started_up, ready })
-        }
-        Stage::BackingOff { until } => StageEntry::BackingOff(until.0),
-        Stage::Ended => StageEntry::Ended(Empty {}),
-    };
-    ContainerEntry {
-        attempt: container.attempt,
-        restarts: container.restarts,
-        streak: container.streak,
-        last_exit: container.last_exit.as_ref().map(Into::into),
-        image_probe: container.image_probe.as_ref().map(Into::into),
-        stage: Some(stage),
-    }
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<Record, EntryError> {
@@ -168,23 +148,34 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, EntryError> {
 }
 
 fn decode_container(entry: ContainerEntry) -> Result<ContainerRecord, EntryError> {
-    let stage = match entry.stage.ok_or(EntryError::Field("stage"))? {
-        StageEntry::Waiting(Empty {}) => Stage::Waiting,
-        StageEntry::Starting(Empty {}) => Stage::Starting,
-        StageEntry::Running(Running { pid, since_ms, started_up, ready }) => {
-            Stage::Running { pid, since: Timestamp(since_ms), started_up, ready }
-        }
-        StageEntry::BackingOff(until) => Stage::BackingOff { until: Timestamp(until) },
-        StageEntry::Ended(Empty {}) => Stage::Ended,
-    };
-    Ok(ContainerRecord {
-        attempt: entry.attempt,
-        restarts: entry.restarts,
-        streak: entry.streak,
-        last_exit: entry.last_exit.map(Exit::try_from).transpose()?,
-        image_probe: entry.image_probe.map(Probe::try_from).transpose()?,
-        stage,
-    })
+    entry.stage.ok_or(EntryError::Field("stage"))?;
+    Ok(entry.try_into()?)
+}
+
+table::conversions! {
+    ContainerRecord as ContainerEntry {
+        attempt: same,
+        restarts: same,
+        streak: same,
+        last_exit: named("", optional),
+        image_probe: named("", optional),
+        stage: oneof,
+    }
+}
+
+table::oneofs! {
+    Stage as StageEntry {
+        Waiting => Waiting(Empty),
+        Starting => Starting(Empty),
+        Running {
+            pid: same,
+            since as since_ms: newtype(Timestamp),
+            started_up: same,
+            ready: same,
+        } => Running(Running),
+        BackingOff { until: newtype(Timestamp) } => BackingOff,
+        Ended => Ended(Empty),
+    }
 }
 
 #[cfg(test)]
@@ -192,8 +183,8 @@ pub(super) mod tests {
     use std::sync::Arc;
 
     use model::{
-        Bytes, Desired, ExitCause, Millis, Phase, ReplicaId, ReplicaTemplate, RevisionNumber, ServiceKey,
-        Slot,
+        Bytes, Desired, Exit, ExitCause, Millis, Phase, ReplicaId, ReplicaTemplate, RevisionNumber,
+        ServiceKey, Slot,
     };
 
     use super::*;

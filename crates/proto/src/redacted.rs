@@ -1,0 +1,43 @@
+//! Debug forms of the messages that contain secrets, which must not reach logs.
+
+use crate::v1::{self, command};
+
+/// Debug forms with only the listed fields.
+macro_rules! shows_only {
+    ($($message:ty as $name:literal { $($field:ident),* })*) => {$(
+        impl std::fmt::Debug for $message {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct($name)$(.field(stringify!($field), &self.$field))*.finish_non_exhaustive()
+            }
+        }
+    )*};
+}
+
+shows_only! {
+    v1::IssuerAccount as "IssuerAccount" { issuer }
+    v1::route_certificate::Issued as "Issued" { content }
+    v1::route_certificate::Order as "Order" { url }
+    v1::LogInRequest as "LogInRequest" { namespace }
+    v1::LogInResponse as "LogInResponse" { expires_after_ms }
+    v1::Receiver as "Receiver" { key, format }
+    v1::receiver_format::Webhook as "Webhook" {}
+    v1::receiver_format::Ntfy as "Ntfy" {}
+}
+
+/// Debug forms with the number of values in place of the values, which can be secret.
+macro_rules! hides_values {
+    ($($message:ty),*) => {$(
+        impl std::fmt::Debug for $message {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                write!(f, "({} values)", self.values.len())
+            }
+        }
+    )*};
+}
+hides_values!(
+    v1::ReadSecretResponse,
+    v1::GetValuesResponse,
+    v1::ValueSetContent,
+    v1::value_set_declaration::Values,
+    command::put_value_set::Values
+);
