@@ -15,10 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Exit, ExitCause, Millis, Phase, ReplicaId, Timestamp};
 
+use super::replica::Live;
 use crate::{
     Action, ContainerId, ContainerStatus, Core, Inventory, ProbeKind, Stage,
     attempts::Attempts,
-    container::Live,
     probes::Prober,
     replica::{Drain, Effects, Replica, Sandbox},
 };

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use model::{Directory, DirectoryUpdate, NodeId, ObservedIpv6, Phase, Timestamp};
+use model::{Directory, DirectoryUpdate, NodeId, Timestamp};
 
 use subnet::Policies;
 
@@ -149,29 +149,7 @@ impl Balancer {
     }
 }
 
-/// The part of a replica's state that affects the load balancer. The ports are computed again only if it changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BalanceState {
-    publishes: bool,
-    has_started: bool,
-    serves: bool,
-    address: Option<Ipv4Addr>,
-    ipv6: Option<ObservedIpv6>,
-    requests_drain: bool,
-}
-
 impl Replica {
-    pub(super) fn balance_state(&self) -> BalanceState {
-        BalanceState {
-            publishes: self.record.phase < Phase::Removed,
-            has_started: self.record.phase >= Phase::Running,
-            serves: self.record.ready_since.is_some() && self.address().is_some(),
-            address: self.address().filter(|_| self.record.phase < Phase::Stopping),
-            ipv6: self.ipv6(),
-            requests_drain: self.drain == Drain::Requested,
-        }
-    }
-
     /// Handles the confirmation of an order. Returns whether the replica has started to receive connections.
     pub(super) fn registration_confirmed(&mut self, serial: u64) -> bool {
         let joins =

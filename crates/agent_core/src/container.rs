@@ -1,12 +1,12 @@
 //! Starts and restarts of a replica's containers, and the consequences of their exits.
 
-use model::{Bytes, Exit, ExitCause, LimitHits, Millis, ObservedIpv6, Phase, RestartWhen, Stop, Timestamp};
+use model::{Exit, ExitCause, Millis, Phase, RestartWhen, Stop, Timestamp};
 
+use super::replica::{Ending, EndingReason, Live, Role};
 use crate::SIGTERM;
 use crate::{
     Action, ActionError, Fault, ProbeKind, Stage, StopSignal,
     action::ContainerExit,
-    attempts::Attempts,
     probes::Prober,
     replica::{Effects, Replica},
     restart,
@@ -14,51 +14,6 @@ use crate::{
 
 /// The pause before SIGKILL is sent again. The runtime may have been failing at the first attempt.
 pub(super) const KILL_RETRY_INTERVAL: Millis = Millis(5_000);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
-    Init,
-    Sidecar,
-    Main,
-}
-
-/// The state of a container that is not in the ledger. It is lost when the agent restarts.
-#[derive(Debug, Default)]
-pub(super) struct Live {
-    /// The attempts to start the container, if they failed because of the node.
-    pub(super) starting: Attempts,
-    pub(super) startup: Option<Prober>,
-    pub(super) readiness: Option<Prober>,
-    pub(super) liveness: Option<Prober>,
-    /// The reason to end the container once its replica is drained: a failed probe or too much written data.
-    pub(super) pending_end: Option<EndingReason>,
-    /// Set from the stop signal until the exit.
-    pub(super) ending: Option<Ending>,
-    /// The beginning of the current period of uninterrupted readiness.
-    pub(super) healthy_since: Option<Timestamp>,
-    pub(super) limits: LimitHits,
-    /// The last measured size of the writable layer.
-    pub(super) written: Option<Bytes>,
-    /// The last observation while the container runs.
-    pub(super) ipv6: Option<ObservedIpv6>,
-    /// The addresses of ports that are open only inside the replica.
-    pub(super) loopback_only: Vec<std::net::SocketAddr>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Ending {
-    /// The time of the next SIGKILL.
-    pub(super) kill_at: Timestamp,
-    pub(super) killed: bool,
-    pub(super) reason: EndingReason,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum EndingReason {
-    Stop,
-    Probe { kind: ProbeKind, detail: String },
-    Storage { limit: Bytes, written: Bytes },
-}
 
 /// The consequence of a container's exit for its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

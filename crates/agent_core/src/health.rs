@@ -5,9 +5,9 @@
 
 use model::{Bytes, Phase, Probe, ProbeAction, Timestamp, probe::ProbePort};
 
+use super::replica::{EndingReason, Role};
 use crate::{
     Action, ActionError, ProbeKind, ProbeTarget, Stage,
-    container::{EndingReason, Role},
     probes::{Prober, Verdict},
     replica::{Drain, Effects, Replica},
 };

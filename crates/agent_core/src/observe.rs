@@ -2,9 +2,9 @@
 
 use model::{Assignment, ContainerObserved, ContainerState, Desired, Observed, Phase, ServiceKey, Slot};
 
+use super::replica::Role;
 use crate::{
     ActionError, Fault, Stage,
-    container::Role,
     probes::Prober,
     replica::{Replica, Sandbox},
 };

@@ -14,12 +14,8 @@
 
 use model::{AttemptRules, Desired, Exit, ExitCause, Millis, Phase, ReplicaId, RestartWhen, Timestamp};
 
-use crate::{
-    Core, Record, Stage,
-    container::{ExitOutcome, Role},
-    lease::RunPermission,
-    replica::Replica,
-};
+use super::replica::Role;
+use crate::{Core, Record, Stage, container::ExitOutcome, lease::RunPermission, replica::Replica};
 
 /// The time after the start of its main container in which a client must attach to an attempt.
 const ATTACH_TIMEOUT: Millis = Millis::from_secs(30);

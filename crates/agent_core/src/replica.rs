@@ -4,18 +4,18 @@
 //! no longer changes. The order of events therefore does not matter, nor does the loss of events when the agent
 //! restarts. Start reading at [`next_step`].
 
-use std::net::Ipv4Addr;
+use std::{fmt, net::Ipv4Addr};
 
-use model::{ContainerSpec, Desired, Observed, ObservedIpv6, Phase, ReplicaId, Timestamp};
+use model::{
+    Bytes, ContainerSpec, Desired, LimitHits, Name, Observed, ObservedIpv6, Phase, ReplicaId, Timestamp,
+};
 
+use super::{ProbeKind, probes::Prober};
 use crate::{
     Action, ActionError, ContainerId, Fault, Prepared, Record, ShutdownReason, Stage,
     action::ContainerExit,
     attempts::Attempts,
-    balancer::BalanceState,
-    container::{Live, Role},
     lease::{Lease, RunPermission},
-    writers::OtherWriter,
 };
 
 #[derive(Debug)]
@@ -47,6 +47,51 @@ pub(super) struct Replica {
     pub(super) saved: Option<Record>,
     /// The last observed state that was reported to the control plane.
     pub(super) reported: Option<Observed>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Init,
+    Sidecar,
+    Main,
+}
+
+/// The state of a container that is not in the ledger. It is lost when the agent restarts.
+#[derive(Debug, Default)]
+pub(super) struct Live {
+    /// The attempts to start the container, if they failed because of the node.
+    pub(super) starting: Attempts,
+    pub(super) startup: Option<Prober>,
+    pub(super) readiness: Option<Prober>,
+    pub(super) liveness: Option<Prober>,
+    /// The reason to end the container once its replica is drained: a failed probe or too much written data.
+    pub(super) pending_end: Option<EndingReason>,
+    /// Set from the stop signal until the exit.
+    pub(super) ending: Option<Ending>,
+    /// The beginning of the current period of uninterrupted readiness.
+    pub(super) healthy_since: Option<Timestamp>,
+    pub(super) limits: LimitHits,
+    /// The last measured size of the writable layer.
+    pub(super) written: Option<Bytes>,
+    /// The last observation while the container runs.
+    pub(super) ipv6: Option<ObservedIpv6>,
+    /// The addresses of ports that are open only inside the replica.
+    pub(super) loopback_only: Vec<std::net::SocketAddr>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Ending {
+    /// The time of the next SIGKILL.
+    pub(super) kill_at: Timestamp,
+    pub(super) killed: bool,
+    pub(super) reason: EndingReason,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum EndingReason {
+    Stop,
+    Probe { kind: ProbeKind, detail: String },
+    Storage { limit: Bytes, written: Bytes },
 }
 
 /// The environment of the containers: network namespace, address, files and unpacked images.
@@ -88,6 +133,43 @@ pub(super) enum Drain {
     /// The proxy of this node finishes its requests. Its supervisor limits the time, by the timeouts of the routes.
     AwaitsProxy,
     Complete,
+}
+
+/// The part of a replica's state that affects the load balancer. The ports are computed again only if it changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct BalanceState {
+    publishes: bool,
+    has_started: bool,
+    pub(super) serves: bool,
+    address: Option<Ipv4Addr>,
+    ipv6: Option<ObservedIpv6>,
+    requests_drain: bool,
+}
+
+/// The reason why a replica must not start a container yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum OtherWriter {
+    Replica {
+        id: ReplicaId,
+        volume: Name,
+    },
+    /// An orphan without a record, which may use any volume.
+    Unknown {
+        id: ReplicaId,
+    },
+}
+
+impl fmt::Display for OtherWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            OtherWriter::Replica { id, volume } => {
+                write!(f, "waiting until replica {id} has stopped, which still uses volume {volume}")
+            }
+            OtherWriter::Unknown { id } => {
+                write!(f, "waiting until the unknown replica {id} is killed, which may use the same volumes")
+            }
+        }
+    }
 }
 
 /// The results of a step besides the changed state.
@@ -216,6 +298,17 @@ impl Replica {
         let ports = self.record.assignment.template.ports.iter().map(|port| (port.protocol, port.port));
         let ports = ports.filter(|port| seen.ports.contains(port)).collect();
         Some(ObservedIpv6 { address: seen.address, ports })
+    }
+
+    pub(super) fn balance_state(&self) -> BalanceState {
+        BalanceState {
+            publishes: self.record.phase < Phase::Removed,
+            has_started: self.record.phase >= Phase::Running,
+            serves: self.record.ready_since.is_some() && self.address().is_some(),
+            address: self.address().filter(|_| self.record.phase < Phase::Stopping),
+            ipv6: self.ipv6(),
+            requests_drain: self.drain == Drain::Requested,
+        }
     }
 
     /// Brings the replica as close to its desired state as is possible now. `shutdown` stops every replica.

@@ -7,10 +7,10 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use model::{Desired, Millis, Phase, Timestamp};
 
+use super::replica::{Ending, EndingReason, Live};
 use crate::{
     Action, ShutdownReason, Stage, Volumes,
     attempts::Attempts,
-    container::{Ending, EndingReason, Live},
     lease::RunPermission,
     replica::{Drain, Effects, Replica, Sandbox},
 };

@@ -10,37 +10,10 @@
 //! two attempts. Both facts are in the ledger, and survive a restart of the agent. A replica that waits to enter the
 //! phase holds nothing, which rules out a deadlock, and has not started, so its `healthyDeadline` does not run.
 
-use std::fmt;
-
 use model::{Assignment, CopyId, Desired, Name, Phase, ReplicaId, VolumeUse};
 
+use super::replica::OtherWriter;
 use crate::{Core, Stage, replica::Replica};
-
-/// The reason why a replica must not start a container yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum OtherWriter {
-    Replica {
-        id: ReplicaId,
-        volume: Name,
-    },
-    /// An orphan without a record, which may use any volume.
-    Unknown {
-        id: ReplicaId,
-    },
-}
-
-impl fmt::Display for OtherWriter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            OtherWriter::Replica { id, volume } => {
-                write!(f, "waiting until replica {id} has stopped, which still uses volume {volume}")
-            }
-            OtherWriter::Unknown { id } => {
-                write!(f, "waiting until the unknown replica {id} is killed, which may use the same volumes")
-            }
-        }
-    }
-}
 
 impl Core {
     /// Returns a writer that a replica has to wait for. `None` also if the replica has no container to start.
