@@ -18,7 +18,9 @@ use model::{
 
 use subnet::Policies;
 
-use crate::{ContainerId, ProbeKind, Published, Record, ServiceEndpoints};
+use crate::{
+    endpoints::ServiceEndpoints, event::ProbeKind, id::ContainerId, published::Published, record::Record,
+};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {

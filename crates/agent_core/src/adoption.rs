@@ -15,12 +15,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Exit, ExitCause, Millis, Phase, ReplicaId, Timestamp};
 
-use super::replica::Live;
 use crate::{
-    Action, ContainerId, ContainerStatus, Core, Inventory, ProbeKind, Stage,
+    Core,
+    action::Action,
     attempts::Attempts,
+    event::{ContainerStatus, Inventory, ProbeKind},
+    id::ContainerId,
     probes::Prober,
-    replica::{Drain, Effects, Replica, Sandbox},
+    record::Stage,
+    replica::{Drain, Effects, Live, Replica, Sandbox},
 };
 
 impl Core {

@@ -15,10 +15,10 @@ use model::{Directory, DirectoryUpdate, NodeId, Timestamp};
 use subnet::Policies;
 
 use crate::{
-    Action, Published,
-    endpoints::{Services, services},
+    action::Action,
+    endpoints::{OwnReplica, Services, services},
     policies::policies,
-    published::published,
+    published::{Published, published},
     replica::{Drain, Registration, Replica},
     stopping::BALANCER_TIMEOUT,
 };
@@ -57,16 +57,16 @@ struct PendingVersion {
 
 impl Balancer {
     /// Returns an order if the ports or the directory changed since the last one.
-    pub(super) fn update<'a>(
-        &mut self,
-        replicas: impl Iterator<Item = &'a Replica> + Clone,
-    ) -> Option<Action> {
+    pub(super) fn update<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) -> Option<Action> {
+        let own =
+            |one: &'a Replica| OwnReplica { record: &one.record, address: one.address(), ipv6: one.ipv6() };
+        let replicas: Vec<_> = replicas.map(own).collect();
         // Attempts of runs are only callers.
-        let serving = replicas.clone().filter(|replica| !replica.is_attempt());
+        let serving = replicas.iter().filter(|replica| replica.record.assignment.attempt.is_none());
         let staying = serving.clone().filter(|replica| !self.drains_early(replica));
         let services = Arc::new(services(staying, &self.directory, &self.unreachable));
         let ports = published(serving, &services, &self.directory, &self.unreachable);
-        let policies = policies(replicas, &self.directory).map(Arc::new);
+        let policies = policies(replicas.iter(), &self.directory).map(Arc::new);
         let wanted = Order { ports, services, policies };
         if self.ordered.as_ref() == Some(&wanted) && !self.has_changes {
             return None;
@@ -84,9 +84,9 @@ impl Balancer {
 
     /// Whether a replica leaves its service before its stop arrives. The proxy of this node then finishes its requests
     /// together with all others, so that the stop waits for `timeouts.drain` only once.
-    fn drains_early(&self, replica: &Replica) -> bool {
+    fn drains_early(&self, replica: &OwnReplica<'_>) -> bool {
         let listed = || self.directory.services().get(&replica.record.assignment.service);
-        replica.address().is_some_and(|address| self.leaving.contains(&address))
+        replica.address.is_some_and(|address| self.leaving.contains(&address))
             && listed().is_some_and(|listed| !listed.routes.is_empty())
     }
 

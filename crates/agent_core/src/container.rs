@@ -2,13 +2,12 @@
 
 use model::{Exit, ExitCause, Millis, Phase, RestartWhen, Stop, Timestamp};
 
-use super::replica::{Ending, EndingReason, Live, Role};
-use crate::SIGTERM;
 use crate::{
-    Action, ActionError, Fault, ProbeKind, Stage, StopSignal,
-    action::ContainerExit,
+    action::{Action, ContainerExit, SIGTERM, StopSignal},
+    event::{ActionError, Fault, ProbeKind},
     probes::Prober,
-    replica::{Effects, Replica},
+    record::Stage,
+    replica::{Effects, Ending, EndingReason, Live, Replica, Role},
     restart,
 };
 

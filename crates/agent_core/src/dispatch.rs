@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use model::{Assignment, Desired, Dispatch, Phase, ReplicaId, Timestamp};
 
 use crate::{
-    Action, Core, Record,
+    Core,
+    action::Action,
+    record::Record,
     replica::{Effects, Replica},
 };
 

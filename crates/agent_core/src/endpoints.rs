@@ -13,13 +13,22 @@ use std::{
 };
 
 use model::{
-    Directory, ListedReplica, ListedService, NodeId, Phase, RevisionNumber, ServiceKey, Slot, Split,
+    Directory, ListedReplica, ListedService, NodeId, ObservedIpv6, Phase, RevisionNumber, ServiceKey, Slot,
+    Split,
 };
 use subnet::Share;
 
-use crate::replica::Replica;
+use crate::record::Record;
 
 pub(super) type Services = BTreeMap<ServiceKey, ServiceEndpoints>;
+
+/// A replica of this node, as far as it matters for connections.
+pub(super) struct OwnReplica<'a> {
+    pub(super) record: &'a Record,
+    /// `None` until the sandbox is confirmed.
+    pub(super) address: Option<Ipv4Addr>,
+    pub(super) ipv6: Option<ObservedIpv6>,
+}
 
 /// A service with its replicas on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,7 +110,7 @@ pub(super) fn preferring<T>(group: Vec<T>, is_preferred: impl Fn(&T) -> bool) ->
 /// Returns all services with their replicas. Ready replicas of unreachable nodes are only used if a service has no
 /// others that get connections.
 pub(super) fn services<'a>(
-    replicas: impl Iterator<Item = &'a Replica>,
+    replicas: impl Iterator<Item = &'a OwnReplica<'a>>,
     directory: &Directory,
     unreachable: &BTreeSet<NodeId>,
 ) -> Services {
@@ -110,14 +119,14 @@ pub(super) fn services<'a>(
     };
     let mut services: Services = directory.services().iter().map(listed).collect();
     for replica in replicas.filter(|replica| replica.record.phase < Phase::Stopping) {
-        if let Some(address) = replica.address() {
+        if let Some(address) = replica.address {
             let assignment = &replica.record.assignment;
             let listed = ListedReplica {
                 service: assignment.service.clone(),
                 slot: assignment.slot,
                 address,
                 is_ready: replica.record.ready_since.is_some(),
-                has_ipv6: replica.ipv6().is_some(),
+                has_ipv6: replica.ipv6.is_some(),
                 revision: assignment.revision,
             };
             let endpoints = add_replica(&mut services, &listed);

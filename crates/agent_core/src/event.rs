@@ -10,7 +10,7 @@ use model::{
     ReplicaId, Timestamp,
 };
 
-use crate::{ContainerId, Record};
+use crate::{id::ContainerId, record::Record};
 
 #[derive(Clone, Debug)]
 pub enum Event {

@@ -5,11 +5,12 @@
 
 use model::{Bytes, Phase, Probe, ProbeAction, Timestamp, probe::ProbePort};
 
-use super::replica::{EndingReason, Role};
 use crate::{
-    Action, ActionError, ProbeKind, ProbeTarget, Stage,
+    action::{Action, ProbeTarget},
+    event::{ActionError, ProbeKind},
     probes::{Prober, Verdict},
-    replica::{Drain, Effects, Replica},
+    record::Stage,
+    replica::{Drain, Effects, EndingReason, Replica, Role},
 };
 
 impl Replica {

@@ -10,9 +10,9 @@
 //! keepers kill their containers at [`Lease::kills_at`]. The agent therefore writes this time to the lease file before
 //! it tells the core about a lease.
 
-use model::{OnPartition, Settings, Timestamp};
+use model::{Settings, Timestamp};
 
-use crate::{ShutdownReason, replica::Replica};
+use crate::event::ShutdownReason;
 
 /// The latest lease. The default has already expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,8 +26,14 @@ impl Lease {
         self.until = self.until.max(until);
     }
 
-    fn is_held(self, now: Timestamp) -> bool {
-        now < self.until
+    /// Returns the permission of a replica that needs the lease, if that has expired.
+    pub(super) fn expired(self, now: Timestamp) -> Option<RunPermission> {
+        (self.until <= now).then(|| RunPermission::LeaseExpired { kill_at: self.kills_at() })
+    }
+
+    /// Returns the next time at which the permission of such a replica changes.
+    pub(super) fn next_change(self, now: Timestamp) -> Option<Timestamp> {
+        [self.until, self.kills_at()].into_iter().find(|at| now < *at)
     }
 
     /// The time at which replicas that still run without a lease are killed.
@@ -61,30 +67,5 @@ impl RunPermission {
             RunPermission::Allowed | RunPermission::ShuttingDown(_) => None,
             RunPermission::LeaseExpired { kill_at } => Some(kill_at),
         }
-    }
-}
-
-impl Replica {
-    pub(super) fn needs_lease(&self) -> bool {
-        self.record.assignment.template.on_partition == OnPartition::Stop
-    }
-
-    pub(super) fn run_permission(
-        &self,
-        now: Timestamp,
-        shutdown: Option<ShutdownReason>,
-        lease: Lease,
-    ) -> RunPermission {
-        match (self.needs_lease() && !lease.is_held(now), shutdown) {
-            (true, _) => RunPermission::LeaseExpired { kill_at: lease.kills_at() },
-            (false, Some(reason)) => RunPermission::ShuttingDown(reason),
-            (false, None) => RunPermission::Allowed,
-        }
-    }
-
-    /// Returns the next time at which the lease changes the run permission of this replica.
-    pub(super) fn lease_wake(&self, now: Timestamp, lease: Lease) -> Option<Timestamp> {
-        let changes = [lease.until, lease.kills_at()];
-        changes.into_iter().find(|at| self.needs_lease() && now < *at)
     }
 }

@@ -2,11 +2,11 @@
 
 use model::{Assignment, ContainerObserved, ContainerState, Desired, Observed, Phase, ServiceKey, Slot};
 
-use super::replica::Role;
 use crate::{
-    ActionError, Fault, Stage,
+    event::{ActionError, Fault},
     probes::Prober,
-    replica::{Replica, Sandbox},
+    record::Stage,
+    replica::{Replica, Role, Sandbox},
 };
 
 /// The observed state of a replica, with its service and slot.

@@ -14,8 +14,13 @@
 
 use model::{AttemptRules, Desired, Exit, ExitCause, Millis, Phase, ReplicaId, RestartWhen, Timestamp};
 
-use super::replica::Role;
-use crate::{Core, Record, Stage, container::ExitOutcome, lease::RunPermission, replica::Replica};
+use crate::{
+    Core,
+    container::ExitOutcome,
+    lease::RunPermission,
+    record::{Record, Stage},
+    replica::{Replica, Role},
+};
 
 /// The time after the start of its main container in which a client must attach to an attempt.
 const ATTACH_TIMEOUT: Millis = Millis::from_secs(30);

@@ -7,7 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{ReplicaId, Timestamp};
 
 use crate::{
-    Action, ContainerId, Volumes, attempts::Attempts, container::KILL_RETRY_INTERVAL, replica::Effects,
+    action::{Action, Volumes},
+    attempts::Attempts,
+    container::KILL_RETRY_INTERVAL,
+    id::ContainerId,
+    replica::Effects,
 };
 
 #[derive(Debug, Default)]

@@ -11,22 +11,21 @@ use std::{
 use model::{Directory, ListedRule, ListedSource, Phase, ServiceKey};
 use subnet::{Policies, Policy, PolicyRule, PolicySource};
 
-use crate::replica::Replica;
+use crate::endpoints::OwnReplica;
 
 type Members<'a> = BTreeMap<&'a ServiceKey, BTreeSet<Ipv4Addr>>;
 
 /// Returns `None` while the directory is unknown: the policies of an earlier agent stay in force.
 pub(super) fn policies<'a>(
-    replicas: impl Iterator<Item = &'a Replica>,
+    replicas: impl Iterator<Item = &'a OwnReplica<'a>>,
     directory: &Directory,
 ) -> Option<Policies> {
     if !directory.is_known() {
         return None;
     }
     let present = replicas.filter(|replica| replica.record.phase < Phase::Removed);
-    let own: Vec<(&ServiceKey, Ipv4Addr)> = present
-        .filter_map(|replica| Some((&replica.record.assignment.service, replica.address()?)))
-        .collect();
+    let own: Vec<(&ServiceKey, Ipv4Addr)> =
+        present.filter_map(|replica| Some((&replica.record.assignment.service, replica.address?))).collect();
     let members = members(&own, directory);
     let mut policies = Policies::default();
     for (service, sandboxes) in &members {

@@ -7,7 +7,7 @@
 use backoff::Backoff;
 use model::{Millis, Probe, Timestamp};
 
-use crate::{ActionError, Fault};
+use crate::event::{ActionError, Fault};
 
 /// The pauses of an eager probe. They stay short even if its interval is long, because rollouts wait for readiness.
 const EAGER_PAUSES: Backoff = Backoff::from_millis(10, 5_000);

@@ -17,11 +17,7 @@ use model::{
 };
 use subnet::Share;
 
-use crate::{
-    ServiceEndpoints,
-    endpoints::{Services, groups, preferring},
-    replica::Replica,
-};
+use crate::endpoints::{OwnReplica, ServiceEndpoints, Services, groups, preferring};
 
 /// A published port of this host, and the ready replicas to which it leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +72,7 @@ struct Offer<'a> {
 }
 
 pub(super) fn published<'a>(
-    replicas: impl Iterator<Item = &'a Replica>,
+    replicas: impl Iterator<Item = &'a OwnReplica<'a>>,
     services: &Services,
     directory: &Directory,
     unreachable: &BTreeSet<NodeId>,
@@ -155,18 +151,18 @@ fn add_other_nodes<'a>(
     }
 }
 
-fn add_own<'a>(offers: &mut Vec<Offer<'a>>, services: &'a Services, replica: &Replica) {
+fn add_own<'a>(offers: &mut Vec<Offer<'a>>, services: &'a Services, replica: &OwnReplica<'_>) {
     let assignment = &replica.record.assignment;
     let service = services.get(&assignment.service);
-    let address = replica.address().filter(|address| {
+    let address = replica.address.filter(|address| {
         replica.record.ready_since.is_some() || service.is_some_and(|of| of.unready.contains_key(address))
     });
-    let ipv6 = replica.ipv6();
+    let ipv6 = replica.ipv6.as_ref();
     for own in &assignment.template.ports {
         let candidate = address.map(|address| Candidate {
             backend: SocketAddrV4::new(address, own.port),
             revision: assignment.revision,
-            accepts_ipv6: ipv6.as_ref().is_some_and(|ipv6| ipv6.ports.contains(&(own.protocol, own.port))),
+            accepts_ipv6: ipv6.is_some_and(|ipv6| ipv6.ports.contains(&(own.protocol, own.port))),
         });
         offers.extend(Offer::of(own, service, candidate));
     }

@@ -7,15 +7,18 @@
 use std::{fmt, net::Ipv4Addr};
 
 use model::{
-    Bytes, ContainerSpec, Desired, LimitHits, Name, Observed, ObservedIpv6, Phase, ReplicaId, Timestamp,
+    Bytes, ContainerSpec, Desired, LimitHits, Name, Observed, ObservedIpv6, OnPartition, Phase, ReplicaId,
+    Timestamp,
 };
 
-use super::{ProbeKind, probes::Prober};
 use crate::{
-    Action, ActionError, ContainerId, Fault, Prepared, Record, ShutdownReason, Stage,
-    action::ContainerExit,
+    action::{Action, ContainerExit},
     attempts::Attempts,
+    event::{ActionError, Fault, Prepared, ProbeKind, ShutdownReason},
+    id::ContainerId,
     lease::{Lease, RunPermission},
+    probes::Prober,
+    record::{Record, Stage},
 };
 
 #[derive(Debug)]
@@ -311,6 +314,10 @@ impl Replica {
         }
     }
 
+    pub(super) fn needs_lease(&self) -> bool {
+        self.record.assignment.template.on_partition == OnPartition::Stop
+    }
+
     /// Brings the replica as close to its desired state as is possible now. `shutdown` stops every replica.
     pub(super) fn step(
         &mut self,
@@ -319,8 +326,10 @@ impl Replica {
         lease: Lease,
         out: &mut Effects,
     ) {
-        self.permission = self.run_permission(now, shutdown, lease);
-        self.permission_changes_at = self.lease_wake(now, lease);
+        let expired = lease.expired(now).filter(|_| self.needs_lease());
+        self.permission =
+            expired.or(shutdown.map(RunPermission::ShuttingDown)).unwrap_or(RunPermission::Allowed);
+        self.permission_changes_at = lease.next_change(now).filter(|_| self.needs_lease());
         self.interrupt_attempt(now);
         self.order_restriction(out);
         loop {

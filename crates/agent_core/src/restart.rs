@@ -11,7 +11,7 @@
 
 use model::{Backoff, Millis, RestartPolicy, Timestamp};
 
-use crate::Record;
+use crate::record::Record;
 
 /// The backoff of a replica that has not served yet: 0, 1, 2, 4, 5, 5 seconds and so on.
 const STARTUP: Backoff =

@@ -7,12 +7,13 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use model::{Desired, Millis, Phase, Timestamp};
 
-use super::replica::{Ending, EndingReason, Live};
 use crate::{
-    Action, ShutdownReason, Stage, Volumes,
+    action::{Action, Volumes},
     attempts::Attempts,
+    event::ShutdownReason,
     lease::RunPermission,
-    replica::{Drain, Effects, Replica, Sandbox},
+    record::Stage,
+    replica::{Drain, Effects, Ending, EndingReason, Live, Replica, Sandbox},
 };
 
 /// The pause between the removal from the load balancer and the stop signal. The last connections may still be in the

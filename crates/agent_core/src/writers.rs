@@ -12,8 +12,11 @@
 
 use model::{Assignment, CopyId, Desired, Name, Phase, ReplicaId, VolumeUse};
 
-use super::replica::OtherWriter;
-use crate::{Core, Stage, replica::Replica};
+use crate::{
+    Core,
+    record::Stage,
+    replica::{OtherWriter, Replica},
+};
 
 impl Core {
     /// Returns a writer that a replica has to wait for. `None` also if the replica has no container to start.
