@@ -95,6 +95,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "proto",
             "trust",
             "oidc",
+            "backoff",
             "dial",
             "client",
             "dashboard",

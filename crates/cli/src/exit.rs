@@ -5,7 +5,7 @@
 
 use std::{error::Error, path::Path, process::ExitCode};
 
-use client::text::one_line;
+use client::{text::one_line, wait::Outcome};
 use owo_colors::OwoColorize;
 use proto::v1::Reason;
 
@@ -59,6 +59,21 @@ Exit codes of commands that change services or wait:
     /// Returns the more severe of two results. Each failure of a rollout counts more than the other results.
     pub fn worse(self, other: Code) -> Code {
         std::cmp::max_by_key(self, other, |code| (!code.is_deployed(), *code))
+    }
+}
+
+impl From<Outcome> for Code {
+    fn from(outcome: Outcome) -> Code {
+        match outcome {
+            Outcome::Done => Code::Done,
+            Outcome::RolledBack => Code::RolledBack,
+            Outcome::FailedAndPaused => Code::FailedAndPaused,
+            Outcome::DeadlinePassed => Code::DeadlinePassed,
+            Outcome::Unplaceable => Code::Unplaceable,
+            Outcome::Superseded => Code::Superseded,
+            Outcome::AwaitsPromotion => Code::AwaitsPromotion,
+            Outcome::RouteFailed => Code::RouteFailed,
+        }
     }
 }
 

@@ -64,7 +64,7 @@ pub use crate::{
 
 /// Parses the command line, passes it to `run` before any thread exists, and prints its error.
 pub fn main(run: fn(&Global, Verb) -> Result<ExitCode, Failure>) -> ExitCode {
-    std::sync::LazyLock::force(&output::clock::STARTED);
+    std::sync::LazyLock::force(&output::STARTED);
     clap_complete::CompleteEnv::with_factory(completion::grammar).var(verbs::completion::VARIABLE).complete();
     let args = match args::Args::read() {
         Ok(args) => args,

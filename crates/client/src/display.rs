@@ -247,6 +247,10 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
+pub fn promotion_commands(key: &ServiceKey) -> String {
+    format!("continue with `wharf rollout promote {key}`, or go back with `wharf rollout abort {key}`")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,8 +25,10 @@ pub mod routes;
 pub mod status;
 pub mod value_sets;
 pub mod volumes;
+pub mod wait;
 pub mod watch;
 
+pub mod clock;
 pub mod display;
 pub mod failed;
 pub mod policy;

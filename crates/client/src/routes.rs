@@ -1,10 +1,13 @@
 //! Routes with the state of their certificates, and the proxies that serve them.
 
+mod notes;
+
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use model::{Listeners, Name, ProxySettings, Route, ServiceKey, Timestamp, Tls};
 use proto::v1;
 
+pub use self::notes::*;
 use crate::{
     connect::Client,
     error::Error,

@@ -25,7 +25,6 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// Ends the watch when it is dropped.
 #[derive(Debug)]
 pub struct StatusWatch {
-    client: Client,
     answers: mpsc::Receiver<Result<v1::StatusResponse, Status>>,
     task: JoinHandle<()>,
 }
@@ -45,12 +44,7 @@ impl StatusWatch {
         let (send, answers) = mpsc::channel(1);
         let subscriber =
             Subscriber { client: client.clone(), request: query.request(), send, last_answer_at };
-        StatusWatch { client: client.clone(), answers, task: tokio::spawn(subscriber.run()) }
-    }
-
-    /// Returns a client for other requests during the watch.
-    pub fn client(&mut self) -> &mut Client {
-        &mut self.client
+        StatusWatch { answers, task: tokio::spawn(subscriber.run()) }
     }
 
     /// Returns the next status, initially and after each change. Fails if no server has answered for

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use client::{
     status::{ServiceView, Waiting},
     views::{self, to_json},
+    wait::{Verdict, rollouts::evaluate},
 };
 use model::{
     Attempt, Ending, Exit, ExitCause, JobSpec, Millis, Mode, NodeId, ReplicaId, RevisionNumber, RolloutPhase,
@@ -17,8 +18,11 @@ use super::{
     verdicts::told,
 };
 use crate::{
-    output::{describe, runs, tables, tables::Width},
-    wait::{Verdict, WaitTarget, evaluate},
+    output::{
+        describe, runs,
+        tables::{self, Width},
+    },
+    wait::WaitTarget,
 };
 
 /// A run of revision 2. Its attempts start one second after each other, and `None` is an active one.
@@ -164,6 +168,6 @@ fn a_global_service_without_an_eligible_node_is_unplaceable() {
     found.service.spec.placement.nodes.insert("dsik".to_owned(), "ssd".to_owned());
     let target = WaitTarget::runs(found.service.key.clone(), 2, 2);
     let verdict = evaluate(&target, Some(&found), &[fixtures::node()]);
-    let Verdict::Open { unplaceable: Some(reason), .. } = verdict else { panic!("{verdict:?}") };
-    assert!(reason.to_string().contains("label dsik=ssd"), "{reason}");
+    let Verdict::Open(_, Some(doubt)) = verdict else { panic!("{verdict:?}") };
+    assert!(doubt.text.contains("label dsik=ssd"), "{doubt:?}");
 }

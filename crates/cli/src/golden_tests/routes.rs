@@ -1,6 +1,10 @@
 //! Routes, certificates and the stages of rollouts in tables, descriptions, plans and results of waiting.
 
-use client::{routes::Routes, status::ServiceView};
+use client::{
+    routes::Routes,
+    status::ServiceView,
+    wait::{Verdict, rollouts, routes::evaluate},
+};
 use model::{NodeReadiness, RevisionNumber, RolloutPhase, Route, StageProgress};
 use proto::v1::{self, apply_result::Outcome, certificate_status::State};
 
@@ -14,13 +18,9 @@ use crate::{
         describe,
         plan::{self, Detail},
         ports,
-        routes::table,
         tables::{self, Width},
     },
-    wait::{
-        self, WaitTarget,
-        routes::{RouteState, evaluate},
-    },
+    wait::WaitTarget,
 };
 
 const DAY_MS: u64 = 86_400_000;
@@ -89,7 +89,8 @@ fn routes_and_stages() {
     let (routes, mut awaiting) = (routes(), canary(1));
     awaiting.routes = Some(routes.routes.clone());
     awaiting.service.maintenance = Some("Back\nsoon".to_owned());
-    let mut text = table(&routes.routes.iter().collect::<Vec<_>>(), &clock(), Width::Wide).to_string();
+    let mut text =
+        tables::routes(&routes.routes.iter().collect::<Vec<_>>(), &clock(), Width::Wide).to_string();
     text += &format!("\n{}\n", tables::services(&[&canary(0), &awaiting], &clock(), Width::Normal));
     let page = describe::service(&awaiting, &[], &clock());
     text.extend(
@@ -97,7 +98,7 @@ fn routes_and_stages() {
     );
     let target = WaitTarget::runs(awaiting.service.key.clone(), 2, 2);
     for found in [&canary(0), &awaiting] {
-        text += &format!("{}\n", told(&wait::evaluate(&target, Some(found), &[])));
+        text += &format!("{}\n", told(&rollouts::evaluate(&target, Some(found), &[])));
     }
     check("routes", &text);
 }
@@ -165,10 +166,11 @@ fn plans_show_routes_stages_and_conflicts_of_the_proxy() {
 #[test]
 fn waiting_leaves_out_unreachable_nodes_unless_no_other_proxy_listens() {
     let (mut found, mut nodes) = (routes(), [fixtures::node()]);
-    let silent = RouteState::Doubtful("proxy on vm: not listening: no answer".to_owned());
-    assert_eq!(evaluate(&found.routes[0], &found, &nodes), silent);
+    let silent = evaluate(&found.routes[0], &found, &nodes);
+    let Verdict::Open(step, Some(_)) = &silent else { panic!("{silent:?}") };
+    assert_eq!(step.detail.as_deref(), Some("proxy on vm: not listening: no answer"));
     nodes[0].readiness = NodeReadiness::Down;
-    assert_eq!(evaluate(&found.routes[0], &found, &nodes), RouteState::Works);
+    assert!(told(&evaluate(&found.routes[0], &found, &nodes)).starts_with("exit code 0"));
     found.proxies.remove(0);
     assert_eq!(evaluate(&found.routes[0], &found, &nodes), silent);
 }

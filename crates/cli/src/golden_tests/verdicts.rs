@@ -1,13 +1,13 @@
 //! The results of waiting for a service, with their exit codes.
 
-use client::status::ServiceView;
+use client::{
+    status::ServiceView,
+    wait::{Verdict, rollouts::evaluate},
+};
 use model::{Generation, NodeReadiness, Phase, RevisionNumber, RolloutPhase};
 
 use super::{check, fixtures};
-use crate::{
-    exit::Code,
-    wait::{Verdict, WaitTarget, evaluate},
-};
+use crate::{exit::Code, wait::WaitTarget};
 
 const REASON: &str = "web.1@2 exited with code 1";
 
@@ -32,12 +32,12 @@ fn completed() -> RolloutPhase {
 
 pub(super) fn told(verdict: &Verdict) -> String {
     match verdict {
-        Verdict::Open { step, unplaceable } => {
+        Verdict::Open(step, unplaceable) => {
             let detail = step.detail.as_deref().map(|detail| format!("; {detail}")).unwrap_or_default();
             let unplaceable = if unplaceable.is_some() { " (unplaceable)" } else { "" };
             format!("continue waiting: {}{detail}{unplaceable}", step.headline)
         }
-        Verdict::Ended(code, text) => format!("exit code {}: {text}", *code as u8),
+        Verdict::Ended(code, text) => format!("exit code {}: {text}", Code::from(*code) as u8),
     }
 }
 

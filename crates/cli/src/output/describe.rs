@@ -10,7 +10,7 @@ use std::fmt::Write;
 use client::{
     display::{self, text_or_dash},
     failed::Failed,
-    policy,
+    policy, routes,
     status::{EventView, ReplicaView, ServiceView, Waiting},
     text::one_line,
     views,
@@ -20,7 +20,7 @@ use owo_colors::OwoColorize;
 use proto::v1;
 
 pub use self::{jobs::job, namespaces::namespace, nodes::node};
-use super::{clock::Clock, notices, routes};
+use super::{clock::Clock, notices};
 
 /// A text that is built line by line. Writing to a string cannot fail.
 #[derive(Default)]
@@ -104,9 +104,7 @@ fn routes_section(page: &mut Page, found: &ServiceView, clock: &Clock) {
     page.heading("Routes");
     let lines: Vec<String> = match &found.routes {
         Some(known) => known.iter().map(|route| routes::summary(route, clock)).collect(),
-        None => {
-            service.spec.all_routes().map(|route| client::routes::name(&route) + ": state unknown").collect()
-        }
+        None => service.spec.all_routes().map(|route| routes::name(&route) + ": state unknown").collect(),
     };
     let message = service.maintenance.iter().filter(|text| !text.is_empty());
     let maintenance =
@@ -180,7 +178,7 @@ fn rollout(page: &mut Page, service: &Service, clock: &Clock) {
         page.fact("stage", format_args!("{stage}, {}% of the traffic", progress.traffic));
     }
     if service.awaits_promotion() {
-        page.fact("", notices::promotion_commands(&service.key));
+        page.fact("", display::promotion_commands(&service.key));
     }
 }
 

@@ -6,7 +6,6 @@
 //!
 //! Start at [`print`], [`say`] and [`eprint`], through which all output goes, and at `format` for the option `-o`.
 
-pub mod clock;
 pub mod columns;
 mod comparison;
 pub mod describe;
@@ -18,7 +17,6 @@ pub mod options;
 pub mod plan;
 pub mod ports;
 pub mod progress;
-pub mod routes;
 pub mod runs;
 pub mod table;
 pub mod tables;
@@ -28,13 +26,21 @@ pub mod transfer;
 
 use std::{
     io::{ErrorKind, Write},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Instant,
 };
 
 use anstream::AutoStream;
+pub use client::clock;
 
 use crate::exit::Failure;
 use terminal::harmless;
+
+/// The start of this command.
+pub static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Set by `--quiet`, once at the start.
 static QUIET: AtomicBool = AtomicBool::new(false);

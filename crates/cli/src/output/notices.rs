@@ -47,10 +47,6 @@ pub fn narrowed(namespaces: &[String]) -> String {
     }
 }
 
-pub fn promotion_commands(key: &ServiceKey) -> String {
-    format!("continue with `wharf rollout promote {key}`, or go back with `wharf rollout abort {key}`")
-}
-
 pub fn maintenance(service: &Service) -> Option<String> {
     let line = || format!("in maintenance mode; end it with `wharf maintenance off {}`", service.key);
     service.maintenance.is_some().then(line)

@@ -2,35 +2,22 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io::IsTerminal as _,
     time::{Duration, Instant},
 };
 
 use client::text::one_line;
+pub use client::wait::Step;
 use model::{Millis, waiting::roughly};
 use owo_colors::OwoColorize;
 
-use super::{is_quiet, live::Live, report, say};
+use super::{eprint, is_quiet, live::Live, report, say};
 
 /// The interval of messages without news. CI systems end jobs that print nothing for a long time.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The progress of one operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
-    /// Printed whenever it changes.
-    pub headline: String,
-    /// Printed when it changes, except for its numbers.
-    pub detail: Option<String>,
-}
-
-impl Step {
-    fn text(&self) -> String {
-        match &self.detail {
-            Some(detail) => format!("{}; {detail}", self.headline),
-            None => self.headline.clone(),
-        }
-    }
-}
+/// The interval of messages about a transfer without a terminal.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The frames of the spinner.
 const FRAMES: [char; 6] = ['⠋', '⠙', '⠸', '⠴', '⠦', '⠇'];
@@ -44,6 +31,8 @@ pub struct Progress {
     printed: BTreeMap<String, Printed>,
     began: Instant,
     frame: usize,
+    /// The time of the next line about a transfer, which replaces the log of changes.
+    transfer_due: Option<Instant>,
 }
 
 impl Progress {
@@ -58,14 +47,30 @@ impl Progress {
             printed: BTreeMap::new(),
             began: Instant::now(),
             frame: 0,
+            transfer_due: None,
         }
+    }
+
+    /// Returns a display that leaves standard output alone unless it is a terminal, and writes to standard error.
+    pub fn of_transfer() -> Progress {
+        let mut progress = Progress::new();
+        progress.transfer_due =
+            (!std::io::stdout().is_terminal()).then(|| progress.began + TRANSFER_INTERVAL);
+        progress
     }
 
     /// Updates one operation. Without a terminal, only news is printed.
     pub fn show(&mut self, name: &str, step: &Step) {
-        self.open.insert(name.to_owned(), step.clone());
+        let before = self.open.insert(name.to_owned(), step.clone());
         if self.live.is_some() {
-            self.draw();
+            if before.as_ref() != Some(step) {
+                self.draw();
+            }
+        } else if let Some(due) = &mut self.transfer_due {
+            if Instant::now() >= *due {
+                *due = Instant::now() + TRANSFER_INTERVAL;
+                eprint(&format!("{name}: {}\n", step.text()));
+            }
         } else if self.printed.entry(name.to_owned()).or_default().should_print(step, Instant::now()) {
             say(one_line(&format!("{name}: {}", step.text())));
         }
@@ -89,9 +94,7 @@ impl Progress {
 
     /// Prints a permanent text above the updated lines.
     pub fn note(&mut self, text: &str) {
-        if let Some(live) = &mut self.live {
-            live.clear();
-        }
+        self.clear();
         say(text);
         self.draw();
     }
@@ -109,9 +112,7 @@ impl Progress {
 
     fn close(&mut self, name: &str, mark: &str, text: &str, good: bool) {
         self.open.remove(name);
-        if let Some(live) = &mut self.live {
-            live.clear();
-        }
+        self.clear();
         let line = format!("{mark} {name} {}", one_line(text));
         // Failures are errors, which are never omitted.
         if is_quiet() && !good {
@@ -120,6 +121,13 @@ impl Progress {
             say(line)
         }
         self.draw();
+    }
+
+    /// Removes the updated lines until they are drawn again.
+    pub fn clear(&mut self) {
+        if let Some(live) = &mut self.live {
+            live.clear();
+        }
     }
 
     fn draw(&mut self) {
@@ -133,9 +141,7 @@ impl Progress {
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if let Some(live) = &mut self.live {
-            live.clear();
-        }
+        self.clear();
     }
 }
 
@@ -154,15 +160,18 @@ impl Printed {
             self.headline.clone_from(&step.headline);
             self.details.clear();
         }
-        let without_numbers =
-            step.detail.as_deref().unwrap_or_default().replace(|c: char| c.is_ascii_digit(), "");
-        let is_new = self.details.insert(without_numbers);
+        let is_new = self.details.insert(without_numbers(step.detail.as_deref().unwrap_or_default()));
         let is_keepalive_due = self.last.is_some_and(|last| now.duration_since(last) >= KEEPALIVE_INTERVAL);
         if is_new || is_keepalive_due {
             self.last = Some(now);
         }
         is_new || is_keepalive_due
     }
+}
+
+/// Returns the part of a text that has to change before it is printed again.
+pub fn without_numbers(text: &str) -> String {
+    text.replace(|c: char| c.is_ascii_digit(), "")
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use client::{
     display::{self, or_dash, text_or_dash},
     namespaces::NamespaceView,
-    policy, routes,
+    policy,
+    routes::{self, RouteView},
     status::{EventView, NodeView, ReplicaView, ServiceView},
 };
 use model::{ContainerObserved, Revision, Service, ServiceSpec, Timestamp, ValueSet};
@@ -281,4 +282,25 @@ pub fn images(images: &[v1::Image], clock: &Clock, width: Width) -> Table {
     let head = ["IMAGE", "DIGEST", "SIZE", "AGE", "NODES", "USED BY"];
     let same = |a: &v1::Image, b: &v1::Image| (&a.reference, &a.digest) == (&b.reference, &b.digest);
     Table::new(&head, images.chunk_by(same).map(row).collect())
+}
+
+pub fn routes(found: &[&RouteView], clock: &Clock, width: Width) -> Table {
+    let headings = width
+        .columns(&["URL", "SERVICE", "READY", "CERTIFICATE", "EXPIRES", "NOTES"], &["SOURCE", "RENEWAL"]);
+    let row = |found: &&RouteView| {
+        let certificate = &found.certificate;
+        let normal = vec![
+            found.url.clone(),
+            found.service.to_string(),
+            or_dash(found.route.redirect.is_none().then_some(found.ready_replicas)),
+            display::certificate_state(certificate).to_owned(),
+            or_dash(found.expires_at().map(|at| clock.date(at))),
+            text_or_dash(&routes::notes(found, clock).join("; ")),
+        ];
+        width.cells(normal, || {
+            let renewal = certificate.renew_at_unix_ms.map(|at| clock.date(Timestamp(at)));
+            vec![text_or_dash(&certificate.source), or_dash(renewal)]
+        })
+    };
+    Table::new(&headings, found.iter().map(row).collect())
 }

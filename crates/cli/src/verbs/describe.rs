@@ -6,9 +6,11 @@ use client::{
     namespaces::{self, NamespaceView},
     policy::{self, AskedPort},
     query::{self, StatusQuery},
+    routes::proxy_problems,
     status::{ClusterStatus, ReplicaView, ServiceView},
     value_sets::{self, Found},
     views::{self, to_json},
+    wait::last_log_lines,
 };
 use model::{Caller, NodeId, ServiceKey, Timestamp};
 use serde_json::Value as Json;
@@ -21,8 +23,7 @@ use crate::{
     },
     exit::{Code, Failure},
     lookup::{self, Named},
-    output::{clock::Clock, describe, eprint, notices, print, routes::proxy_problems},
-    wait::last_log_lines,
+    output::{clock::Clock, describe, eprint, notices, print},
 };
 
 /// The maximum number of events to show.

@@ -5,12 +5,14 @@ use std::time::Duration;
 use client::{
     Client,
     query::{self, StatusQuery},
+    wait::{Outcome, rollouts::rollout_result},
 };
 
 use super::apply;
 use crate::{
     exit::{Code, Failure},
     manifests::Input,
+    output::progress::Progress,
     wait::{self, WaitTarget},
 };
 
@@ -29,11 +31,12 @@ pub async fn make_healthy(client: &mut Client, input: &Input) -> Result<Code, Fa
         let service = &found.service;
         let is_applied = targets.iter().any(|target| *target.service() == service.key);
         // A rollout that failed in an earlier run does not succeed because of a restart.
-        let may_succeed = matches!(wait::rollout_result(found), None | Some((Code::Done, _)));
+        let may_succeed = matches!(rollout_result(found), None | Some((Outcome::Done, _)));
         if !is_applied && may_succeed && service.deleting_since.is_none() {
             let (generation, revision) = (service.rollout.generation, service.rollout.to);
             targets.push(WaitTarget::Runs { service: service.key.clone(), generation, revision });
         }
     }
-    wait::follow(client, targets, HEALTHY_TIMEOUT, wait::Scope::Routes).await
+    let driver = &mut wait::Driver::new(Progress::new(), HEALTHY_TIMEOUT);
+    wait::follow(client, targets, wait::Scope::Routes, driver).await
 }

@@ -1,6 +1,9 @@
 //! `wharf maintenance`: lets the proxies answer with a maintenance page instead of the replicas.
 
-use client::{Client, query, routes};
+use client::{
+    Client, query,
+    routes::{self, NO_PROXIES, proxy_line},
+};
 use proto::v1;
 
 use super::apply::warn_of;
@@ -8,10 +11,7 @@ use crate::{
     args::{Global, Maintenance},
     exit::{Code, Failure},
     lookup,
-    output::{
-        routes::{NO_PROXIES, proxy_line},
-        say,
-    },
+    output::say,
 };
 
 pub async fn run(client: &mut Client, global: &Global, verb: Maintenance) -> Result<Code, Failure> {

@@ -13,7 +13,6 @@ mod delete;
 mod describe;
 pub mod dev;
 mod diff;
-mod drain;
 mod edit;
 mod events;
 mod exec;

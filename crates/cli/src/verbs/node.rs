@@ -3,8 +3,9 @@
 use client::{
     Client, nodes,
     query::{self, StatusQuery},
-    status::NodeView,
+    status::{ClusterStatus, NodeView},
     text::count,
+    wait::drain,
 };
 use proto::{
     reason::reason,
@@ -17,7 +18,8 @@ use proto::{
 use crate::{
     args,
     exit::{Code, Failure},
-    output::{eprint, say},
+    output::{eprint, progress::Progress, say},
+    wait::Driver,
 };
 
 pub async fn run(client: &mut Client, verb: args::Node) -> Result<Code, Failure> {
@@ -114,7 +116,13 @@ async fn drain(client: &mut Client, drain: args::Drain) -> Result<Code, Failure>
     }
     let bare: Vec<String> =
         nodes.iter().map(|node| node.strip_prefix("node/").unwrap_or(node).to_owned()).collect();
-    super::drain::wait(client, &bare, timeout).await
+    let judge =
+        async |client: &mut Client, answer: &ClusterStatus| drain::evaluate(client, answer, &bare).await;
+    let overdue = "not drained within the timeout; the drain continues";
+    let continues = "the drain continues, and can be cancelled with `wharf node uncordon`";
+    let waiting =
+        async |driver: &mut Driver| driver.watch(client, StatusQuery::all(), &bare, overdue, judge).await;
+    Driver::new(Progress::new(), timeout).until_ctrl_c(continues, waiting).await
 }
 
 /// Sends the change, and returns the name of the node.

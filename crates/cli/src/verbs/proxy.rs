@@ -6,7 +6,7 @@ use client::{
     Client,
     display::{or_dash, text_or_dash},
     query::{self, StatusQuery},
-    routes,
+    routes::{self, NO_PROXIES},
     text::{count, lines},
     views,
 };
@@ -17,7 +17,7 @@ use super::apply::warn_of;
 use crate::{
     args::{ConfigureProxy, Output, Proxy, ProxySetting},
     exit::{Code, Failure, OrFail as _},
-    output::{eprint, print, routes::NO_PROXIES, table::Table},
+    output::{eprint, print, table::Table},
 };
 
 pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {

@@ -1,16 +1,20 @@
 //! `wharf rebalance`: moves replicas so that each service is spread evenly over the nodes.
 //!
-//! The leader plans and executes the moves. This command prints them, and [`progress`] waits for their end.
+//! The leader plans and executes the moves. This command prints them, and waits for their end.
 
-mod progress;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use client::{
-    Client, namespaces, query,
-    status::decoded,
+    Client, namespaces,
+    query::{self, StatusQuery},
+    status::{ClusterStatus, decoded},
     text::{count, lines, one_line},
     views::Metadata,
+    volumes,
+    wait::{Outcome, moves::evaluate},
 };
 use model::ServiceKey;
 use owo_colors::OwoColorize;
@@ -22,7 +26,8 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     lookup,
-    output::{be_quiet, print, say},
+    output::{be_quiet, print, progress::Progress, say},
+    wait::Driver,
 };
 
 /// The move of one slot to another node.
@@ -115,11 +120,37 @@ pub async fn run(global: &Global, args: args::Rebalance) -> Result<Code, Failure
     } else if args.dry_run {
         say("dry run: nothing was changed".dimmed());
     }
-    let code =
-        if args.no_wait { Code::Done } else { progress::wait(client, &mut moves, args.timeout).await? };
+    let waits = !args.no_wait && moves.iter().any(|planned| planned.status == Status::Moving);
+    let code = if waits { wait(client, &mut moves, args.timeout).await? } else { Code::Done };
     if !is_for_people {
         let moving = moves.iter().filter(|planned| planned.obstacle.is_none());
         print(&output.render(&moves, || lines(moving.map(Move::name)))?)?;
+    }
+    Ok(code)
+}
+
+/// Waits until all moves have ended, and sets their status.
+async fn wait(client: &mut Client, moves: &mut [Move], timeout: Duration) -> Result<Code, Failure> {
+    let open = || moves.iter().filter(|planned| planned.status == Status::Moving);
+    let query = StatusQuery::named(open().map(|it| &it.service));
+    let judge = async |client: &mut Client, answer: &ClusterStatus| {
+        let has_volumes = answer.services.iter().any(|it| !it.service.spec.template.volumes().is_empty());
+        let listing = if has_volumes { volumes::list_again(client, None).await? } else { Default::default() };
+        Ok(open().map(|it| evaluate(&it.service, it.slot, &it.to, answer, &listing)).collect())
+    };
+    let names: Vec<String> = open().map(Move::name).collect();
+    let mut driver = Driver::new(Progress::new(), timeout);
+    let overdue = "not moved within the timeout; the move continues";
+    let continues = "the moves continue, and `wharf get replicas` shows them";
+    let code = driver
+        .until_ctrl_c(continues, async |it| it.watch(client, query, &names, overdue, judge).await)
+        .await?;
+    for planned in moves {
+        planned.status = match driver.ended.get(&planned.name()) {
+            Some(Outcome::Done) => Status::Moved,
+            Some(Outcome::DeadlinePassed) | None => planned.status,
+            Some(_) => Status::Failed,
+        };
     }
     Ok(code)
 }

@@ -3,9 +3,11 @@
 use client::{
     Client, Consistency,
     query::{self, StatusQuery},
+    routes,
     status::ServiceView,
     text::lines,
     views::{self, to_json},
+    wait::{Outcome, leftovers, rollouts},
 };
 use model::{Revision, RolloutPhase, Service, ServiceKey};
 use proto::v1;
@@ -15,7 +17,7 @@ use crate::{
     args::{self, Global, ListOptions, Output, Rollout},
     exit::{Code, Failure},
     lookup,
-    output::{clock::Clock, eprint, format::List, notices, print, routes, say, tables},
+    output::{clock::Clock, eprint, format::List, notices, print, say, tables},
     wait::{self, WaitTarget},
 };
 
@@ -143,17 +145,17 @@ async fn status(
         }
         return wait::interruptible(client, vec![last_rollout(found)], waiting.timeout).await;
     }
-    let (code, text) = match wait::rollout_result(found) {
+    let (code, text) = match rollouts::rollout_result(found) {
         _ if found.service.deleting_since.is_some() => {
             (Code::Superseded, format!("{key} is being deleted\n"))
         }
-        Some((Code::Done, _)) if !wait::surplus(found, &answer.nodes).is_empty() => {
+        Some((Outcome::Done, _)) if !leftovers::surplus(found, &answer.nodes).is_empty() => {
             (Code::Unfinished, String::new())
         }
-        Some((code, text)) => (code, lines([format!("{key} {text}")])),
+        Some((outcome, text)) => (outcome.into(), lines([format!("{key} {text}")])),
         None => (Code::Unfinished, String::new()),
     };
-    let now = format!("{key}: {}\n", wait::current_step(found).headline);
+    let now = format!("{key}: {}\n", rollouts::current_step(found).headline);
     let waits = found.waiting_on.iter().filter(|waiting| !text.contains(&waiting.text));
     let waits = lines(waits.map(|waiting| format!("  {}", waiting.text)));
     let clock = Clock::at(answer.now);

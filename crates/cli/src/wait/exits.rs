@@ -8,17 +8,19 @@ use client::{
     Client,
     status::{ClusterStatus, ServiceView},
     text::printable,
+    wait::{
+        hints,
+        last_log_lines::{self, LogSource},
+        rollouts::only_keeps_old_replicas,
+    },
 };
 use model::{
     EventKind, Exit, ExitCause, Name, ReplicaId, RevisionNumber, RolloutPhase, ServiceKey, Timestamp,
     waiting::roughly,
 };
 
-use super::{WaitTarget, hints, runs::RunOutputs, verdict::only_keeps_old_replicas};
-use crate::{
-    output::{is_quiet, progress::Progress, report},
-    wait::last_log_lines::{self, LogSource},
-};
+use super::{WaitTarget, runs::RunOutputs};
+use crate::output::{is_quiet, progress::Progress, report};
 
 /// The number of events to request with each status.
 pub const EVENT_LIMIT: u32 = 100;
@@ -95,11 +97,11 @@ impl ExitReporter {
     pub(super) async fn explain(
         &self,
         client: &mut Client,
-        last: Option<&ClusterStatus>,
+        last: &ClusterStatus,
         outputs: &RunOutputs,
         progress: &mut Progress,
     ) {
-        for found in last.iter().flat_map(|answer| &answer.services) {
+        for found in &last.services {
             let (key, rollout) = (&found.service.key, &found.service.rollout);
             let has_failed = !matches!(rollout.phase, RolloutPhase::Completed { .. })
                 && !found.service.awaits_promotion()

@@ -7,53 +7,20 @@ use client::{
     log_stream::{LogStream, MainOutput},
     status::{ClusterStatus, ServiceView},
     text::printable,
+    wait::runs::{of_rollout, was_active_since},
 };
 use futures_util::future::select_all;
-use model::{RevisionNumber, Run, RunCause, RunNumber, RunResult, ServiceKey, Timestamp};
+use model::{RunNumber, ServiceKey, Timestamp};
 
 use super::WaitTarget;
 use crate::output::{
-    clock::STARTED,
-    is_quiet, report,
+    STARTED, is_quiet, report,
     runs::{gap_advice, origin},
 };
 
-/// Returns the last run that a rollout to the revision has waited for, unless it is of an earlier rollout.
-pub(super) fn of_rollout(found: &ServiceView, revision: RevisionNumber) -> Option<&Run> {
-    let service = &found.service;
-    let is_meant = |run: &&Run| Some(run.cause) == service.spec.rollout_cause() && run.revision == revision;
-    let run = service.runs.iter().rfind(is_meant)?;
-    run.end.as_ref().is_none_or(|end| end.at.max(run.created_at) >= service.rollout.started_at).then_some(run)
-}
-
-/// Whether the run was active at any time since this command started.
-fn is_recent(run: &Run, now: Timestamp) -> bool {
-    let began = Timestamp(now.0.saturating_sub(STARTED.elapsed().as_millis() as u64));
-    run.end.as_ref().is_none_or(|end| end.at.max(run.created_at) >= began)
-}
-
-/// Returns the result for a job whose revision had succeeded before this command started.
-pub(super) fn earlier_success(
-    found: &ServiceView,
-    revision: RevisionNumber,
-    now: Timestamp,
-) -> Option<String> {
-    let job = &found.service;
-    let run =
-        job.runs.own().rfind(|run| run.revision == revision && run.result() == Some(RunResult::Succeeded))?;
-    (job.spec.rollout_cause() == Some(RunCause::Change) && !is_recent(run, now))
-        .then(|| format!("needed no new run: run {} has succeeded earlier", run.number))
-}
-
-/// Describes the last migration for the revision, if its result is unknown.
-pub(super) fn unknown_migration(found: &ServiceView, revision: RevisionNumber) -> Option<String> {
-    let run = found
-        .service
-        .runs
-        .iter()
-        .rfind(|run| run.cause == RunCause::PreDeploy && run.revision == revision)?;
-    let end = run.end.as_ref().filter(|end| end.result == RunResult::Unknown)?;
-    Some(format!("{} {end}", run.label()))
+/// Returns the start of this command by the clock of the server.
+pub(super) fn command_start(answer: &ClusterStatus) -> Timestamp {
+    Timestamp(answer.now.0.saturating_sub(STARTED.elapsed().as_millis() as u64))
 }
 
 /// The last run of each service whose output is or was printed.
@@ -81,7 +48,7 @@ impl RunOutputs {
             let Some(run) = answer.service(service).and_then(|found| of_rollout(found, *revision)) else {
                 continue;
             };
-            if is_recent(run, answer.now)
+            if was_active_since(run, command_start(answer))
                 && self.0.get(service).is_none_or(|known| known.number != run.number)
             {
                 let stream = Some(LogStream::of_run(client, service, run.number, MainOutput::Lines));

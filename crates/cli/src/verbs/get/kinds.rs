@@ -4,7 +4,7 @@
 use client::{
     display,
     namespaces::NamespaceView,
-    routes::RouteView,
+    routes::{self, RouteView},
     status::{NodeView, ReplicaView, ServiceView},
     value_sets,
     views::{self, to_json},
@@ -19,7 +19,7 @@ use crate::{
     output::{
         clock::Clock,
         format::List,
-        routes, runs,
+        runs,
         table::Table,
         tables::{self, Width},
     },
@@ -53,12 +53,7 @@ impl Lister<'_> {
     }
 
     pub(super) fn routes(&self, found: Vec<&RouteView>) -> Result<List, Failure> {
-        self.list(
-            found,
-            |found| client::routes::name(&found.route),
-            |found| views::route(found),
-            routes::table,
-        )
+        self.list(found, |found| routes::name(&found.route), |found| views::route(found), tables::routes)
     }
 
     pub(super) fn nodes(&self, found: Vec<&NodeView>) -> Result<List, Failure> {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use client::{
     Client,
     query::{self, StatusQuery},
-    routes::Routes,
+    routes::{Routes, all_problems},
     status::{ClusterStatus, NodeView, ReplicaView, ServiceView},
     watch::StatusWatch,
 };
@@ -22,7 +22,7 @@ use crate::{
     args::{Events, Global, Kind, ListOptions, SelectedObjects, Selector, Volume, target::Target},
     exit::{Code, Failure},
     lookup,
-    output::{clock::Clock, eprint, format::List, notices, print, routes::all_problems},
+    output::{clock::Clock, eprint, format::List, notices, print},
 };
 use kinds::Lister;
 use screen::Screen;
@@ -276,7 +276,7 @@ impl Listing {
 async fn watch(client: &mut Client, listing: &Listing) -> Result<Code, Failure> {
     let mut watching = StatusWatch::new(client, &listing.query);
     let mut answer = watching.next().await?;
-    listing.check_names(watching.client(), &answer).await?;
+    listing.check_names(client, &answer).await?;
     eprint(&notices::text(&answer));
     let mut screen = Screen::new(&listing.options, listing.nothing());
     let pause = Duration::from_secs(if screen.is_live() { 1 } else { 3_600 });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{
     Client,
     query::{self, StatusQuery},
-    routes::{self, RouteView, Routes},
+    routes::{self, RouteView, Routes, proxy_problems},
 };
 use model::Name;
 
@@ -13,7 +13,7 @@ use super::{kinds::Lister, screen::Screen};
 use crate::{
     args::{Global, SelectedObjects, Stale, target::read_service},
     exit::{Code, Failure},
-    output::{clock::Clock, eprint, notices, print, routes::proxy_problems},
+    output::{clock::Clock, eprint, notices, print},
     verbs::apply::warn_of,
 };
 

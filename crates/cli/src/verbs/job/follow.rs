@@ -3,15 +3,14 @@
 //! The server ends the stream of the output with the run, so the result needs no watch. Standard output gets nothing but
 //! the output of the main container. If some of that is missing, the command fails even if the run has succeeded.
 
-use std::{collections::BTreeSet, future::pending, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use client::{
     Client,
     log_stream::{LogStream, MainOutput},
-    query::StatusQuery,
+    query::{self, StatusQuery},
     status::ServiceView,
     text::{lines, one_line},
-    watch::StatusWatch,
 };
 use model::{RunNumber, RunResult, ServiceKey};
 use owo_colors::OwoColorize;
@@ -21,7 +20,9 @@ use tokio::time::sleep;
 use crate::{
     exit::{Code, Failure},
     output::{
-        eprint, print_raw, report,
+        eprint, print_raw,
+        progress::without_numbers,
+        report,
         runs::{self, gap_advice},
         write_raw,
     },
@@ -42,12 +43,6 @@ pub(super) async fn until_end(
         "run {number} of job {job} continues; follow it with `wharf logs -f {job} --run {number}`, or stop it with \
          `wharf job cancel {job} --run {number}`"
     );
-    let deadline = async {
-        match timeout {
-            Some(timeout) => sleep(timeout).await,
-            None => pending().await,
-        }
-    };
     tokio::select! {
         printed = print_output(client, job, number) => {
             let Printed { found, has_gaps } = printed.map_err(|failure| failure.help(&advice))?;
@@ -55,7 +50,7 @@ pub(super) async fn until_end(
             if has_gaps { Err(incomplete(job, number, code)) } else { Ok(code) }
         }
         failure = explain(client, job) => Err(failure.help(advice)),
-        () = deadline => {
+        () = sleep(timeout.unwrap_or(Duration::MAX)) => {
             Err(Failure::new("the run has not ended within the timeout").help(advice).code(Code::DeadlinePassed))
         }
         () = interrupt.next() => {
@@ -115,9 +110,9 @@ fn print_line(job: &ServiceKey, slots: u32, line: &v1::LogLine) -> Result<(), Fa
     written.or_else(|failure| if failure.exit_code() == Code::Done { Ok(()) } else { Err(failure) })
 }
 
-/// Reads the job. Unlike a single query, a watch continues with another server if one is lost.
+/// Reads the job. It waits for a server that restarts.
 async fn current(client: &Client, job: &ServiceKey) -> Result<Option<ServiceView>, Failure> {
-    Ok(StatusWatch::after_change(client, &StatusQuery::named([job])).next().await?.services.pop())
+    Ok(query::status(&mut client.patient(), StatusQuery::named([job])).await?.services.pop())
 }
 
 /// Prints each reason for waiting once, regardless of its numbers. Returns only if no server answers.
@@ -130,7 +125,7 @@ async fn explain(client: &Client, job: &ServiceKey) -> Failure {
             Err(failure) => return failure,
         };
         let now: BTreeSet<String> = waiting_on.into_iter().map(|waiting| waiting.text).collect();
-        let is_new = |text: &&String| told.insert(text.replace(|c: char| c.is_ascii_digit(), ""));
+        let is_new = |text: &&String| told.insert(without_numbers(text));
         let new = now.intersection(&before).filter(is_new);
         eprint(&lines(new.map(|text| format!("job {job} waits: {text}"))));
         before = now;

@@ -10,10 +10,6 @@ use crate::{exit::Failure, output::report};
 
 /// How long to wait for the container, including the transfer of its image.
 const START_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// How long to wait if no node has room. Other replicas may free resources in the meantime.
-const UNPLACEABLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for a node while some are unreachable, as after the election of a leader.
-const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
 
 enum Progress {
     Runs(ReplicaId),
@@ -36,8 +32,7 @@ pub(super) async fn wait(client: &Client, key: &ServiceKey, run: RunNumber) -> R
             Progress::Runs(replica) => return Ok(replica),
             Progress::Ended(reason) => return Err(failed(reason)),
             Progress::Unplaceable(reason) => {
-                let patience =
-                    if reason.not_ready > 0 { UNREACHABLE_NODES_TIMEOUT } else { UNPLACEABLE_TIMEOUT };
+                let patience = client::wait::rollouts::unplaceable(&reason).patience;
                 deadline = latest.min(*unplaceable_since.get_or_insert_with(Instant::now) + patience);
                 problem = Some(format!("no node can take it: {reason}"));
             }

@@ -1,16 +1,11 @@
 //! Formats times for users: ages, and dates in the local time zone.
 
-use std::{
-    sync::LazyLock,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use client::display::format_time;
 use jiff::tz::TimeZone;
 use model::{Millis, Timestamp};
 
-/// The start of this command.
-pub static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+use crate::display::format_time;
 
 /// The current time and the time zone. The time is that of the server's clock if known, so that ages do not depend on
 /// the clock of this machine.
@@ -26,7 +21,6 @@ impl Clock {
         Clock { now, zone: TimeZone::system() }
     }
 
-    #[cfg(test)]
     pub fn utc(now: Timestamp) -> Clock {
         Clock { now, zone: TimeZone::UTC }
     }
@@ -82,7 +76,7 @@ pub fn now() -> Timestamp {
 
 #[cfg(test)]
 mod tests {
-    use client::display::utc;
+    use crate::display::utc;
 
     use super::*;
 

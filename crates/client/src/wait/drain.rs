@@ -1,109 +1,46 @@
-//! `wharf node drain --wait`: waits until nodes are empty, and shows what delays them.
+//! Judges whether drained nodes are empty, and explains what delays them.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use model::{Attempt, Mode, Scheduling, WaitingOn};
 
-use client::{
-    Client,
-    query::StatusQuery,
+use super::{Outcome, Step, Verdict};
+use crate::{
+    Client, Error,
     status::{ClusterStatus, NodeView, ReplicaView, ServiceView, Waiting},
     text::count,
     volumes::{self, Listing, VolumeView},
-    watch::StatusWatch,
-};
-use model::{Attempt, Mode, Scheduling, WaitingOn};
-
-use crate::{
-    exit::{Code, Failure},
-    output::{
-        eprint,
-        progress::{Progress, Step},
-    },
-    signals::Signals,
 };
 
-/// The progress of one node.
-enum NodeProgress {
-    Open(Step),
-    Ended(Code, String),
-}
-
-/// Waits until all nodes are empty. Ctrl-C ends only the waiting, not the drain.
-pub async fn wait(client: &mut Client, nodes: &[String], timeout: Duration) -> Result<Code, Failure> {
-    // Listens before the first request, so that Ctrl-C never ends the process itself.
-    let mut interrupt = Signals::ctrl_c()?;
-    tokio::select! {
-        code = follow(client, nodes, timeout) => code,
-        _ = interrupt.next() => {
-            eprint("\nstopped waiting; the drain continues, and can be cancelled with `wharf node uncordon`\n");
-            Ok(Code::Interrupted)
-        }
-    }
-}
-
-async fn follow(client: &mut Client, nodes: &[String], timeout: Duration) -> Result<Code, Failure> {
-    let deadline = Instant::now() + timeout;
-    let mut watching = StatusWatch::after_change(client, &StatusQuery::all());
-    let mut progress = Progress::new();
-    let mut open: BTreeSet<&String> = nodes.iter().collect();
-    let (mut worst, mut last, mut checked) = (Code::Done, None, Instant::now());
-    while !open.is_empty() {
-        let pause = deadline.saturating_duration_since(Instant::now()).min(Progress::TICK);
-        match tokio::time::timeout(pause, watching.next()).await {
-            Ok(answer) => last = Some(answer?),
-            Err(_) if Instant::now() >= deadline => {
-                for node in std::mem::take(&mut open) {
-                    progress.end(node, false, "not drained within the timeout; the drain continues");
-                }
-                return Ok(Code::DeadlinePassed);
-            }
-            // The status does not change while the volumes of a stopped service move.
-            Err(_) if checked.elapsed() >= volumes::POLL_INTERVAL => {}
-            Err(_) => {
-                progress.tick();
-                continue;
-            }
-        }
-        let Some(answer) = &last else { continue };
-        checked = Instant::now();
-        for node in open.clone() {
-            match node_progress(client, answer, node).await? {
-                NodeProgress::Open(step) => progress.show(node, &step),
-                NodeProgress::Ended(code, text) => {
-                    open.remove(node);
-                    worst = worst.max(code);
-                    progress.end(node, code == Code::Done, &text);
-                }
-            }
-        }
-    }
-    Ok(worst)
-}
-
-async fn node_progress(
+/// Returns a verdict for each name or id. It lists the volumes only for nodes without replicas.
+pub async fn evaluate(
     client: &mut Client,
     answer: &ClusterStatus,
-    named: &str,
-) -> Result<NodeProgress, Failure> {
+    nodes: &[String],
+) -> Result<Vec<Verdict>, Error> {
+    let mut verdicts = Vec::new();
+    for node in nodes {
+        verdicts.push(of_node(client, answer, node).await?);
+    }
+    Ok(verdicts)
+}
+
+async fn of_node(client: &mut Client, answer: &ClusterStatus, named: &str) -> Result<Verdict, Error> {
     let is_meant = |node: &&NodeView| node.name() == named || node.node.info.id.to_string() == named;
     let Some(node) = answer.nodes.iter().find(is_meant) else {
-        return Ok(NodeProgress::Ended(Code::Superseded, "was removed in the meantime".to_owned()));
+        return Ok(Verdict::Ended(Outcome::Superseded, "was removed in the meantime".to_owned()));
     };
     Ok(match node.node.scheduling {
         Scheduling::Draining { .. } if node.replicas == 0 => {
             volumes_left(&volumes::list_again(client, None).await?, node)
         }
-        Scheduling::Draining { .. } => NodeProgress::Open(replicas_left(answer, node)),
+        Scheduling::Draining { .. } => Verdict::Open(replicas_left(answer, node), None),
         Scheduling::Open | Scheduling::Cordoned { .. } => {
-            NodeProgress::Ended(Code::Superseded, "was uncordoned, which cancelled the drain".to_owned())
+            Verdict::Ended(Outcome::Superseded, "was uncordoned, which cancelled the drain".to_owned())
         }
     })
 }
 
 /// Waits for the volumes that the drain moves from a node without replicas, and then names those that stay.
-fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
+fn volumes_left(listing: &Listing, node: &NodeView) -> Verdict {
     let there = listing.volumes.iter().filter(|shown| shown.volume.current.node == node.node.info.id);
     // The data on a node that is down cannot be read.
     let is_up = node.node.down_since.is_none();
@@ -115,7 +52,8 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
             .as_ref()
             .map_or_else(|| "waiting for a node to take it".to_owned(), |_| first.state());
         let headline = format!("{} left", count(moving.len() as u64, "volume"));
-        return NodeProgress::Open(Step { headline, detail: Some(format!("{}: {state}", first.volume.key)) });
+        let detail = Some(format!("{}: {state}", first.volume.key));
+        return Verdict::Open(Step { headline, detail }, None);
     }
     let names: Vec<String> = staying.iter().map(|shown| shown.volume.key.to_string()).collect();
     let text = match names.first() {
@@ -125,7 +63,7 @@ fn volumes_left(listing: &Listing, node: &NodeView) -> NodeProgress {
             names.join(", ")
         ),
     };
-    NodeProgress::Ended(Code::Done, text)
+    Verdict::Ended(Outcome::Done, text)
 }
 
 /// Describes the replicas on a node, and the obstacle that most likely needs a decision of the user.

@@ -1,7 +1,8 @@
 //! Advice for failed deploys whose last log lines show a well-known cause.
 
-use client::text::printable;
 use model::{ContainerSpec, Mount, ReplicaTemplate, ValueSetKind};
+
+use crate::text::printable;
 
 /// How programs and languages report EACCES, in lower case.
 const DENIALS: [&str; 4] = ["permission denied", "eacces", "accessdenied", "not readable"];
@@ -9,7 +10,7 @@ const DENIALS: [&str; 4] = ["permission denied", "eacces", "accessdenied", "not 
 const CARRIAGE_RETURNS: [&str; 5] = ["\\r': ", "\\r’: ", "^M: ", "·': No such file", "·: not found"];
 
 /// Returns advice for the printable log lines of a replica.
-pub(super) fn of(lines: &[String], template: &ReplicaTemplate) -> Option<String> {
+pub fn of(lines: &[String], template: &ReplicaTemplate) -> Option<String> {
     let has_crlf = lines.iter().any(|line| CARRIAGE_RETURNS.iter().any(|sign| line.contains(sign)));
     let crlf = "a script seems to have Windows line ends (CRLF); save it with LF, for example with dos2unix";
     unreadable_secret(lines, template).or_else(|| has_crlf.then(|| crlf.to_owned()))

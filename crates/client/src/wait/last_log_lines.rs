@@ -6,13 +6,14 @@
 
 use std::time::Duration;
 
-use client::{
+use model::{ContainerObserved, ReplicaId, RevisionNumber, RunNumber, RunResult, ServiceKey};
+use proto::v1::{self, replica_selector};
+
+use crate::{
     Client, display,
     status::{ReplicaView, ServiceView},
     text::printable,
 };
-use model::{ContainerObserved, ReplicaId, RevisionNumber, RunNumber, RunResult, ServiceKey};
-use proto::v1::{self, replica_selector};
 
 /// The maximum number of lines per failure.
 const MAX_LINES: usize = 10;
@@ -108,7 +109,7 @@ pub fn failures(found: &ServiceView) -> Vec<(String, LogSource)> {
 /// Returns the log source of the last run of a job, or of the last rollout's `preDeploy`, if that has failed.
 pub fn of_failed_run(found: &ServiceView) -> Option<(String, LogSource)> {
     let run = match found.service.spec.is_job() {
-        true => client::runs::of_job(&found.service).find(|run| run.end.is_some()),
+        true => crate::runs::of_job(&found.service).find(|run| run.end.is_some()),
         false => super::runs::of_rollout(found, found.service.rollout.to),
     };
     let run = run.filter(|run| run.result() == Some(RunResult::Failed))?;

@@ -1,7 +1,8 @@
 //! Replicas that a service no longer needs, but that may still run or get requests.
 
-use client::status::{NodeView, ReplicaView, ServiceView};
 use model::{Desired, Mode, NodeReadiness, Observed, Phase, WaitingOn};
+
+use crate::status::{NodeView, ReplicaView, ServiceView};
 
 /// Returns the replicas in slots beyond the desired number, until their node reports that nothing of them is left.
 ///

@@ -1,40 +1,18 @@
-//! Routes for users: their table, the state of their certificates, and the problems of proxies.
+//! Routes in words: the state of their certificates, and the problems of proxies.
 
-use client::{
-    display::{self, or_dash, text_or_dash},
-    routes::{RouteView, Routes},
-};
 use model::{Millis, Timestamp};
 use proto::v1::{self, certificate_status::State};
 
-use super::{clock::Clock, table::Table, tables::Width};
+use crate::{
+    clock::Clock,
+    routes::{RouteView, Routes},
+};
 
 pub const NO_PROXIES: &str =
     "no node runs a proxy; none has the labels that `wharf proxy configure --nodes` has chosen";
 
 /// A certificate that is not renewed needs attention from this time before its end.
 const EXPIRY_NOTICE: Millis = Millis::from_secs(14 * 86_400);
-
-pub fn table(found: &[&RouteView], clock: &Clock, width: Width) -> Table {
-    let headings = width
-        .columns(&["URL", "SERVICE", "READY", "CERTIFICATE", "EXPIRES", "NOTES"], &["SOURCE", "RENEWAL"]);
-    let row = |found: &&RouteView| {
-        let certificate = &found.certificate;
-        let normal = vec![
-            found.url.clone(),
-            found.service.to_string(),
-            or_dash(found.route.redirect.is_none().then_some(found.ready_replicas)),
-            display::certificate_state(certificate).to_owned(),
-            or_dash(found.expires_at().map(|at| clock.date(at))),
-            text_or_dash(&notes(found, clock).join("; ")),
-        ];
-        width.cells(normal, || {
-            let renewal = certificate.renew_at_unix_ms.map(|at| clock.date(Timestamp(at)));
-            vec![text_or_dash(&certificate.source), or_dash(renewal)]
-        })
-    };
-    Table::new(&headings, found.iter().map(row).collect())
-}
 
 /// Describes a route with its certificate in one line.
 pub fn summary(found: &RouteView, clock: &Clock) -> String {
@@ -45,7 +23,7 @@ pub fn summary(found: &RouteView, clock: &Clock) -> String {
     if parts.is_empty() { found.url.clone() } else { format!("{}: {}", found.url, parts.join("; ")) }
 }
 
-fn notes(found: &RouteView, clock: &Clock) -> Vec<String> {
+pub fn notes(found: &RouteView, clock: &Clock) -> Vec<String> {
     let notes = [
         found.is_preview.then(|| "preview".to_owned()),
         found.route.redirect.as_ref().map(|to| format!("redirects to {to}")),

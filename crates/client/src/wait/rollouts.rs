@@ -2,49 +2,52 @@
 //!
 //! Pure: the decision depends only on the given status. Start at [`evaluate`].
 
-use client::{
-    display,
-    status::{NodeView, ServiceView, Waiting},
-    text::count,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
+
 use model::{
-    Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, Strategy, Unplaceable, WaitingOn,
+    Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey, Strategy, Unplaceable,
+    WaitingOn,
 };
 
-use super::{WaitTarget, leftovers, runs};
+use super::{Doubt, Outcome, Step, Verdict, WaitTarget, leftovers, runs};
 use crate::{
-    exit::Code,
-    output::{notices, progress::Step},
+    display,
+    status::{ClusterStatus, NodeView, ServiceView, Waiting},
+    text::{count, lines},
 };
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The target is not reached yet. `unplaceable` is the reason why no node can run a replica, if the service waits
-    /// for that.
-    Open { step: Step, unplaceable: Option<Unplaceable> },
-    /// The exit code, and a text that continues the name of the service.
-    Ended(Code, String),
-}
+/// How long to wait for a replica that no node can run. Other replicas may free resources in the meantime.
+const UNPLACEABLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long to wait for such a replica while nodes are unreachable. After the failure of the leader's host, agents need
+/// some seconds to find the next leader.
+const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long to wait for the cluster to end a rollout whose dependency has failed, which gives the more exact result.
+const FAILED_DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `found` is the service of the target, `None` if it does not exist. `nodes` are all nodes of the cluster.
 pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeView]) -> Verdict {
     match (target, found) {
-        (WaitTarget::Gone { .. }, None) => Verdict::Ended(Code::Done, "deleted".to_owned()),
+        (WaitTarget::Gone { .. }, None) => Verdict::Ended(Outcome::Done, "deleted".to_owned()),
         (WaitTarget::Gone { .. }, Some(found)) => evaluate_deletion(found),
         (WaitTarget::Runs { .. }, None) => {
-            Verdict::Ended(Code::Superseded, "was deleted in the meantime".to_owned())
+            Verdict::Ended(Outcome::Superseded, "was deleted in the meantime".to_owned())
         }
         (WaitTarget::Runs { generation, revision, .. }, Some(found)) => {
             let service = &found.service;
             let rollout = &service.rollout;
             if service.deleting_since.is_some() {
-                return Verdict::Ended(Code::Superseded, "is being deleted".to_owned());
+                return Verdict::Ended(Outcome::Superseded, "is being deleted".to_owned());
             }
             // The target is the revision that a rollback returns to. So the failure is of another change.
             let is_way_back = service.revision == *revision && rollout.to != *revision;
             if rollout.generation > *generation && rollout.to != *revision {
                 let text = format!("was superseded by another change (revision {})", rollout.to);
-                return Verdict::Ended(Code::Superseded, text);
+                return Verdict::Ended(Outcome::Superseded, text);
             }
             // The status is older than the change.
             if rollout.generation < *generation {
@@ -53,14 +56,14 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             match rollout_result(found) {
                 Some((code, text)) if service.spec.is_job() => Verdict::Ended(code, text),
                 // The previous replicas stay on purpose.
-                Some((Code::Done, text)) if only_keeps_old_replicas(service) => {
+                Some((Outcome::Done, text)) if only_keeps_old_replicas(service) => {
                     match found.available < found.wanted {
                         true => open(found),
-                        false => Verdict::Ended(Code::Done, text),
+                        false => Verdict::Ended(Outcome::Done, text),
                     }
                 }
-                Some((Code::Done, text)) => evaluate_completed(found, nodes, text),
-                Some((Code::RolledBack, _)) if is_way_back => {
+                Some((Outcome::Done, text)) => evaluate_completed(found, nodes, text),
+                Some((Outcome::RolledBack, _)) if is_way_back => {
                     evaluate_completed(found, nodes, runs_revision(found, *revision))
                 }
                 Some((code, text)) => Verdict::Ended(code, text),
@@ -73,7 +76,7 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
 /// After a completed rollout, the wait continues until all replicas are available and the outdated ones have stopped.
 fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> Verdict {
     if found.service.spec.mode == Mode::Global && found.wanted == 0 {
-        return Verdict::Open { step: current_step(found), unplaceable: Some(without_nodes(found, nodes)) };
+        return Verdict::Open(current_step(found), Some(unplaceable(&without_nodes(found, nodes))));
     }
     // Replicas may be restarting, for example after a reboot of their host.
     let left_out = found.waiting_on.iter().filter(|waiting| waiting.is_skipped_node()).count() as u32;
@@ -84,9 +87,9 @@ fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> 
         return open(found);
     }
     match leftovers::surplus(found, nodes).len() {
-        0 => Verdict::Ended(Code::Done, text),
+        0 => Verdict::Ended(Outcome::Done, text),
         _ if found.service.spec.mode == Mode::Global => open(found),
-        left => Verdict::Open { step: stopping(found, left), unplaceable: None },
+        left => stopping(found, left),
     }
 }
 
@@ -108,42 +111,53 @@ fn without_nodes(found: &ServiceView, nodes: &[NodeView]) -> Unplaceable {
 /// A service that exists and is not being deleted was applied again.
 fn evaluate_deletion(found: &ServiceView) -> Verdict {
     if found.service.deleting_since.is_none() {
-        return Verdict::Ended(Code::Superseded, "was applied again in the meantime".to_owned());
+        return Verdict::Ended(Outcome::Superseded, "was applied again in the meantime".to_owned());
     }
-    Verdict::Open { step: stopping(found, found.all_replicas().count()), unplaceable: None }
+    stopping(found, found.all_replicas().count())
 }
 
-fn stopping(found: &ServiceView, left: usize) -> Step {
+fn stopping(found: &ServiceView, left: usize) -> Verdict {
     let headline = format!("stopping, {} left", count(left as u64, "replica"));
-    Step { headline, detail: first_waiting(&found.waiting_on) }
+    Verdict::Open(Step { headline, detail: first_waiting(&found.waiting_on) }, None)
 }
 
 fn open(found: &ServiceView) -> Verdict {
-    let unplaceable = found.waiting_on.iter().find_map(|waiting| match &waiting.on {
-        WaitingOn::Placement { reason, .. } => Some(reason.clone()),
-        WaitingOn::Preparation { .. }
-        | WaitingOn::Readiness { .. }
-        | WaitingOn::MinReady { .. }
-        | WaitingOn::Stop { .. }
-        | WaitingOn::Availability { .. }
-        | WaitingOn::Node { .. }
-        | WaitingOn::NodeReturn { .. }
-        | WaitingOn::Lease { .. }
-        | WaitingOn::Transfer { .. }
-        | WaitingOn::Dependency { .. }
-        | WaitingOn::Run { .. }
-        | WaitingOn::Stage { .. }
-        | WaitingOn::SkippedNode { .. }
-        | WaitingOn::Decision { .. } => None,
+    let doubt = found.waiting_on.iter().find_map(|waiting| {
+        let WaitingOn::Placement { reason, .. } = &waiting.on else { return None };
+        Some(unplaceable(reason))
     });
     // The slots of a run can wait for the room that its other slots use.
     let advances =
         found.service.spec.is_job() && found.attempts.iter().any(|view| view.replica.node.is_some());
-    Verdict::Open { step: current_step(found), unplaceable: unplaceable.filter(|_| !advances) }
+    Verdict::Open(current_step(found), doubt.filter(|_| !advances))
 }
 
-/// Returns the exit code and a description of the last rollout; `None` while it is in progress.
-pub fn rollout_result(found: &ServiceView) -> Option<(Code, String)> {
+/// Returns the doubt about a replica that no node can run.
+pub fn unplaceable(reason: &Unplaceable) -> Doubt {
+    let patience = if reason.not_ready > 0 { UNREACHABLE_NODES_TIMEOUT } else { UNPLACEABLE_TIMEOUT };
+    Doubt { patience, outcome: Outcome::Unplaceable, text: format!("cannot be scheduled: {reason}") }
+}
+
+/// Returns the doubt about a service that waits for another one, if that has failed according to `results`.
+pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Outcome>) -> Option<Doubt> {
+    found.service.dependencies().find_map(|key| {
+        let outcome = *results.get(&key)?;
+        let patience = match outcome {
+            // For the cluster, a rollout without a node is still in progress.
+            Outcome::Unplaceable => Duration::ZERO,
+            Outcome::RolledBack | Outcome::FailedAndPaused => FAILED_DEPENDENCY_TIMEOUT,
+            _ => return None,
+        };
+        let awaited = WaitingOn::Dependency { service: key.name.clone() };
+        // Older servers send this reason as a decision. That of a paused rollout has ended the wait already.
+        let is_meant = |it: &Waiting| it.on == awaited || matches!(it.on, WaitingOn::Decision { .. });
+        let text = format!("cannot start before {key}, which it depends on");
+        found.waiting_on.iter().any(is_meant).then_some(Doubt { patience, outcome, text })
+    })
+}
+
+/// Returns the result and a description of the last rollout; `None` while it is in progress.
+pub fn rollout_result(found: &ServiceView) -> Option<(Outcome, String)> {
     if found.service.spec.is_job() {
         return job_result(found);
     }
@@ -151,40 +165,40 @@ pub fn rollout_result(found: &ServiceView) -> Option<(Code, String)> {
     match &rollout.phase {
         RolloutPhase::Progressing if service.awaits_promotion() => {
             let state = stage_state(&found.waiting_on).map(|waiting| waiting.text.clone());
-            let state = state.unwrap_or_else(|| notices::promotion_commands(&service.key));
-            Some((Code::AwaitsPromotion, format!("awaits promotion: {state}")))
+            let state = state.unwrap_or_else(|| display::promotion_commands(&service.key));
+            Some((Outcome::AwaitsPromotion, format!("awaits promotion: {state}")))
         }
         RolloutPhase::Progressing if only_keeps_old_replicas(service) => {
             let (runs, key) = (runs_revision(found, rollout.to), &service.key);
             Some((
-                Code::Done,
+                Outcome::Done,
                 format!("has switched, keeps its old replicas for `wharf rollout abort {key}`, and {runs}"),
             ))
         }
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
-        RolloutPhase::Completed { .. } => Some((Code::Done, runs_revision(found, rollout.to))),
+        RolloutPhase::Completed { .. } => Some((Outcome::Done, runs_revision(found, rollout.to))),
         RolloutPhase::RolledBack { back_to, reason, .. } => {
             let text = format!("revision {} failed: {reason}; rolled back to revision {back_to}", rollout.to);
-            Some((Code::RolledBack, text))
+            Some((Outcome::RolledBack, text))
         }
         RolloutPhase::Paused { reason, .. } => {
             let text = format!("revision {} failed and the rollout is paused: {reason}", rollout.to);
-            Some((Code::FailedAndPaused, text))
+            Some((Outcome::FailedAndPaused, text))
         }
     }
 }
 
 /// Whether a blue-green rollout sends all traffic to the new revision, and only keeps the previous replicas.
-pub(super) fn only_keeps_old_replicas(service: &Service) -> bool {
+pub fn only_keeps_old_replicas(service: &Service) -> bool {
     matches!(service.spec.update.strategy, Strategy::BlueGreen(_))
         && service.rollout.phase == RolloutPhase::Progressing
         && service.stage().is_some_and(|(_, progress)| progress.traffic == 100)
 }
 
 /// A job that does not run for each change is done once it is stored.
-fn job_result(found: &ServiceView) -> Option<(Code, String)> {
+fn job_result(found: &ServiceView) -> Option<(Outcome, String)> {
     let (job, revision) = (&found.service, found.service.rollout.to);
-    let stored = || (Code::Done, format!("is stored as revision {revision}"));
+    let stored = || (Outcome::Done, format!("is stored as revision {revision}"));
     if job.spec.rollout_cause().is_none() {
         return Some(stored());
     }
@@ -192,12 +206,12 @@ fn job_result(found: &ServiceView) -> Option<(Code, String)> {
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } => None,
         RolloutPhase::Completed { .. } => {
             let mut successes =
-                client::runs::of_job(job).filter(|run| run.result() == Some(RunResult::Succeeded));
+                crate::runs::of_job(job).filter(|run| run.result() == Some(RunResult::Succeeded));
             let run = successes.find(|run| run.revision == revision);
-            Some(run.map_or_else(stored, |run| (Code::Done, format!("succeeded in run {}", run.number))))
+            Some(run.map_or_else(stored, |run| (Outcome::Done, format!("succeeded in run {}", run.number))))
         }
         RolloutPhase::Paused { reason, .. } | RolloutPhase::RolledBack { reason, .. } => {
-            Some((Code::FailedAndPaused, format!("did not succeed: {reason}; apply it again to retry")))
+            Some((Outcome::FailedAndPaused, format!("did not succeed: {reason}; apply it again to retry")))
         }
     }
 }
@@ -221,7 +235,7 @@ pub fn current_step(found: &ServiceView) -> Step {
         let run = active.map(|run| format!(", {}", run.label())).unwrap_or_default();
         let done = active
             .filter(|run| run.slots > 1)
-            .map(|run| format!("{}/{} done", client::runs::succeeded(run), run.slots));
+            .map(|run| format!("{}/{} done", crate::runs::succeeded(run), run.slots));
         return Step {
             headline: format!("revision {revision}{run}"),
             detail: first_waiting(&found.waiting_on).or(done),
@@ -257,8 +271,26 @@ fn first_waiting(waiting_on: &[Waiting]) -> Option<String> {
     })
 }
 
-/// Returns the current step of a service in one line.
-pub(super) fn summary(found: &ServiceView) -> String {
-    let Step { headline, detail } = current_step(found);
-    detail.map_or_else(|| headline.clone(), |detail| format!("{headline}; {detail}"))
+/// Returns warnings of nodes about ready replicas, for example that nothing is mounted at a volume of the image,
+/// and about nodes that global services leave out.
+pub fn warnings(answer: &ClusterStatus) -> String {
+    let mut messages = BTreeSet::new();
+    for service in &answer.services {
+        let observed = service.replicas.iter().filter_map(|view| view.observed.as_ref());
+        let ready =
+            observed.filter(|seen| seen.ready_since.is_some() || seen.phase == model::Phase::Completed);
+        let notes = ready.filter_map(|observed| observed.message.as_deref());
+        let run = service.service.runs.last_success().filter(|run| run.revision == service.service.revision);
+        let notes = notes.chain(run.and_then(|run| run.end.as_ref()?.reason.as_deref()));
+        messages.extend(notes.map(|text| (&service.service.key, text)));
+        let left_out = service.waiting_on.iter().filter(|waiting| waiting.is_skipped_node());
+        messages.extend(left_out.map(|waiting| (&service.service.key, waiting.text.as_str())));
+    }
+    // The services of a Compose file often have the same warning.
+    let mut services: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (service, message) in messages {
+        services.entry(message).or_default().push(service.to_string());
+    }
+    let line = |(message, services): (_, Vec<String>)| format!("warning: {}: {message}", services.join(", "));
+    lines(services.into_iter().map(line).collect::<BTreeSet<_>>())
 }
