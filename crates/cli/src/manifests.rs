@@ -27,7 +27,7 @@ use crate::{
 };
 use files::{File, Origin, collect};
 pub use files::{has_manifests, read_limited};
-pub use input::{Input, needs};
+pub use input::Input;
 use projects::Projects;
 
 /// Reads all manifests and Compose files with the files that they name. The errors of all manifests are reported

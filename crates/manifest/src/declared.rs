@@ -146,6 +146,14 @@ pub struct DeclaredNamespace<'a> {
     pub allowance: &'a model::Allowance,
 }
 
+impl<'a> From<&'a model::Namespace> for DeclaredNamespace<'a> {
+    fn from(known: &'a model::Namespace) -> DeclaredNamespace<'a> {
+        let model::Namespace { name, labels, annotations, allow_from, domains, allowance, .. } = known;
+        let (allow_from, domains) = (allow_from.as_deref(), domains.as_deref());
+        DeclaredNamespace { name, labels, annotations, allow_from, domains, allowance }
+    }
+}
+
 impl<'a> From<&'a NamespaceDeclaration> for DeclaredNamespace<'a> {
     fn from(declared: &'a NamespaceDeclaration) -> DeclaredNamespace<'a> {
         let NamespaceDeclaration { name, labels, annotations, allow_from, domains, allowance } = declared;

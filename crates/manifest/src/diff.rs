@@ -28,13 +28,19 @@ pub struct Change {
 /// Returns the changes from `old` to `new` in the order of a manifest, removed fields last. Defaults are compared like
 /// explicit values, but are not listed if they only appear or disappear together with another field.
 pub fn diff<'a>(old: Option<Declared<'a>>, new: impl Into<Declared<'a>>) -> Vec<Change> {
-    let new = new.into();
+    diff_except(old, new.into(), &[])
+}
+
+/// Like [`diff`], but does not list the uses in `kept` for a new content of their config or secret, unless nothing else
+/// would explain the new revision.
+pub fn diff_except<'a>(old: Option<Declared<'a>>, new: Declared<'a>, kept: &[ValueRef]) -> Vec<Change> {
     let (mut before, mut after) = (old.map(Leaves::of).unwrap_or_default(), Leaves::of(new));
     if let Some(old) = old {
         show_moved_images(old, new, &mut before, &mut after);
-        show_changed_values(old, new, &mut after);
+        show_changed_values(old, new, kept, &mut after);
     }
-    differences(&before, &after)
+    let changes = differences(&before, &after);
+    if kept.is_empty() || changes.iter().any(|change| change.restarts) { changes } else { diff(old, new) }
 }
 
 /// Returns the changes from one namespace to another.
@@ -271,12 +277,15 @@ fn show_moved_images(old: Declared<'_>, new: Declared<'_>, before: &mut Leaves, 
 }
 
 /// Marks the uses of configs and secrets whose values have changed, because their names are equal.
-fn show_changed_values(old: Declared<'_>, new: Declared<'_>, after: &mut Leaves) {
+fn show_changed_values(old: Declared<'_>, new: Declared<'_>, kept: &[ValueRef], after: &mut Leaves) {
     let before: BTreeMap<String, Vec<&ValueRef>> = value_uses(old).into_iter().collect();
-    let contents = |uses: &[&ValueRef]| uses.iter().map(|used| used.content).collect::<Option<Vec<_>>>();
     for (path, uses) in value_uses(new) {
-        let known = before.get(&path).and_then(|known| contents(known));
-        if known.zip(contents(&uses)).is_some_and(|(was, is)| was != is) {
+        let Some(known) = before.get(&path) else { continue };
+        let is_same = |(was, is): (&&ValueRef, &&ValueRef)| {
+            was.content == is.content || was.name == is.name && kept.contains(is)
+        };
+        let are_resolved = known.iter().chain(&uses).all(|used| used.content.is_some());
+        if are_resolved && (known.len() != uses.len() || !known.iter().zip(&uses).all(is_same)) {
             let fields = SOURCES.map(|field| format!("{path}.{field}"));
             fields.iter().for_each(|field| after.append(field, " (changed)"));
         }

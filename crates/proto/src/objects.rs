@@ -219,16 +219,3 @@ impl FromIterator<ObjectResult> for v1::ApplyResponse {
         response
     }
 }
-
-impl v1::ApplyResponse {
-    /// Returns the results ordered by [`Kind::stage`], and within a stage as in the request. Affected services are last.
-    pub fn into_results(self) -> Vec<ObjectResult> {
-        let v1::ApplyResponse { namespaces, value_sets, results, affected } = self;
-        let namespaces = namespaces.into_iter().map(ObjectResult::Namespace);
-        namespaces
-            .chain(value_sets.into_iter().map(ObjectResult::ValueSet))
-            .chain(results.into_iter().map(ObjectResult::Service))
-            .chain(affected.into_iter().map(ObjectResult::Affected))
-            .collect()
-    }
-}

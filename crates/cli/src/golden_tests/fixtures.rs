@@ -2,7 +2,10 @@
 
 use std::{net::Ipv4Addr, sync::Arc};
 
-use client::status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting};
+use client::{
+    deploy::ServiceChange,
+    status::{ClusterStatus, EventView, NodeView, ReplicaView, ServiceView, Waiting},
+};
 use model::{
     Bytes, ContainerObserved, ContainerState, Desired, Exit, ExitCause, Generation, LimitHits, MilliCpu,
     Millis, Name, Node, NodeId, NodeInfo, NodeReadiness, Observed, Phase, Probe, ProbeAction, Replica,
@@ -262,4 +265,8 @@ pub fn answer() -> ClusterStatus {
         ],
         now: at(95_000),
     }
+}
+
+pub fn change(manifest: &ServiceDeclaration, result: &proto::v1::ApplyResult) -> ServiceChange {
+    ServiceChange::read(result.clone(), Some(manifest.clone())).expect("a change")
 }

@@ -196,9 +196,9 @@ fn plans_of_an_apply() {
     {
         for detail in [Detail::Summary, Detail::Fields] {
             text.push_str(&format!("# {:?}, {detail:?}\n", result.outcome()));
-            text.push_str(&plan::plan(manifest, result, detail).expect("a plan"));
+            text.push_str(&plan::service(&fixtures::change(manifest, result), detail));
         }
-        text.push_str(&format!("{}\n", plan::done(result).expect("a result")));
+        text.push_str(&format!("{}\n", plan::done(&fixtures::change(manifest, result))));
     }
     // The manifest `changed` has failed as revision 2.
     let revision = |number, of: &ServiceDeclaration| v1::Revision {
@@ -221,9 +221,9 @@ fn plans_of_an_apply() {
         ("the running manifest after a rollback", &running, &given_up),
         ("another manifest while two revisions run", &other, &mixed),
     ] {
-        let differs = plan::has_changes(manifest, result).expect("a plan");
+        let differs = fixtures::change(manifest, result).has_changes();
         text.push_str(&format!("# {what}; differs: {differs}\n"));
-        text.push_str(&plan::plan(manifest, result, Detail::Fields).expect("a plan"));
+        text.push_str(&plan::service(&fixtures::change(manifest, result), Detail::Fields));
     }
     check("plan", &text);
 }

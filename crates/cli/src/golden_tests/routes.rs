@@ -125,7 +125,7 @@ fn a_plan_announces_no_steps_if_only_a_secret_changes() {
         resolved: Some((&new.spec).into()),
         ..Default::default()
     };
-    let text = plan::plan(&new, &result, Detail::Summary).expect("a plan");
+    let text = plan::service(&fixtures::change(&new, &result), Detail::Summary);
     assert!(text.contains("no steps") && !text.contains("canary"), "{text}");
 }
 
@@ -149,7 +149,7 @@ fn plans_show_routes_stages_and_conflicts_of_the_proxy() {
             resolved: Some((&new.spec).into()),
             ..Default::default()
         };
-        text += &plan::plan(&new, &result, Detail::Summary).expect("a plan");
+        text += &plan::service(&fixtures::change(&new, &result), Detail::Summary);
     }
     let conflict = v1::apply_result::PortConflict {
         node_name: "vm".to_owned(),

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use client::query;
+use client::{deploy::needs, query};
 use compose::{Build, LocalFiles, Translation};
 use manifest::{Errors, Manifests, Problem};
-use model::{
-    Declaration, ImagePolicy, Name, ObjectKey, Route, Service, ServiceDeclaration, ServiceKey, ServiceSpec,
-    ValueSetKey, ValueSetKind,
-};
+use model::{Declaration, ImagePolicy, Name, ObjectKey, Service, ServiceDeclaration, ServiceKey};
 
 use super::same_images;
 use crate::{
@@ -202,16 +199,4 @@ impl Input {
             project.builds = kept;
         }
     }
-}
-
-/// Iterates over the objects without which new replicas of a service cannot start, or its routes do not work.
-pub fn needs(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ObjectKey> {
-    let service =
-        |name: &Name| ObjectKey::Service(ServiceKey { namespace: key.namespace.clone(), name: name.clone() });
-    let sets = spec.template.value_refs().map(|used| ObjectKey::ValueSet(used.set(&key.namespace)));
-    let of_routes = spec.routes.iter().flat_map(Route::secrets).map(|name| {
-        let (namespace, name) = (key.namespace.clone(), name.clone());
-        ObjectKey::ValueSet(ValueSetKey { kind: ValueSetKind::Secret, namespace, name })
-    });
-    spec.depends_on.iter().chain(&spec.placement.with).map(service).chain(sets).chain(of_routes)
 }

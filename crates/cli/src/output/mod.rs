@@ -7,7 +7,6 @@
 //! Start at [`print`], [`say`] and [`eprint`], through which all output goes, and at `format` for the option `-o`.
 
 pub mod columns;
-mod comparison;
 pub mod describe;
 pub mod format;
 pub mod json_path;

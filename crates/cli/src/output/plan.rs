@@ -5,30 +5,19 @@ mod value_sets;
 
 use client::{
     amend::Unfit,
+    deploy::{Comparison, Deployment, NamespaceChange, ServiceChange},
     display, policy, routes,
-    status::decoded,
-    text::count,
+    text::{count, lines, one_line},
     views::{self, Metadata, to_json},
 };
-use manifest::{Change, DeclaredNamespace, Style};
-use model::{Mode, Namespace, NamespaceDeclaration, Service, ServiceDeclaration, ServiceKey, ServiceSpec};
+use manifest::{Change, Style};
+use model::{Mode, ObjectKey, ServiceSpec, VolumeKey};
 use owo_colors::OwoColorize;
-use proto::{
-    allow_from_from_wire,
-    v1::{self, apply_result::Outcome},
-};
+use proto::v1::{self, apply_result::Outcome};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-pub use self::{
-    forecast::unfit_warnings,
-    value_sets::{value_set, value_set_done, value_set_json},
-};
-use super::{
-    clock,
-    comparison::{compare, listed},
-};
-use crate::exit::Failure;
+use super::clock;
 
 /// How a new service is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,42 +28,89 @@ pub enum Detail {
     Fields,
 }
 
+/// Describes the changes, the deletions and the notes. A summary leaves out unchanged objects.
+pub fn describe(deployment: &Deployment, detail: Detail) -> String {
+    let Deployment { plan, known, .. } = deployment;
+    let is_shown = |outcome| detail == Detail::Fields || outcome != Outcome::Unchanged;
+    let namespaces = plan.namespaces.iter().filter(|it| is_shown(it.result.outcome())).map(namespace);
+    let sets = plan.value_sets.iter().filter(|(_, result)| is_shown(result.outcome()));
+    let sets = sets.map(|(set, result)| value_sets::value_set(&set.key, result));
+    let services = plan.services.iter().filter(|it| is_shown(it.outcome)).map(|it| service(it, detail));
+    let deletions = deployment.deletions().map(|key| {
+        let service = key.as_service().and_then(|key| known.services.get(key));
+        let active = service.and_then(|service| service.runs.active().next());
+        let stopped = active.map(|run| format!(", which stops {}", run.label())).unwrap_or_default();
+        format!("{} {}{stopped}\n", known.name(key), "will be deleted".red())
+    });
+    namespaces.chain(sets).chain(services).chain(deletions).chain([notes(deployment)]).collect()
+}
+
+/// Returns lines about new owners, and about objects and volumes that are not pruned.
+pub fn notes(Deployment { application, known, pruning, .. }: &Deployment) -> String {
+    let mut text = application.describe_adoptions(known);
+    if let Some(pruning) = pruning {
+        text += &(pruning.describe_kept(known) + &lines(pruning.volumes.iter().map(kept_volume)));
+        if application.is_new {
+            text += "nothing is pruned, because none of these objects belongs to an application yet\n";
+        }
+    }
+    text
+}
+
+/// Returns the note about a volume that outlives its services.
+pub fn kept_volume(key: &VolumeKey) -> String {
+    match compose::is_folder_volume(&key.name) {
+        true => format!("volume {key} is kept; it has the data of a folder of the project"),
+        false => format!("volume {key} is kept; delete it with `wharf volume rm {key}`"),
+    }
+}
+
 /// Describes the planned change of one service or job, with the fields that differ.
-pub fn plan(
-    manifest: &ServiceDeclaration,
-    result: &v1::ApplyResult,
-    detail: Detail,
-) -> Result<String, Failure> {
-    let runs = forecast::runs(&manifest.spec, result, clock::now())?;
-    let name = format!("{} {}", noun(&manifest.spec), manifest.key);
-    let (revision, changed) = (result.revision, "will be changed".yellow());
-    let mut text = match result.outcome() {
-        Outcome::Created => {
-            let text = format!("{name} {}", "will be created".green());
-            match detail {
-                Detail::Summary => {
-                    let (summary, closed) = (summary(&manifest.spec), closed_ports(manifest, result)?);
-                    return Ok(format!("{text}: {summary}\n{runs}{closed}"));
-                }
-                Detail::Fields => text + "\n",
-            }
+pub fn service(change: &ServiceChange, detail: Detail) -> String {
+    let (name, result, runs) = (change.name(), &change.result, forecast::runs(change, clock::now()));
+    let Some(spec) = change.spec() else { return format!("{name}\n") };
+    let closed =
+        change.closed_ports().map(|ports| note(&policy::closed_ports_note(&ports))).unwrap_or_default();
+    let (revision, created, changed) =
+        (result.revision, "will be created".green(), "will be changed".yellow());
+    let heading = match change.outcome {
+        Outcome::Created if detail == Detail::Summary => {
+            return format!("{name} {created}: {}\n{runs}{closed}", summary(spec));
         }
-        Outcome::Changed if result.rollout => {
-            format!("{name} {changed}: {}\n", new_revision(&manifest.spec, revision))
+        Outcome::Created => format!("{name} {created}\n"),
+        Outcome::Changed if result.rollout || change.declared.is_none() => {
+            format!("{name} {changed}: {}\n", new_revision(spec, revision))
         }
-        Outcome::Changed if result.paused_revision.is_some() && !manifest.spec.is_job() => {
+        Outcome::Changed if result.paused_revision.is_some() && !change.is_job => {
             format!("{name} {changed}: the paused rollout of revision {revision} continues\n")
         }
         Outcome::Changed => format!("{name} {changed}, without a new revision\n"),
-        Outcome::Unchanged => return Ok(format!("{name} is unchanged (revision {revision})\n{runs}")),
+        Outcome::Unchanged => return format!("{name} is unchanged (revision {revision})\n{runs}"),
         Outcome::Unspecified => format!("{name}\n"),
     };
-    let comparisons = compare(Some(manifest), result)?;
-    if result.outcome() == Outcome::Changed && comparisons.is_empty() {
-        return Ok(without_changed_fields(&name, &manifest.spec, result) + &runs);
+    let fields: String = change.comparisons().iter().map(comparison).collect();
+    if change.outcome == Outcome::Changed && change.declared.is_some() && fields.is_empty() {
+        return without_changed_fields(&name, spec, result) + &runs;
     }
-    text.push_str(&listed(&comparisons, result));
-    Ok(text + &runs + &forecast::stages(&manifest.spec, result)? + &closed_ports(manifest, result)?)
+    let retry =
+        |reason| note(&format!("revision {revision} has failed before, and will be retried: {reason}"));
+    let retry = result.earlier_failure.as_ref().map(retry).unwrap_or_default();
+    [heading, fields, retry, runs, forecast::stages(spec, change), closed].concat()
+}
+
+fn comparison(Comparison { revision, changes }: &Comparison) -> String {
+    match revision {
+        Some(number) => format!("  for the replicas of revision {number}:\n{}", indented(changes, "    ")),
+        None => indented(changes, "  "),
+    }
+}
+
+fn indented(changes: &[Change], indent: &str) -> String {
+    manifest::render_diff(changes, &Style::COLOURS).lines().map(|line| format!("{indent}{line}\n")).collect()
+}
+
+fn note(text: &str) -> String {
+    format!("  {} {}\n", "note:".yellow(), one_line(text))
 }
 
 /// Returns the word in front of the name of a workload.
@@ -108,52 +144,24 @@ fn without_changed_fields(name: &str, spec: &ServiceSpec, result: &v1::ApplyResu
     }
 }
 
-/// Returns a note if the change closes published ports to callers outside of the cluster.
-fn closed_ports(manifest: &ServiceDeclaration, result: &v1::ApplyResult) -> Result<String, Failure> {
-    let of_namespace = decoded(allow_from_from_wire(result.namespace_allow_from.clone()))?;
-    let previous = decoded(result.previous.clone().map(Service::try_from).transpose())?;
-    let closed = |spec| policy::closed_ports(spec, of_namespace.as_deref());
-    let now = closed(&manifest.spec)
-        .filter(|now| previous.as_ref().is_none_or(|previous| closed(&previous.spec).as_ref() != Some(now)));
-    let note = now.map(|ports| format!("  {} {}\n", "note:".yellow(), policy::closed_ports_note(&ports)));
-    Ok(note.unwrap_or_default())
-}
-
 /// Describes the planned change of a namespace, and the services to which its rules apply.
-pub fn namespace(manifest: &NamespaceDeclaration, result: &v1::NamespaceResult) -> Result<String, Failure> {
-    let name = &manifest.name;
+fn namespace(change: &NamespaceChange) -> String {
+    let NamespaceChange { declared, previous, result } = change;
+    let name = &declared.name;
     let mut text = match result.outcome() {
         Outcome::Created => format!("namespace {name} {}\n", "will be declared".green()),
-        Outcome::Unchanged => return Ok(format!("namespace {name} is unchanged\n")),
+        Outcome::Unchanged => return format!("namespace {name} is unchanged\n"),
         Outcome::Changed | Outcome::Unspecified => {
             format!("namespace {name} {}\n", "will be changed".yellow())
         }
     };
-    for line in manifest::render_diff(&namespace_changes(manifest, result)?, &Style::COLOURS).lines() {
-        text.push_str(&format!("  {line}\n"));
+    text += &indented(&change.changes(), "  ");
+    let rules = previous.as_ref().and_then(|known| known.allow_from.as_ref());
+    if !result.services.is_empty() && rules != declared.allow_from.as_ref() {
+        let services: Vec<String> = result.services.iter().map(display::service_name).collect();
+        text += &note(&format!("this decides who may connect to {}", services.join(", ")));
     }
-    let previous = decoded(result.previous.clone().map(Namespace::try_from).transpose())?;
-    if !result.services.is_empty() && previous.and_then(|known| known.allow_from) != manifest.allow_from {
-        let services = display::users(&result.services).replace(',', ", ");
-        text.push_str(&format!("  {} this decides who may connect to {services}\n", "note:".yellow()));
-    }
-    Ok(text)
-}
-
-fn namespace_changes(
-    manifest: &NamespaceDeclaration,
-    result: &v1::NamespaceResult,
-) -> Result<Vec<Change>, Failure> {
-    let previous = decoded(result.previous.clone().map(Namespace::try_from).transpose())?;
-    let previous = previous.as_ref().map(|known| DeclaredNamespace {
-        name: &known.name,
-        labels: &known.labels,
-        annotations: &known.annotations,
-        allow_from: known.allow_from.as_deref(),
-        domains: known.domains.as_deref(),
-        allowance: &known.allowance,
-    });
-    Ok(manifest::diff_namespace(previous, manifest.into()))
+    text
 }
 
 /// An item of a plan in JSON and YAML, except for a service that is applied.
@@ -165,47 +173,12 @@ struct PlannedObject<C> {
     changes: Vec<C>,
 }
 
-/// The planned deletion of an object.
-pub fn deletion_json(kind: &'static str, metadata: Metadata) -> Json {
-    to_json(PlannedObject::<views::Change> { kind, metadata, outcome: "deleted", changes: Vec::new() })
-}
-
-/// The planned change of a namespace.
-pub fn namespace_json(
-    manifest: &NamespaceDeclaration,
-    result: &v1::NamespaceResult,
-) -> Result<Json, Failure> {
-    Ok(to_json(PlannedObject {
-        kind: "Namespace",
-        metadata: Metadata::without_namespace(&result.name),
-        outcome: outcome(result.outcome()),
-        changes: namespace_changes(manifest, result)?.into_iter().map(views::change).collect(),
-    }))
-}
-
 /// Describes the completed change of a namespace.
-pub fn namespace_done(result: &v1::NamespaceResult) -> String {
-    let name = &result.name;
+pub fn namespace_done(NamespaceChange { result, .. }: &NamespaceChange) -> String {
     match result.outcome() {
-        Outcome::Created => format!("namespace {name} {}", "declared".green()),
-        Outcome::Unchanged => format!("namespace {name} unchanged"),
-        Outcome::Changed | Outcome::Unspecified => format!("namespace {name} {}", "changed".yellow()),
+        Outcome::Created => format!("namespace {} {}", result.name, "declared".green()),
+        other => format!("namespace {} {}", result.name, coloured(other)),
     }
-}
-
-/// Describes the planned new revision of a service that uses a changed config or secret.
-pub fn affected(result: &v1::ApplyResult) -> Result<String, Failure> {
-    let previous = decoded(Service::try_from(result.previous.clone().unwrap_or_default()))?;
-    let spec = resolved(result)?.unwrap_or(previous.spec);
-    let (noun, key, change) = (noun(&spec), &previous.key, new_revision(&spec, result.revision));
-    let text = format!("{noun} {key} {}: {change}\n", "will be changed".yellow());
-    let forecast = forecast::runs(&spec, result, clock::now())? + &forecast::stages(&spec, result)?;
-    Ok(text + &listed(&compare(None, result)?, result) + &forecast)
-}
-
-/// Returns the spec that the service will have. Brief answers lack it.
-fn resolved(result: &v1::ApplyResult) -> Result<Option<ServiceSpec>, Failure> {
-    Ok(decoded(result.resolved.clone().map(ServiceSpec::try_from).transpose())?)
 }
 
 /// The item of a plan for a service or job that is applied.
@@ -223,31 +196,52 @@ struct PlannedService {
     unfit: Vec<Unfit>,
 }
 
-/// The planned change of a service. There is no manifest if only its configs or secrets change.
-pub fn service_json(
-    manifest: Option<&ServiceDeclaration>,
-    result: &v1::ApplyResult,
-) -> Result<Json, Failure> {
-    let key = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
+/// Returns the changes and deletions as a list with an item for each object.
+pub fn json(deployment: &Deployment) -> Json {
+    let Deployment { plan, known, .. } = deployment;
+    let namespaces = plan.namespaces.iter().map(|change| PlannedObject {
+        kind: "Namespace",
+        metadata: Metadata::without_namespace(&change.result.name),
+        outcome: outcome(change.result.outcome()),
+        changes: change.changes().into_iter().map(views::change).collect(),
+    });
+    let sets = plan.value_sets.iter().map(|(set, result)| value_sets::value_set_json(&set.key, result));
+    let deletions = deployment.deletions().map(|key| {
+        let name = match key {
+            ObjectKey::Service(key) => &key.name,
+            ObjectKey::ValueSet(key) => &key.name,
+            ObjectKey::Namespace(name) => name,
+        };
+        let kind = if known.is_job(key) { "Job" } else { key.kind().as_str() };
+        let metadata = Metadata::new(name, key.namespace());
+        to_json(PlannedObject::<views::Change> { kind, metadata, outcome: "deleted", changes: Vec::new() })
+    });
+    namespaces
+        .map(to_json)
+        .chain(sets)
+        .chain(plan.services.iter().map(service_json))
+        .chain(deletions)
+        .collect()
+}
+
+fn service_json(service: &ServiceChange) -> Json {
     let mut changes = Vec::new();
-    for change in compare(manifest, result)?.into_iter().flat_map(|comparison| comparison.changes) {
+    for change in service.comparisons().into_iter().flat_map(|comparison| comparison.changes) {
         if !changes.contains(&change) {
             changes.push(change);
         }
     }
-    let resolved = resolved(result)?;
-    let spec = manifest.map(|manifest| &manifest.spec).or(resolved.as_ref());
-    Ok(to_json(PlannedService {
-        kind: if spec.is_some_and(ServiceSpec::is_job) { "Job" } else { "Service" },
-        metadata: Metadata::new(&key.name, &key.namespace),
-        outcome: outcome(result.outcome()),
-        revision: result.revision,
-        rollout: result.rollout,
+    to_json(PlannedService {
+        kind: if service.is_job { "Job" } else { "Service" },
+        metadata: Metadata::new(&service.key.name, &service.key.namespace),
+        outcome: outcome(service.outcome),
+        revision: service.result.revision,
+        rollout: service.result.rollout,
         changes: changes.into_iter().map(views::change).collect(),
-        starts_run: spec.map(|spec| forecast::starts_run(spec, result)).transpose()?.unwrap_or_default(),
-        next_times: spec.map(|spec| forecast::next_times(spec, clock::now())).unwrap_or_default(),
-        unfit: client::amend::unfit(result)?,
-    }))
+        starts_run: service.starts_run(),
+        next_times: forecast::next_times(service, clock::now()),
+        unfit: service.unfit.clone(),
+    })
 }
 
 fn outcome(outcome: Outcome) -> &'static str {
@@ -258,16 +252,18 @@ fn outcome(outcome: Outcome) -> &'static str {
     }
 }
 
+/// Returns the word for a completed change.
+pub fn coloured(of: Outcome) -> String {
+    match of {
+        Outcome::Created => outcome(of).green().to_string(),
+        Outcome::Changed | Outcome::Unspecified => outcome(of).yellow().to_string(),
+        Outcome::Unchanged => outcome(of).to_owned(),
+    }
+}
+
 /// Describes the completed change of one service or job.
-pub fn done(result: &v1::ApplyResult) -> Result<String, Failure> {
-    let key = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
-    let (noun, revision) = (resolved(result)?.as_ref().map_or("service", noun), result.revision);
-    Ok(match result.outcome() {
-        Outcome::Created => format!("{noun} {key} {} (revision {revision})", "created".green()),
-        Outcome::Changed => format!("{noun} {key} {} (revision {revision})", "changed".yellow()),
-        Outcome::Unchanged => format!("{noun} {key} unchanged (revision {revision})"),
-        Outcome::Unspecified => format!("{noun} {key} applied (revision {revision})"),
-    })
+pub fn done(change: &ServiceChange) -> String {
+    format!("{} {} (revision {})", change.name(), coloured(change.outcome), change.result.revision)
 }
 
 fn summary(spec: &ServiceSpec) -> String {
@@ -300,10 +296,4 @@ fn host_access(template: &model::ReplicaTemplate) -> String {
         (any(|host| !host.devices.is_empty()), ", devices"),
     ];
     fields.into_iter().filter_map(|(is_used, name)| is_used.then_some(name)).collect()
-}
-
-/// Whether the manifest differs from what runs.
-pub fn has_changes(manifest: &ServiceDeclaration, result: &v1::ApplyResult) -> Result<bool, Failure> {
-    Ok(result.outcome() != Outcome::Unchanged
-        && (result.previous.is_none() || !compare(Some(manifest), result)?.is_empty()))
 }

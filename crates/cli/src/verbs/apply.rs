@@ -1,45 +1,45 @@
-//! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`Deployment`].
+//! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`deploy`].
 
-mod application;
-mod architecture;
 pub mod deployed;
-mod deployment;
 mod earlier_volumes;
-mod hidden_domains;
-mod inventory;
 pub mod local_data;
-mod moved_routes;
 mod older_servers;
 pub mod origin;
-mod plan;
 mod projects;
-mod prune;
-#[cfg(test)]
-mod prune_tests;
 mod running_mounts;
 mod sharing;
 
-use std::fmt::Display;
+use std::{fmt::Display, time::Instant};
 
-pub use client::amend::Expected;
-use client::{Client, amend, status::decoded, text::one_line};
+use client::{
+    Client,
+    deploy::{Deployment, ServiceChange},
+    text::{lines, one_line},
+};
+pub use client::{
+    amend::Expected,
+    deploy::{ANNOTATION, Ownership},
+};
 use manifest::Manifests;
-use model::{Declaration, ServiceDeclaration, ServiceSpec};
 use owo_colors::OwoColorize;
 use proto::v1;
 
 use crate::{
-    args::{self, Global},
+    args::{self, Global, ManifestFiles, Waiting},
     connect::connect,
     exit::{Code, Failure},
     manifests,
-    output::{plan::Detail, report, say},
-    wait::WaitTarget,
+    output::{
+        eprint,
+        plan::{self, Detail},
+        ports, report, say,
+    },
+    verbs::previews,
+    wait::{self, WaitTarget},
 };
-pub use application::{ANNOTATION, Ownership};
+
 pub use deployed::Deployed;
-pub use deployment::Deployment;
-use plan::{Plan, Planned};
+
 pub use projects::{deploy, orphan_warning, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
@@ -50,8 +50,8 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
         return deploy(client, input, &ownership, &args.waiting).await;
     }
     let deployment = preview(client, input, &ownership).await?;
-    say(deployment.describe(Detail::Fields)?.trim_end());
-    deployment.print_warnings()?;
+    say(plan::describe(&deployment, Detail::Fields).trim_end());
+    print_warnings(&deployment)?;
     say("dry run: nothing was changed".dimmed());
     Ok(Code::Done)
 }
@@ -63,7 +63,81 @@ pub async fn apply(
     manifests: Manifests,
     expected: Option<Expected>,
 ) -> Result<Vec<WaitTarget>, Failure> {
-    Deployment::plan(client, manifests, &Ownership::default(), expected, &[]).await?.apply(client).await
+    let mut deployment = Deployment::plan(client, manifests, &Ownership::default(), expected, &[]).await?;
+    show_and_apply(client, &mut deployment).await
+}
+
+/// Prints the plan and applies it, without pruning. Returns the targets to wait for.
+async fn show_and_apply(
+    client: &mut Client,
+    deployment: &mut Deployment,
+) -> Result<Vec<WaitTarget>, Failure> {
+    let text = plan::describe(deployment, Detail::Summary);
+    if !text.is_empty() {
+        say(text.trim_end());
+    }
+    print_warnings(deployment)?;
+    let done = deployment.apply(client).await?;
+    done.namespaces.iter().map(plan::namespace_done).for_each(say);
+    for (set, result) in &done.value_sets {
+        say(format_args!("{} {}", set.key, plan::coloured(result.outcome())));
+    }
+    done.services.iter().map(plan::done).for_each(say);
+    let namespaces = done.declarations().iter().map(|object| object.key().namespace().clone()).collect();
+    previews::note_expiry(client, namespaces).await;
+    Ok(done.services.iter().map(ServiceChange::target).collect())
+}
+
+/// Applies the manifests and then prunes. With `--wait`, it prunes only after all rollouts have succeeded.
+async fn execute(
+    client: &mut Client,
+    mut deployment: Deployment,
+    waiting: &Waiting,
+) -> Result<Code, Failure> {
+    let targets = show_and_apply(client, &mut deployment).await?;
+    let began = Instant::now();
+    let result = wait::if_requested(client, targets, waiting).await;
+    if deployment.deletions().next().is_none() {
+        return result;
+    }
+    if !matches!(result, Ok(Code::Done)) {
+        report(match result {
+            Ok(Code::AwaitsPromotion) => "nothing was pruned; repeat the command after the promotion\n",
+            Ok(_) | Err(_) => "nothing was pruned, because the apply has not succeeded\n",
+        });
+        return result;
+    }
+    let help = "the manifests were applied; repeat the command to delete the listed objects";
+    let pruned = deployment.prune(client).await.map_err(|error| error.help(help))?;
+    pruned.describe_kept(&deployment.known).lines().for_each(say);
+    let mut targets = Vec::new();
+    for key in &pruned.deleted {
+        let state = if key.as_service().is_some() { "is being deleted" } else { "deleted" };
+        say(format_args!("{} {state}", deployment.known.name(key)));
+        targets.extend(key.as_service().map(|service| WaitTarget::Gone { service: service.clone() }));
+    }
+    let timeout = waiting.timeout.saturating_sub(began.elapsed());
+    wait::if_requested(client, targets, &Waiting { timeout, ..*waiting }).await
+}
+
+pub fn print_warnings(Deployment { plan, warnings, .. }: &Deployment) -> Result<(), Failure> {
+    for service in plan.declared_services() {
+        eprint(&lines(service.notes()));
+        warn_of(&Vec::from_iter(service.result.warnings.iter().map(|it| format!("{}: {it}", service.key))));
+    }
+    let results: Vec<v1::ApplyResult> = plan.declared_services().map(|it| it.result.clone()).collect();
+    warn_of(&ports::node_conflicts(&results)?);
+    warn_of(&ports::blocking_firewalls(&results));
+    warn_of(ports::unchecked_nodes(&results).as_slice());
+    warn_of(&plan.warnings());
+    warn_of(warnings);
+    Ok(())
+}
+
+impl From<&ManifestFiles> for Ownership {
+    fn from(args: &ManifestFiles) -> Ownership {
+        Ownership { prune: args.prune, application: args.application.clone(), ..Ownership::default() }
+    }
 }
 
 pub fn warn_of<T: Display>(obstacles: &[T]) {
@@ -72,196 +146,9 @@ pub fn warn_of<T: Display>(obstacles: &[T]) {
     }
 }
 
-pub fn target(result: v1::ApplyResult) -> Result<WaitTarget, Failure> {
-    let service = decoded(result.service.unwrap_or_default().try_into())?;
-    Ok(WaitTarget::runs(service, result.generation, result.revision))
-}
-
-/// Requests the planned changes. Services without a number of replicas get their current number. The images in
-/// `unbuilt` need not exist.
-async fn plan(
-    client: &mut Client,
-    mut declarations: Vec<Declaration>,
-    expected: &mut Option<Expected>,
-    unbuilt: &[String],
-) -> Result<Plan, Failure> {
-    architecture::omit_for_older_servers(client, &mut declarations).await?;
-    check_domains(client, &declarations).await?;
-    check_allowance(client, &declarations).await?;
-    let mut plan = declare(client, declarations, Mode::DryRun, expected, unbuilt).await?;
-    let mut has_other_replicas = false;
-    for planned in &mut plan.0 {
-        if let Planned::Service(declared, result) = planned {
-            // Newer servers add mounts and limits, and drop nothing up to their level.
-            if let Err(failure) = check_fields(&declared.spec, result)
-                && server_level(client).await? < declared.spec.needs().max(model::FeatureLevel::KEPT_FILES)
-            {
-                return Err(failure);
-            }
-            has_other_replicas |= keep_replicas(declared, result);
-        }
-    }
-    if !has_other_replicas {
-        return Ok(plan);
-    }
-    // A server of an earlier version planned with the default number. Plan again with the current one.
-    declare(client, plan.declarations(), Mode::DryRun, expected, unbuilt).await
-}
-
-/// Returns an error if the server would drop the `domains` of a namespace, which its answer does not show.
-async fn check_domains(client: &Client, declarations: &[Declaration]) -> Result<(), Failure> {
-    if !declarations.iter().any(|one| matches!(one, Declaration::Namespace(it) if it.domains.is_some())) {
-        return Ok(());
-    }
-    match client.cluster().get_proxy(v1::GetProxyRequest {}).await {
-        Ok(_) => Ok(()),
-        Err(status) if status.code() == tonic::Code::Unimplemented => Err(unsupported("`domains`")),
-        Err(status) => Err(status.into()),
-    }
-}
-
-/// Returns an error if the server would drop the grants, limits or previews of a namespace.
-async fn check_allowance(client: &mut Client, declarations: &[Declaration]) -> Result<(), Failure> {
-    let has_any = |one: &Declaration| matches!(one, Declaration::Namespace(it) if it.allowance != model::Allowance::default());
-    if !declarations.iter().any(has_any) {
-        return Ok(());
-    }
-    require_level(client, model::FeatureLevel::RESTRICTED_NAMESPACES, "`grants`, `limits` and `previews`")
-        .await?;
-    let level = model::FeatureLevel::DEFAULT_RESOURCES;
-    let is_newer = |one: &_| matches!(one, Declaration::Namespace(it) if it.allowance.needs() >= level);
-    if declarations.iter().any(is_newer) {
-        require_level(client, level, "`defaults` and `grants.networks`").await?;
-    }
-    Ok(())
-}
-
-/// Returns an error if the server or its leader is too old to understand a feature.
-pub async fn require_level(
-    client: &mut Client,
-    needed: model::FeatureLevel,
-    feature: &str,
-) -> Result<(), Failure> {
-    if server_level(client).await? < needed { Err(unsupported(feature)) } else { Ok(()) }
-}
-
-/// Returns the level up to which the server and its leader understand requests. Servers below level 20 count as level 1.
-async fn server_level(client: &mut Client) -> Result<model::FeatureLevel, Failure> {
-    let answer = client.get_version(v1::GetVersionRequest {}).await?.into_inner();
-    Ok(model::FeatureLevel::from_wire(answer.feature_level))
-}
-
-/// Returns an error if the spec that the server would store differs from the declared one. Servers of earlier versions
-/// drop the fields that they do not know.
-fn check_fields(declared: &ServiceSpec, result: &v1::ApplyResult) -> Result<(), Failure> {
-    let Some(resolved) = result.resolved.clone() else { return Ok(()) };
-    let mut resolved = ServiceSpec { replicas: declared.replicas, ..decoded(resolved.try_into())? };
-    architecture::restore_omitted(&declared.placement, &mut resolved.placement);
-    if declared.mode.noun() != resolved.mode.noun() {
-        return Err(unsupported(&format!("{}s", declared.mode.noun())));
-    }
-    if declared.template.value_refs().count() != resolved.template.value_refs().count() {
-        return Err(unsupported(VALUE_SETS));
-    }
-    match manifest::differing_field(declared, &resolved).as_deref() {
-        None => Ok(()),
-        Some("allowFrom") => Err(unsupported(NETWORK_POLICIES)),
-        Some(field) => Err(unsupported(&format!("`{field}`"))),
-    }
-}
-
-/// Sets the number of replicas of a manifest without one to that of the existing service. Returns whether the plan was
-/// made with a different number.
-fn keep_replicas(declared: &mut ServiceDeclaration, result: &v1::ApplyResult) -> bool {
-    let previous = result.previous.as_ref().and_then(|service| service.spec.as_ref());
-    let Some(kept) = previous.filter(|_| declared.keep_replicas) else { return false };
-    declared.spec.replicas = kept.replicas;
-    result.resolved.as_ref().is_none_or(|resolved| resolved.replicas != kept.replicas)
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// Returns the changes without applying them.
     DryRun,
     Apply,
-}
-
-async fn declare(
-    client: &mut Client,
-    mut declarations: Vec<Declaration>,
-    mode: Mode,
-    expected: &mut Option<Expected>,
-    unbuilt: &[String],
-) -> Result<Plan, Failure> {
-    // Only the dry run returns the details of the changes.
-    let dry_run = mode == Mode::DryRun;
-    let assumed_images = unbuilt.to_vec();
-    let options = v1::ApplyRequest { dry_run, brief: !dry_run, assumed_images, ..Default::default() };
-    let response = amend::apply(client, &mut declarations, &options, expected.as_mut()).await?;
-    Plan::new(declarations, response)
-}
-
-pub const VALUE_SETS: &str = "configs and secrets";
-const NETWORK_POLICIES: &str = "network policies";
-
-/// Returns the error for a feature of the manifests that the server has ignored.
-pub fn unsupported(feature: &str) -> Failure {
-    let failure = Failure::new(format!("the server is of an earlier version, without {feature}"));
-    failure.help("upgrade the servers; see `wharf version`")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(replicas: &str) -> ServiceDeclaration {
-        let text = format!(
-            "apiVersion: wharf/v1\nkind: Service\nmetadata: {{name: web}}\nspec: {{image: app:1{replicas}}}\n"
-        );
-        manifest::parse("web.yaml", &text).expect("a manifest").into_services().remove(0)
-    }
-
-    /// A plan for a service that has `previous` replicas and would get `resolved`.
-    fn planned(previous: Option<u32>, resolved: u32) -> v1::ApplyResult {
-        let spec = |replicas| v1::ServiceSpec { replicas, ..v1::ServiceSpec::default() };
-        let service = |replicas| v1::Service { spec: Some(spec(replicas)), ..v1::Service::default() };
-        let (previous, resolved) = (previous.map(service), Some(spec(resolved)));
-        v1::ApplyResult { previous, resolved, ..v1::ApplyResult::default() }
-    }
-
-    #[test]
-    fn names_the_field_that_a_server_has_dropped() {
-        let check = |declared: &str, resolved: &str| {
-            let result =
-                v1::ApplyResult { resolved: Some((&read(resolved).spec).into()), ..Default::default() };
-            check_fields(&read(declared).spec, &result)
-                .err()
-                .map(|failure| failure.render())
-                .unwrap_or_default()
-        };
-        assert_eq!(check(", onPartition: stop", ", onPartition: stop, replicas: 4"), "");
-        for (field, named) in [
-            (", dualStack: true", "without `dualStack`"),
-            (", dnsSearch: [example.com]", "without `dnsSearch`"),
-            (", allowFrom: []", "without network policies"),
-            (", mode: global", "without global services"),
-        ] {
-            assert!(check(field, "").contains(named), "{field}");
-        }
-    }
-
-    #[test]
-    fn keeps_the_number_of_replicas_if_the_manifest_has_none() {
-        let check = |stated, result, replicas, differs| {
-            let mut declared = read(stated);
-            assert_eq!(keep_replicas(&mut declared, &result), differs, "{stated:?}");
-            assert_eq!(declared.spec.replicas, replicas, "{stated:?}");
-        };
-        check("", planned(None, 1), 1, false);
-        check("", planned(Some(4), 4), 4, false);
-        check("", planned(Some(0), 0), 0, false);
-        check(", replicas: 2", planned(Some(4), 2), 2, false);
-        // A server of an earlier version does not know that the number is only a default.
-        check("", planned(Some(4), 1), 4, true);
-    }
 }

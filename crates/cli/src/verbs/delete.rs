@@ -14,7 +14,6 @@ use manifest::Manifests;
 use model::{Declaration, Kind, ObjectKey, ServiceKey};
 use proto::v1;
 
-pub(super) use self::only_copies::has_volumes;
 use crate::{
     args::{
         self, Global, leading_kind,
@@ -26,7 +25,7 @@ use crate::{
     lookup::{self, Named},
     manifests::{self, subfolders},
     output::{plan::noun, say},
-    verbs::apply,
+    verbs::apply::{self, origin::Origin},
     wait::{self, WaitTarget},
 };
 
@@ -36,9 +35,11 @@ pub async fn run(global: &Global, args: args::Delete) -> Result<Code, Failure> {
     }
     let files = subfolders::expand(args.files.clone(), args.subfolders)?;
     let input = manifests::read_for_deletion(global, &files, &args.variables)?;
-    for project in &input.projects {
+    if !input.projects.is_empty() {
         let deployed = apply::Deployed::read(&mut connect(global).await?, &input.projects).await?;
-        apply::warn_of(&apply::origin::check(project, &input, &deployed)?);
+        for project in &input.projects {
+            apply::warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
+        }
     }
     delete(global, args, input.manifests).await
 }

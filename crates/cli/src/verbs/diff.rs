@@ -7,22 +7,26 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests,
-    output::{eprint, plan::Detail, print},
+    output::{
+        eprint,
+        plan::{self, Detail},
+        print,
+    },
     verbs::apply::{self, Ownership},
 };
 
 pub async fn run(global: &Global, args: args::Diff) -> Result<Code, Failure> {
     let ownership = Ownership::from(&args.manifests);
     let input = manifests::read_named(global, args.manifests)?;
-    let plan = apply::preview(&mut connect(global).await?, input, &ownership).await?;
+    let planned = apply::preview(&mut connect(global).await?, input, &ownership).await?;
     let output = &args.format.output;
     let text = if output.is_data() {
-        eprint(&plan.notes());
-        output.render(&plan.json()?, String::new)?
+        eprint(&plan::notes(&planned));
+        output.render(&plan::json(&planned), String::new)?
     } else {
-        plan.describe(Detail::Fields)?
+        plan::describe(&planned, Detail::Fields)
     };
     print(&text)?;
-    plan.print_warnings()?;
-    Ok(if args.exit_code && plan.has_changes()? { Code::Differs } else { Code::Done })
+    apply::print_warnings(&planned)?;
+    Ok(if args.exit_code && planned.has_changes() { Code::Differs } else { Code::Done })
 }

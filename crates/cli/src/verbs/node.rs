@@ -1,7 +1,9 @@
 //! `wharf node`: cordons, drains, labels, reserves and removes nodes.
 
 use client::{
-    Client, nodes,
+    Client,
+    levels::unsupported,
+    nodes,
     query::{self, StatusQuery},
     status::{ClusterStatus, NodeView},
     text::count,
@@ -147,7 +149,7 @@ async fn change_node(client: &mut Client, node: &str, change: Change) -> Result<
         Err(status)
             if is_reservation && reason(&status) == Some(Reason::Invalid) && !may_reserve(client).await =>
         {
-            Err(super::apply::unsupported("reserved nodes"))
+            Err(unsupported("reserved nodes").into())
         }
         // `Invalid` has the exit code for invalid manifests, which does not apply here.
         Err(status) if reason(&status) == Some(Reason::Invalid) => Err(Failure::new(status.message())),

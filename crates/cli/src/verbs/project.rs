@@ -14,7 +14,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, projects},
-    output::{eprint, say},
+    output::{eprint, plan::kept_volume, say},
     signals::Signals,
     verbs::{
         apply::{self, Deployed, Ownership, deployed::is_anonymous_of, origin},
@@ -61,7 +61,7 @@ pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {
     let client = &mut connect(global).await?;
     let (deployed, mut own) = (Deployed::read(client, &input.projects).await?, Vec::new());
     for project in &input.projects {
-        apply::warn_of(&origin::check(project, &input, &deployed)?);
+        apply::warn_of(&origin::Origin::new(project, &input).check(project, &input, &deployed)?);
         own.extend(own_volumes(project, &deployed).into_iter().filter(|_| args.volumes));
         let (orphans, staying): (Vec<_>, Vec<_>) =
             deployed.orphans(project).into_iter().partition(|_| args.remove_orphans);
@@ -86,7 +86,7 @@ pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {
         match (own.contains(&key.name), found.users().first()) {
             (true, None) => volume::remove_volume(client, &found).await?,
             (true, Some(user)) => say(format_args!("volume {key} is kept, because service {user} uses it")),
-            (false, None) => say(volume::kept(key)),
+            (false, None) => say(kept_volume(key)),
             (false, Some(_)) => {}
         }
     }

@@ -11,6 +11,7 @@ use std::{process::ExitCode, time::Duration};
 
 use client::{
     Client, exec_stream,
+    levels::unsupported,
     query::{self, StatusQuery},
 };
 use model::{
@@ -203,7 +204,7 @@ async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure
     let results = client.apply(request).await?.into_inner().results;
     // A server of an earlier version stores a service without replicas instead.
     let is_job = results.iter().filter_map(|result| result.resolved.as_ref()).any(|spec| spec.mode.is_some());
-    if is_job { Ok(()) } else { Err(apply::unsupported("jobs, which `wharf run` needs")) }
+    if is_job { Ok(()) } else { Err(unsupported("jobs, which `wharf run` needs").into()) }
 }
 
 async fn remove(client: &mut Client, created: Created) -> Result<(), Failure> {

@@ -1,6 +1,6 @@
 //! `wharf token`: manages access tokens for people and CI jobs.
 
-use client::{Client, views};
+use client::{Client, levels::require_level, views};
 use model::{Name, RoleBinding, Scope};
 use proto::v1::{self, AccessRole};
 
@@ -49,8 +49,7 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
     };
     let binding = RoleBinding { role, scope };
     if binding.needs() > model::FeatureLevel::FIRST {
-        super::apply::require_level(client, binding.needs(), "the role ci and patterns of namespaces")
-            .await?;
+        require_level(client, binding.needs(), "the role ci and patterns of namespaces").await?;
     }
     let note = restriction_note(client, &binding).await?;
     let made = client.cluster().create_access_token(request).await?.into_inner();

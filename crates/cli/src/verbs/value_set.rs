@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, io::IsTerminal as _, path::Path};
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use bytes::Bytes;
 use client::{
-    Client, value_sets,
+    Client,
+    deploy::ServiceChange,
+    levels, value_sets,
     views::{self, Metadata},
 };
 use manifest::env_file::{self, EnvFile};
@@ -106,17 +108,15 @@ async fn set(global: &Global, key: ValueSetKey, args: SetValues) -> Result<Code,
     let client = &mut connect(global).await?;
     let request = v1::ApplyRequest { value_sets: vec![declaration], brief: false, ..Default::default() };
     let response = client.apply(request).await?.into_inner();
-    if response.value_sets.is_empty() {
-        return Err(apply::unsupported(apply::VALUE_SETS));
-    }
-    response.value_sets.iter().try_for_each(|result| plan::value_set_done(result).map(say))?;
+    let result = response.value_sets.first().ok_or_else(|| levels::unsupported(levels::VALUE_SETS))?;
+    say(format_args!("{key} {}", plan::coloured(result.outcome())));
     let mut targets = Vec::new();
     for result in response.affected {
-        say(plan::done(&result)?);
-        apply::warn_of(&result.value_warnings);
-        let (paused, target) = (result.paused_revision, apply::target(result)?);
-        eprint(&notices::pause_ended(target.service(), paused));
-        targets.push(target);
+        let change = ServiceChange::read(result, None)?;
+        say(plan::done(&change));
+        apply::warn_of(&change.result.value_warnings);
+        eprint(&notices::pause_ended(&change.key, change.result.paused_revision));
+        targets.push(change.target());
     }
     wait::if_requested(client, targets, &args.waiting).await
 }

@@ -19,7 +19,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
 };
-pub(super) use copies::{kept, remove_volume};
+pub(super) use copies::remove_volume;
 use show::{show_details, show_list};
 
 pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {

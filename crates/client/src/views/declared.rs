@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use manifest::{DeclaredNamespace, DeclaredValues, Form};
+use manifest::{DeclaredValues, Form};
 use model::{Namespace, ValueSet, ValueSetKind};
 use proto::{v1, values_from_wire};
 use serde::Serialize;
@@ -80,10 +80,7 @@ pub struct PreviewStatus {
 }
 
 fn namespace_manifest(declared: &Namespace) -> serde_json::Value {
-    let Namespace { name, labels, annotations, allow_from, domains, allowance, .. } = declared;
-    let (allow_from, domains) = (allow_from.as_deref(), domains.as_deref());
-    let declared = DeclaredNamespace { name, labels, annotations, allow_from, domains, allowance };
-    manifest::namespace_to_json(declared, Form::Short)
+    manifest::namespace_to_json(declared.into(), Form::Short)
 }
 
 /// A manifest that only names its object.

@@ -1,7 +1,6 @@
-//! The planned and completed changes of configs and secrets.
+//! The planned changes of configs and secrets.
 
 use client::{
-    status::decoded,
     text::printable,
     views::{Metadata, to_json},
 };
@@ -13,17 +12,15 @@ use serde_json::Value as Json;
 use similar::{ChangeTag, TextDiff};
 
 use super::{PlannedObject, outcome};
-use crate::exit::Failure;
 
 /// Limit of the listed keys of a new config or secret, which can be a folder with thousands of files.
 const SHOWN_KEYS: usize = 20;
 
 /// Describes the planned change of a config or secret. The values of secrets are not known here.
-pub fn value_set(result: &v1::ValueSetResult) -> Result<String, Failure> {
-    let key = value_set_key(result)?;
+pub(super) fn value_set(key: &ValueSetKey, result: &v1::ValueSetResult) -> String {
     let mut text = match result.outcome() {
         Outcome::Created => format!("{key} {}\n", "will be created".green()),
-        Outcome::Unchanged => return Ok(format!("{key} is unchanged\n")),
+        Outcome::Unchanged => return format!("{key} is unchanged\n"),
         Outcome::Changed | Outcome::Unspecified => format!("{key} {}\n", "will be changed".yellow()),
     };
     let shown = if result.outcome() == Outcome::Created { SHOWN_KEYS } else { usize::MAX };
@@ -42,7 +39,7 @@ pub fn value_set(result: &v1::ValueSetResult) -> Result<String, Failure> {
     if result.changes.len() > shown {
         text.push_str(&format!("  and {} more\n", result.changes.len() - shown));
     }
-    Ok(text)
+    text
 }
 
 /// Returns the lines that differ, with one line around them. Nothing for values that are not text.
@@ -67,20 +64,6 @@ fn text_diff(old: &[u8], new: &[u8]) -> String {
     text
 }
 
-/// Describes the completed change of a config or secret.
-pub fn value_set_done(result: &v1::ValueSetResult) -> Result<String, Failure> {
-    let key = value_set_key(result)?;
-    Ok(match result.outcome() {
-        Outcome::Created => format!("{key} {}", "created".green()),
-        Outcome::Unchanged => format!("{key} unchanged"),
-        Outcome::Changed | Outcome::Unspecified => format!("{key} {}", "changed".yellow()),
-    })
-}
-
-fn value_set_key(result: &v1::ValueSetResult) -> Result<ValueSetKey, Failure> {
-    Ok(decoded(result.set.clone().unwrap_or_default().try_into())?)
-}
-
 /// A change that names the key and omits the values.
 #[derive(Serialize)]
 struct ChangedKey {
@@ -88,16 +71,12 @@ struct ChangedKey {
 }
 
 /// The planned change of a config or secret, without its values.
-pub fn value_set_json(result: &v1::ValueSetResult) -> Result<Json, Failure> {
-    let key = value_set_key(result)?;
-    Ok(to_json(PlannedObject {
+pub(super) fn value_set_json(key: &ValueSetKey, result: &v1::ValueSetResult) -> Json {
+    let changed = result.changes.iter().map(|change| ChangedKey { path: format!("data.{}", change.key) });
+    to_json(PlannedObject {
         kind: if key.kind == ValueSetKind::Config { "Config" } else { "Secret" },
         metadata: Metadata::new(&key.name, &key.namespace),
         outcome: outcome(result.outcome()),
-        changes: result
-            .changes
-            .iter()
-            .map(|change| ChangedKey { path: format!("data.{}", change.key) })
-            .collect(),
-    }))
+        changes: changed.collect(),
+    })
 }

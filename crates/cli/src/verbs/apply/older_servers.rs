@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use client::{Error, levels::unsupported};
 use model::{ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
 
-use super::{deployed::Deployed, unsupported};
-use crate::{exit::Failure, manifests::Input};
+use super::deployed::Deployed;
+use crate::manifests::Input;
 
 /// Returns the warning for users.
-pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<String, Failure> {
+pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<String, Error> {
     let earlier = used_sets(input);
     for (project, service) in input.translated_mut() {
         let (spec, name, before) = (&mut service.spec, &service.key.name, deployed.service(&service.key));

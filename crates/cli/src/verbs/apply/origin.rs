@@ -47,7 +47,7 @@ enum Verdict {
 }
 
 impl Origin {
-    pub(super) fn new(project: &Translation, input: &Input) -> Origin {
+    pub fn new(project: &Translation, input: &Input) -> Origin {
         let ask = |args: &[&str]| git(&project.directory, args);
         let remote = ask(&["remote", "get-url", "origin"]).zip(ask(&["rev-parse", "--show-prefix"]));
         Origin {
@@ -84,6 +84,52 @@ impl Origin {
         self.folder == folder
     }
 
+    /// Refuses a project whose services or volumes are evidently those of another one. Returns warnings about doubts.
+    pub fn check(
+        &self,
+        project: &Translation,
+        input: &Input,
+        deployed: &Deployed,
+    ) -> Result<Vec<String>, Failure> {
+        let (namespace, touched) = (&project.namespace, touched(project, deployed));
+        let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+        if let Some(wanted) = &self.environment {
+            let message =
+                format!("WHARF_NAMESPACE is {wanted}, but the Compose project has the namespace {namespace}");
+            let help = format!("choose with `-n {wanted}` or `-n {namespace}`");
+            if touched.iter().any(|(_, earlier)| earlier.environment != self.environment) {
+                return Err(Failure::new(format!(
+                    "{message}, which was deployed without that; nothing was changed"
+                ))
+                .help(help));
+            }
+            warnings.push(format!("{message}; {help}"));
+        }
+        let is_known = touched.iter().any(|(_, earlier)| self.compare(earlier, project) == Verdict::Same);
+        for (object, earlier) in touched.iter().filter(|_| !input.may_take_over) {
+            let place = earlier.repository.clone().unwrap_or_else(|| earlier.folder.display().to_string());
+            let found = one_line(&format!("{object} comes from the project {} in {place}", earlier.project));
+            match self.compare(earlier, project) {
+                Verdict::Other => {
+                    let failure = Failure::new(format!(
+                        "namespace {namespace} has another project; nothing was changed"
+                    ));
+                    return Err(failure.because(found).help(
+                        "give this project another `name` in its file; if both are the same, run `wharf up \
+                     --take-over` once",
+                    ));
+                }
+                Verdict::Doubtful if !is_known && seen.insert(place) => {
+                    warnings.push(format!(
+                        "{found}; if that is not this project, give them different namespaces"
+                    ));
+                }
+                Verdict::Doubtful | Verdict::Same => {}
+            }
+        }
+        Ok(warnings)
+    }
+
     fn compare(&self, earlier: &Origin, project: &Translation) -> Verdict {
         let have_repositories = self.repository.is_some() && earlier.repository.is_some();
         let is_same_place = if have_repositories {
@@ -103,46 +149,6 @@ impl Origin {
             false => Verdict::Doubtful,
         }
     }
-}
-
-/// Refuses a project whose services or volumes are evidently those of another one. Returns warnings about doubts.
-pub fn check(project: &Translation, input: &Input, deployed: &Deployed) -> Result<Vec<String>, Failure> {
-    let (own, namespace, touched) =
-        (Origin::new(project, input), &project.namespace, touched(project, deployed));
-    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
-    if let Some(wanted) = &own.environment {
-        let message =
-            format!("WHARF_NAMESPACE is {wanted}, but the Compose project has the namespace {namespace}");
-        let help = format!("choose with `-n {wanted}` or `-n {namespace}`");
-        if touched.iter().any(|(_, earlier)| earlier.environment != own.environment) {
-            return Err(Failure::new(format!(
-                "{message}, which was deployed without that; nothing was changed"
-            ))
-            .help(help));
-        }
-        warnings.push(format!("{message}; {help}"));
-    }
-    let is_known = touched.iter().any(|(_, earlier)| own.compare(earlier, project) == Verdict::Same);
-    for (object, earlier) in touched.iter().filter(|_| !input.may_take_over) {
-        let place = earlier.repository.clone().unwrap_or_else(|| earlier.folder.display().to_string());
-        let found = one_line(&format!("{object} comes from the project {} in {place}", earlier.project));
-        match own.compare(earlier, project) {
-            Verdict::Other => {
-                let failure =
-                    Failure::new(format!("namespace {namespace} has another project; nothing was changed"));
-                return Err(failure.because(found).help(
-                    "give this project another `name` in its file; if both are the same, run `wharf up \
-                     --take-over` once",
-                ));
-            }
-            Verdict::Doubtful if !is_known && seen.insert(place) => {
-                warnings
-                    .push(format!("{found}; if that is not this project, give them different namespaces"));
-            }
-            Verdict::Doubtful | Verdict::Same => {}
-        }
-    }
-    Ok(warnings)
 }
 
 /// Returns the existing services and volumes that a project names, with their origins.

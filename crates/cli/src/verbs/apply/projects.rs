@@ -1,14 +1,15 @@
 //! Deployments of what a command has read, with the additional steps for Compose projects: builds, and their volumes.
 
-use client::{Client, text::lines};
+use client::{Client, deploy::Deployment, levels::server_level, text::lines};
 use compose::Translation;
 use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
-    ANNOTATION, Deployed, Deployment, Mode, Ownership, earlier_volumes, local_data, older_servers,
-    origin::{self, Origin},
-    running_mounts, server_level, sharing, warn_of,
+    ANNOTATION, Deployed, Mode, Ownership, earlier_volumes, local_data, older_servers,
+    origin::Origin,
+    running_mounts::{self, dropped_image_volumes},
+    sharing, warn_of,
 };
 use crate::{
     args::Waiting,
@@ -40,7 +41,7 @@ pub async fn deploy(
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
     }
-    let result = deployment.execute(client, waiting).await;
+    let result = super::execute(client, deployment, waiting).await;
     warn_of(&warnings);
     result
 }
@@ -51,7 +52,7 @@ pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarg
     build::push_all(client, &input).await?;
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
-    deployment.apply(client).await
+    super::show_and_apply(client, &mut deployment).await
 }
 
 /// Plans without building and pushing images.
@@ -100,11 +101,11 @@ async fn adapt(
     let (mut ownership, mut warnings) =
         (Ownership { takes_over: input.may_take_over, ..ownership.clone() }, Vec::new());
     for project in &input.projects {
-        warnings.extend(origin::check(project, input, &deployed)?);
+        let origin = Origin::new(project, input);
+        warnings.extend(origin.check(project, input, &deployed)?);
         warnings.extend(local_data::warnings(project, &deployed, mode));
         let key = |name| ObjectKey::Service(ServiceKey { namespace: project.namespace.clone(), name });
         ownership.inactive.extend(project.inactive.iter().cloned().map(key));
-        let origin = Origin::new(project, input);
         ownership
             .origins
             .extend(project.services().map(|it| (it.key.clone(), origin.annotation(project, &it.key.name))));
@@ -146,15 +147,17 @@ async fn plan(
     let planned = Deployment::plan(client, input.manifests, ownership, None, unpushed).await;
     let planned = planned.map_err(|failure| explain_handover(failure, &input.projects))?;
     if !input.may_change_mounts {
-        running_mounts::refuse(&planned.plan.dropped_image_volumes()?)?;
+        running_mounts::refuse(&Vec::from_iter(
+            planned.plan.services.iter().flat_map(dropped_image_volumes),
+        ))?;
     }
     Ok(planned)
 }
 
 /// A project shares the volumes that several of its services mount. So if one of them blocks a volume, it is to give
 /// that volume to another one, which the cluster does not allow while the first exists.
-fn explain_handover(failure: Failure, projects: &[Translation]) -> Failure {
-    let client::Error { reason, holders, .. } = failure.error();
+fn explain_handover(failure: client::Error, projects: &[Translation]) -> client::Error {
+    let client::Error { reason, holders, .. } = &failure;
     let mut services = projects.iter().flat_map(|it| &it.objects).filter_map(Declaration::as_service);
     match services.find(|service| *reason == Some(Reason::VolumeInUse) && holders.contains(&service.key)) {
         Some(service) => failure.help(format!(

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use client::{Client, text::one_line, value_sets};
+use client::{Client, deploy::ServiceChange, text::one_line, value_sets};
 use compose::{LocalSource, Translation, is_folder_volume};
 use model::{
     ImageVolumes, Mount, MountedValues, Name, Service, ServiceDeclaration, ServiceSpec, ValueSetKey,
@@ -237,7 +237,10 @@ impl Change<'_> {
 }
 
 /// Describes the anonymous volumes that a planned spec lacks. Only the plan shows the `VOLUME` paths of its images.
-pub(super) fn dropped_image_volumes(before: &Service, planned: &ServiceSpec) -> Vec<String> {
+pub(super) fn dropped_image_volumes(change: &ServiceChange) -> Vec<String> {
+    let keeps = change.declared.as_ref().is_some_and(|it| it.spec.image_volumes == ImageVolumes::Keep);
+    let planned = change.resolved.as_ref().filter(|_| keeps);
+    let Some(((_, running), planned)) = change.before().zip(planned) else { return Vec::new() };
     let is_dropped = |old: &&Mount| {
         old.volume().is_some_and(is_anonymous)
             && !is_expendable(old.target())
@@ -246,12 +249,9 @@ pub(super) fn dropped_image_volumes(before: &Service, planned: &ServiceSpec) -> 
                     || new.volume().is_some_and(is_anonymous) && new.volume() != old.volume()
             })
     };
-    let dropped = before.spec.template.mounts().filter(is_dropped);
-    dropped
-        .map(|old| {
-            format!("{} has {} at {}, and would get no mount", before.key, describe(old), old.target())
-        })
-        .collect()
+    let loss =
+        |old| format!("{} has {} at {}, and would get no mount", change.key, describe(old), old.target());
+    running.mounts().filter(is_dropped).map(loss).collect()
 }
 
 pub(super) fn describe(mount: &Mount) -> String {

@@ -2,8 +2,8 @@
 //!
 //! Volumes outlive their services, and their data may be useless without a password or a key.
 
-use client::{Client, value_sets};
-use model::{Declaration, Name, ValueSetDeclaration, ValueSetKey};
+use client::{Client, value_sets, volumes};
+use model::{Declaration, ValueSetDeclaration, ValueSetKey};
 use proto::{
     reason::reason,
     v1::{self, Reason},
@@ -37,20 +37,11 @@ pub(super) async fn kept(
     if manifest.values.is_none() {
         return Ok(Some(Kept { key, why: "its values are not in the manifest" }));
     }
+    let has_volumes = !volumes::list_again(client, Some(&key.namespace)).await?.volumes.is_empty();
     // Without volumes, other values are most likely those of an earlier version of the manifest.
-    let is_kept = has_volumes(client, &key.namespace).await? && has_other_values(client, manifest).await?;
+    let is_kept = has_volumes && has_other_values(client, manifest).await?;
     let why = "it has other values than the manifest, which the data in volumes may need";
     Ok(is_kept.then_some(Kept { key, why }))
-}
-
-pub async fn has_volumes(client: &mut Client, namespace: &Name) -> Result<bool, Failure> {
-    let request = v1::ListVolumesRequest { namespace: Some(namespace.to_string()) };
-    match client.list_volumes(request).await {
-        Ok(answer) => Ok(!answer.into_inner().volumes.is_empty()),
-        // The server is of a version without volumes.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(false),
-        Err(status) => Err(status.into()),
-    }
 }
 
 /// Whether applying the manifest would replace or remove a value. A dry run tells this without reading a secret.

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use client::levels::require_level;
 use model::{FeatureLevel, Mode, ScriptState, Service, ServiceKey, Trigger, volume_names::is_anonymous};
 use proto::v1;
 
@@ -48,7 +49,7 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
     let mut input = manifests::read_project_for(global, &args.project, named)?;
     let key = args.service.key(&input.namespace);
     let client = &mut connect(global).await?;
-    apply::require_level(client, FeatureLevel::KEPT_FILES, "`wharf compose run`").await?;
+    require_level(client, FeatureLevel::KEPT_FILES, "`wharf compose run`").await?;
     let deployed = Deployed::read(client, &input.projects).await?;
     let is_active = |service: &&Service| match &service.spec.mode {
         Mode::Replicated => service.spec.replicas > 0,
@@ -61,7 +62,7 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
     selected.select(named)?;
     // A refusal may concern a change that is not deployed here.
     let planned = apply::preview(client, selected, &Ownership::default()).await;
-    let changed = planned.map_or_else(|_| [key.clone()].into(), |it| it.changed_services());
+    let changed = planned.map_or_else(|_| [key.clone()].into(), |it| it.plan.changed_services());
     // A job or script that has ended can get its new version, which the next deploy then runs.
     active.retain(|it| !(it.key == key && changed.contains(&key) && has_ended(it)));
     let runs = active.iter().any(|service| service.key == key);

@@ -61,11 +61,3 @@ pub async fn remove_volume(client: &mut Client, found: &VolumeView) -> Result<()
     }
     Ok(())
 }
-
-/// Returns the note about a volume that outlives its services.
-pub fn kept(key: &VolumeKey) -> String {
-    match compose::is_folder_volume(&key.name) {
-        true => format!("volume {key} is kept; it has the data of a folder of the project"),
-        false => format!("volume {key} is kept; delete it with `wharf volume rm {key}`"),
-    }
-}

@@ -3,7 +3,7 @@
 use std::{io, path::Path};
 
 use bytes::Bytes;
-use client::{Client, display, text::one_line};
+use client::{Client, display, levels::require_level, text::one_line};
 use model::{FeatureLevel, Timestamp, VolumeKey};
 use prost::Message as _;
 use proto::v1;
@@ -15,7 +15,7 @@ use crate::{
     args::ListOptions,
     exit::{Failure, OrFail as _},
     output::{format::List, table::Table},
-    verbs::{apply::require_level, cp::archive::Chunks},
+    verbs::cp::archive::Chunks,
 };
 
 pub(super) async fn list(

@@ -16,11 +16,13 @@ use std::{
     hash::{BuildHasher as _, RandomState},
 };
 
-use client::text::{lines, one_line};
 use model::{Declaration, Name, ObjectKey, ServiceKey, Trigger, ValueSetKind, Volume};
 
 use super::inventory::Inventory;
-use crate::{args::ManifestFiles, exit::Failure};
+use crate::{
+    Error,
+    text::{lines, one_line},
+};
 
 pub const ANNOTATION: &str = "wharf/application";
 /// The start of names that no user has chosen. The rest is random.
@@ -41,15 +43,9 @@ pub struct Ownership {
     pub takes_over: bool,
 }
 
-impl From<&ManifestFiles> for Ownership {
-    fn from(args: &ManifestFiles) -> Ownership {
-        Ownership { prune: args.prune, application: args.application.clone(), ..Ownership::default() }
-    }
-}
-
 /// The application of one apply.
 #[derive(Debug)]
-pub(super) struct Application {
+pub struct Application {
     pub name: String,
     /// Whether the name was generated for this apply.
     pub is_new: bool,
@@ -69,7 +65,7 @@ impl Application {
         declared: &[Declaration],
         known: &Inventory,
         options: &Ownership,
-    ) -> Result<Application, Failure> {
+    ) -> Result<Application, Error> {
         let has_services = declared.iter().any(|declaration| declaration.as_service().is_some());
         let keys = || declared.iter().map(Declaration::key);
         let mut deciding = by_owner(keys().filter(|key| key.as_service().is_some() == has_services), known);
@@ -195,12 +191,12 @@ fn by_owner(keys: impl Iterator<Item = ObjectKey>, known: &Inventory) -> BTreeMa
     keys.filter_map(|key| Some((known.owner(&key)?, key))).collect()
 }
 
-fn ambiguous(candidates: &BTreeMap<&str, ObjectKey>, known: &Inventory) -> Failure {
-    let failure = Failure::new("it is unclear which application these manifests are; nothing was changed");
+fn ambiguous(candidates: &BTreeMap<&str, ObjectKey>, known: &Inventory) -> Error {
+    let failure = Error::new("it is unclear which application these manifests are; nothing was changed");
     let cause = |(owner, key): (&&str, &ObjectKey)| {
         one_line(&format!("{} belongs to application {owner}", known.name(key)))
     };
-    candidates.iter().map(cause).fold(failure, Failure::because).help(
+    candidates.iter().map(cause).fold(failure, Error::because).help(
         "add `--application NAME` once, with one of these names or a new one; `wharf diff` with the same options \
          shows what that deletes",
     )

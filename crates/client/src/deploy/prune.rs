@@ -6,33 +6,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{
-    Client,
-    text::{lines, one_line},
-    views::Metadata,
-    volumes::{self, VolumeView},
+use model::{
+    Declaration, Name, ObjectKey, Route, ServiceKey, ServiceSpec, ValueSetKey, ValueSetKind, VolumeKey,
 };
-use model::{Declaration, Name, ObjectKey, ServiceKey, ValueSetKind, VolumeKey};
-use owo_colors::OwoColorize;
 use proto::v1;
-use serde_json::Value as Json;
 
 use super::{application::Application, inventory::Inventory};
 use crate::{
-    exit::Failure,
-    manifests::needs,
-    output::{plan::deletion_json, say},
-    verbs::volume,
-    wait::WaitTarget,
+    Client, Error,
+    text::lines,
+    volumes::{self, VolumeView},
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Pruning {
+pub struct Pruning {
     pub deleted: BTreeSet<ObjectKey>,
     /// The objects that stay although the manifests do not contain them, each with the reason.
     kept: BTreeMap<ObjectKey, String>,
     /// The volumes of the deleted services.
-    volumes: Vec<VolumeKey>,
+    pub volumes: Vec<VolumeKey>,
 }
 
 impl Pruning {
@@ -85,7 +77,7 @@ impl Pruning {
         }
     }
 
-    pub async fn find_volumes(&mut self, client: &mut Client) -> Result<(), Failure> {
+    pub async fn find_volumes(&mut self, client: &mut Client) -> Result<(), Error> {
         let services = || self.deleted.iter().filter_map(ObjectKey::as_service);
         let is_left = |shown: &&VolumeView| {
             let is_deleted = |user: &str| {
@@ -102,8 +94,8 @@ impl Pruning {
     }
 
     /// Adds advice if the apply was refused because a service that it would delete has a port.
-    pub fn explain(&self, failure: Failure) -> Failure {
-        let client::Error { reason, holders, .. } = failure.error();
+    pub fn explain(&self, failure: Error) -> Error {
+        let Error { reason, holders, .. } = &failure;
         let mut services = self.deleted.iter().filter_map(ObjectKey::as_service);
         match services.find(|key| *reason == Some(v1::Reason::PortTaken) && holders.contains(key)) {
             Some(key) => failure.help(format!(
@@ -113,60 +105,29 @@ impl Pruning {
         }
     }
 
-    /// Describes the planned deletions.
-    pub fn describe(&self, known: &Inventory) -> String {
-        let line = |key: &ObjectKey| {
-            let service = key.as_service().and_then(|key| known.services.get(key));
-            let active = service.and_then(|service| service.runs.active().next());
-            let stopped = active.map(|run| format!(", which stops {}", run.label())).unwrap_or_default();
-            format!("{} {}{stopped}\n", known.name(key), "will be deleted".red())
-        };
-        self.deleted.iter().map(line).collect()
+    /// Returns a line for each object that stays.
+    pub fn describe_kept(&self, known: &Inventory) -> String {
+        lines(self.kept.iter().map(|(key, why)| format!("{} is kept, because {why}", known.name(key))))
     }
 
-    /// Describes the objects and volumes that stay.
-    pub fn describe_remains(&self, known: &Inventory) -> String {
-        let kept = self.kept.iter().map(|(key, why)| format!("{} is kept, because {why}", known.name(key)));
-        lines(kept.chain(self.volumes.iter().map(volume::kept)))
-    }
-
-    /// The planned deletions, as items like those of other changes.
-    pub fn json(&self, known: &Inventory) -> impl Iterator<Item = Json> {
-        self.deleted.iter().map(|key| {
-            let name = match key {
-                ObjectKey::Service(key) => &key.name,
-                ObjectKey::ValueSet(key) => &key.name,
-                ObjectKey::Namespace(name) => name,
-            };
-            let kind = if known.is_job(key) { "Job" } else { key.kind().as_str() };
-            deletion_json(kind, Metadata::new(name, key.namespace()))
-        })
-    }
-
-    /// Deletes the listed objects that are still obsolete. Returns the targets to wait for.
-    pub async fn execute(
+    /// Deletes the listed objects that are still obsolete. Returns what has become of them.
+    pub(super) async fn execute(
         &self,
         client: &mut Client,
         application: &Application,
         declared: &[Declaration],
-    ) -> Result<Vec<WaitTarget>, Failure> {
+    ) -> Result<Pruning, Error> {
         let known = Inventory::all(client).await?;
         let mut now = Pruning::of(application, declared, &known);
-        now.deleted.retain(|key| self.deleted.contains(key));
+        let mut done = Pruning { deleted: &self.deleted & &now.deleted, ..Pruning::default() };
         for key in self.deleted.difference(&now.deleted).filter(|key| known.contains(key)) {
-            let why = now.kept.get(key).map_or("its application has changed", String::as_str);
-            say(one_line(&format!("{} is kept, because {why}", known.name(key))));
+            let why = now.kept.remove(key).unwrap_or_else(|| "its application has changed".to_owned());
+            done.kept.insert(key.clone(), why);
         }
-        if !now.deleted.is_empty() {
-            client.delete(v1::DeleteRequest::from_iter(&now.deleted)).await?;
+        if !done.deleted.is_empty() {
+            client.delete(v1::DeleteRequest::from_iter(&done.deleted)).await?;
         }
-        let mut targets = Vec::new();
-        for key in &now.deleted {
-            let state = if key.as_service().is_some() { "is being deleted" } else { "deleted" };
-            say(format_args!("{} {state}", known.name(key)));
-            targets.extend(key.as_service().map(|service| WaitTarget::Gone { service: service.clone() }));
-        }
-        Ok(targets)
+        Ok(done)
     }
 }
 
@@ -189,4 +150,16 @@ fn why_secret_stays(key: &ObjectKey, known: &Inventory) -> Option<String> {
         let name = set.qualified_name();
         format!("the data in volumes of its namespace may need it; delete it with `wharf secret rm {name}`")
     })
+}
+
+/// Iterates over the objects without which new replicas of a service cannot start, or its routes do not work.
+pub fn needs(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ObjectKey> {
+    let service =
+        |name: &Name| ObjectKey::Service(ServiceKey { namespace: key.namespace.clone(), name: name.clone() });
+    let sets = spec.template.value_refs().map(|used| ObjectKey::ValueSet(used.set(&key.namespace)));
+    let of_routes = spec.routes.iter().flat_map(Route::secrets).map(|name| {
+        let (namespace, name) = (key.namespace.clone(), name.clone());
+        ObjectKey::ValueSet(ValueSetKey { kind: ValueSetKind::Secret, namespace, name })
+    });
+    spec.depends_on.iter().chain(&spec.placement.with).map(service).chain(sets).chain(of_routes)
 }

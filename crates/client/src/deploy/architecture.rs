@@ -3,22 +3,21 @@
 //! Many Compose files have `platform: linux/amd64`. Older servers would find no node with its label, although all their
 //! nodes have that platform.
 
-use client::Client;
 use model::{Declaration, FeatureLevel, Node, PlacementRules, Platform};
 
-use crate::exit::Failure;
+use crate::{Client, Error, levels::server_level};
 
 pub(super) async fn omit_for_older_servers(
     client: &mut Client,
     declarations: &mut [Declaration],
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let services = declarations.iter_mut().filter_map(Declaration::as_service_mut);
     let with_rule: Vec<_> =
         services.map(|service| &mut service.spec.placement).filter(|rules| has_rule(rules)).collect();
     if with_rule.is_empty() {
         return Ok(());
     }
-    if super::server_level(client).await? < FeatureLevel::PLATFORMS {
+    if server_level(client).await? < FeatureLevel::PLATFORMS {
         for rules in with_rule {
             rules.nodes.remove(Node::ARCH_LABEL);
         }

@@ -2,20 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{
-    Client,
-    query::{self, StatusQuery},
-    status::decoded,
-    value_sets,
-};
 use model::{Declaration, Name, ObjectKey, Service, ServiceKey, ValueSetKey, ValueSetKind};
 use proto::v1;
 
 use super::application::ANNOTATION;
-use crate::{exit::Failure, verbs::delete::has_volumes};
+use crate::{
+    Client, Error,
+    query::{self, StatusQuery},
+    status::decoded,
+    value_sets, volumes,
+};
 
 #[derive(Debug, Default)]
-pub(super) struct Inventory {
+pub struct Inventory {
     /// Without those that are being deleted.
     pub services: BTreeMap<ServiceKey, Service>,
     pub sets: BTreeMap<ValueSetKey, KnownSet>,
@@ -24,14 +23,14 @@ pub(super) struct Inventory {
 }
 
 #[derive(Debug)]
-pub(super) struct KnownSet {
+pub struct KnownSet {
     pub owner: Option<String>,
     pub users: Vec<ServiceKey>,
 }
 
 impl Inventory {
     /// Reads all objects that the caller may read.
-    pub async fn all(client: &mut Client) -> Result<Inventory, Failure> {
+    pub async fn all(client: &mut Client) -> Result<Inventory, Error> {
         let mut inventory = Inventory::default();
         inventory.add_services(client, StatusQuery::all()).await?;
         for kind in [ValueSetKind::Config, ValueSetKind::Secret] {
@@ -39,7 +38,7 @@ impl Inventory {
         }
         let secrets = inventory.sets.keys().filter(|key| key.kind == ValueSetKind::Secret);
         for namespace in secrets.map(|key| &key.namespace).collect::<BTreeSet<_>>() {
-            if has_volumes(client, namespace).await? {
+            if !volumes::list_again(client, Some(namespace)).await?.volumes.is_empty() {
                 inventory.with_volumes.insert(namespace.clone());
             }
         }
@@ -47,7 +46,7 @@ impl Inventory {
     }
 
     /// Reads at least the declared objects. If these are only configs and secrets, also the services of their namespaces.
-    pub async fn around(client: &mut Client, declared: &[Declaration]) -> Result<Inventory, Failure> {
+    pub async fn around(client: &mut Client, declared: &[Declaration]) -> Result<Inventory, Error> {
         let (mut services, mut lists) = (Vec::new(), BTreeSet::new());
         for declaration in declared {
             match declaration {
@@ -70,7 +69,7 @@ impl Inventory {
         Ok(inventory)
     }
 
-    async fn add_services(&mut self, client: &mut Client, query: StatusQuery) -> Result<(), Failure> {
+    async fn add_services(&mut self, client: &mut Client, query: StatusQuery) -> Result<(), Error> {
         let found = query::status(client, query).await?.services.into_iter().map(|found| found.service);
         let staying = found.filter(|service| service.deleting_since.is_none());
         self.services.extend(staying.map(|service| (service.key.clone(), service)));
@@ -82,7 +81,7 @@ impl Inventory {
         client: &mut Client,
         kind: ValueSetKind,
         namespace: Option<&Name>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let (kind, namespace) = (v1::ValueSetKind::from(kind).into(), namespace.map(Name::to_string));
         let found =
             match client.list_value_sets(v1::ListValueSetsRequest { kind, namespace, name: None }).await {

@@ -1,7 +1,8 @@
 //! Warns of routes that move to a new service, which has no ready replica when the proxies switch.
 
-use client::text::printable;
 use proto::v1::{self, apply_result::Outcome};
+
+use crate::text::printable;
 
 pub(super) fn warnings(planned: &[v1::ApplyResult]) -> Vec<String> {
     let previous = planned.iter().filter_map(|result| result.previous.as_ref()?.spec.as_ref());

@@ -1,0 +1,114 @@
+//! An apply of manifests with its application: the planned changes, the new owners and the objects to prune.
+//!
+//! Start at [`Deployment::plan`]. The caller shows the plan, applies it, waits for the rollouts, and then prunes.
+
+mod plan;
+mod service_change;
+
+mod application;
+mod inventory;
+mod prune;
+#[cfg(test)]
+mod prune_tests;
+
+mod architecture;
+mod dry_run;
+mod hidden_domains;
+mod moved_routes;
+
+use std::collections::BTreeMap;
+
+use manifest::Manifests;
+use model::{Declaration, ObjectKey, ServiceKey, Volume};
+use proto::v1;
+
+pub use self::{
+    application::{ANNOTATION, Ownership},
+    plan::{NamespaceChange, Plan},
+    prune::needs,
+    service_change::{Comparison, ServiceChange},
+};
+use self::{
+    application::{Application, keep_owners},
+    inventory::Inventory,
+    prune::Pruning,
+};
+use crate::{Client, Error, amend::Expected};
+
+#[derive(Debug)]
+pub struct Deployment {
+    pub plan: Plan,
+    pub application: Application,
+    /// The origins to record.
+    origins: BTreeMap<ServiceKey, String>,
+    /// The state before the apply.
+    pub known: Inventory,
+    /// `None` without `--prune`.
+    pub pruning: Option<Pruning>,
+    expected: Option<Expected>,
+    /// The warnings of the caller, which follow those of the plan.
+    pub warnings: Vec<String>,
+}
+
+impl Deployment {
+    /// Plans without changing anything. `expected` is the service that the manifests change, if they were made from it.
+    /// The images in `unbuilt` need not exist.
+    pub async fn plan(
+        client: &mut Client,
+        manifests: Manifests,
+        options: &Ownership,
+        mut expected: Option<Expected>,
+        unbuilt: &[String],
+    ) -> Result<Deployment, Error> {
+        let mut declared = manifests.objects;
+        if options.prune && declared.iter().all(|object| matches!(object, Declaration::Namespace(_))) {
+            let message =
+                "--prune needs manifests with a service, job, config or secret; nothing was changed";
+            return Err(Error::new(message).help("delete a whole application with `wharf delete -f FILE`"));
+        }
+        let known = match options.prune {
+            true => Inventory::all(client).await?,
+            false => Inventory::around(client, &declared).await?,
+        };
+        let application = Application::of(&declared, &known, options)?;
+        let mut pruning = options.prune.then(|| Pruning::of(&application, &declared, &known));
+        if let Some(pruning) = &mut pruning {
+            pruning.find_volumes(client).await?;
+        }
+        keep_owners(&mut declared, &known);
+        let plan = dry_run::plan(client, declared, &mut expected, unbuilt).await;
+        let plan = plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
+        let (mut origins, changed) = (options.origins.clone(), plan.changed_services());
+        origins.retain(|key, _| options.takes_over || changed.contains(key));
+        Ok(Deployment { plan, origins, application, known, pruning, expected, warnings: Vec::new() })
+    }
+
+    /// Iterates over the objects that [`Deployment::prune`] is to delete.
+    pub fn deletions(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.pruning.iter().flat_map(|pruning| &pruning.deleted)
+    }
+
+    pub fn has_changes(&self) -> bool {
+        self.plan.has_changes() || self.deletions().next().is_some()
+    }
+
+    /// Applies the manifests, without pruning. Returns the completed changes.
+    pub async fn apply(&mut self, client: &mut Client) -> Result<Plan, Error> {
+        let mut declared = self.plan.declarations();
+        for service in declared.iter_mut().filter_map(Declaration::as_service_mut) {
+            let origin = self.origins.remove(&service.key);
+            service.annotations.extend(origin.map(|it| (Volume::ORIGIN.to_owned(), it)));
+        }
+        self.application.record(&mut declared);
+        let options = v1::ApplyRequest { brief: true, ..Default::default() };
+        let mut done = Plan::request(client, declared, &options, &mut self.expected).await?;
+        done.complete(&self.plan, |key| self.application.changes_owner(&key));
+        Ok(done)
+    }
+
+    /// Deletes those of the [`Deployment::deletions`] that are still obsolete. Returns what has become of them.
+    pub async fn prune(&self, client: &mut Client) -> Result<Pruning, Error> {
+        let Some(pruning) = &self.pruning else { return Ok(Pruning::default()) };
+        pruning.execute(client, &self.application, &self.plan.declarations()).await
+    }
+}

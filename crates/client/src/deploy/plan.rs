@@ -1,0 +1,127 @@
+//! The answer to an apply or its dry run: each declared object with its result.
+
+use std::collections::BTreeSet;
+
+use manifest::Change;
+use model::{Declaration, Namespace, NamespaceDeclaration, ObjectKey, ServiceKey, ValueSetDeclaration};
+use proto::v1::{self, apply_result::Outcome};
+
+use super::{ServiceChange, hidden_domains, moved_routes};
+use crate::{
+    Client, Error,
+    amend::{self, Expected},
+    levels::{NETWORK_POLICIES, VALUE_SETS, unsupported},
+    status::decoded,
+};
+
+/// The objects in the order in which they are applied.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub namespaces: Vec<NamespaceChange>,
+    pub value_sets: Vec<(ValueSetDeclaration, v1::ValueSetResult)>,
+    /// The declared services, and then the others that use a changed config or secret.
+    pub services: Vec<ServiceChange>,
+}
+
+#[derive(Debug)]
+pub struct NamespaceChange {
+    pub declared: NamespaceDeclaration,
+    pub previous: Option<Namespace>,
+    pub result: v1::NamespaceResult,
+}
+
+impl NamespaceChange {
+    pub fn changes(&self) -> Vec<Change> {
+        manifest::diff_namespace(self.previous.as_ref().map(Into::into), (&self.declared).into())
+    }
+}
+
+impl Plan {
+    /// Sends the declarations. Returns an error if a result is missing, because the server does not know the kind.
+    pub(super) async fn request(
+        client: &mut Client,
+        mut declarations: Vec<Declaration>,
+        options: &v1::ApplyRequest,
+        expected: &mut Option<Expected>,
+    ) -> Result<Plan, Error> {
+        let v1::ApplyResponse { namespaces, value_sets, results, affected } =
+            amend::apply(client, &mut declarations, options, expected.as_mut()).await?;
+        let (mut namespaces, mut value_sets) = (namespaces.into_iter(), value_sets.into_iter());
+        let (mut plan, mut results) = (Plan::default(), results.into_iter());
+        for declaration in declarations {
+            match declaration {
+                Declaration::Namespace(declared) => {
+                    let result = namespaces.next().ok_or_else(|| unsupported(NETWORK_POLICIES))?;
+                    let previous = decoded(result.previous.clone().map(Namespace::try_from).transpose())?;
+                    plan.namespaces.push(NamespaceChange { declared, previous, result });
+                }
+                Declaration::ValueSet(set) => {
+                    plan.value_sets.push((set, value_sets.next().ok_or_else(|| unsupported(VALUE_SETS))?));
+                }
+                Declaration::Service(declared) => {
+                    let missing = || Error::new(format!("the answer lacks service {}", declared.key));
+                    plan.services
+                        .push(ServiceChange::read(results.next().ok_or_else(missing)?, Some(declared))?);
+                }
+            }
+        }
+        for result in affected {
+            plan.services.push(ServiceChange::read(result, None)?);
+        }
+        plan.services.iter_mut().for_each(|service| service.find_kept_values(&plan.value_sets));
+        Ok(plan)
+    }
+
+    pub fn declarations(&self) -> Vec<Declaration> {
+        let namespaces = self.namespaces.iter().map(|it| Declaration::Namespace(it.declared.clone()));
+        let sets = self.value_sets.iter().map(|(set, _)| Declaration::ValueSet(set.clone()));
+        let services = self.services.iter().filter_map(|it| it.declared.clone()).map(Declaration::Service);
+        namespaces.chain(sets).chain(services).collect()
+    }
+
+    pub fn declared_services(&self) -> impl Iterator<Item = &ServiceChange> {
+        self.services.iter().filter(|service| service.declared.is_some())
+    }
+
+    pub fn changed_services(&self) -> BTreeSet<ServiceKey> {
+        self.services.iter().filter(|it| it.outcome != Outcome::Unchanged).map(|it| it.key.clone()).collect()
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        self.namespaces.iter().any(|it| it.result.outcome() != Outcome::Unchanged)
+            || self.value_sets.iter().any(|(_, result)| result.outcome() != Outcome::Unchanged)
+            || self.services.iter().any(ServiceChange::has_changes)
+    }
+
+    /// Returns the warnings about routes, values, replicas that will not fit, and names.
+    pub fn warnings(&self) -> Vec<String> {
+        let results: Vec<v1::ApplyResult> = self.declared_services().map(|it| it.result.clone()).collect();
+        let mut warnings = moved_routes::warnings(&results);
+        for service in &self.services {
+            warnings.extend(service.result.value_warnings.iter().cloned().chain(service.unfit_warnings()));
+        }
+        // Jobs have no names in the DNS.
+        let created = self.declared_services().filter(|it| it.outcome == Outcome::Created && !it.is_job);
+        warnings.extend(hidden_domains::warnings(created.map(|it| &it.key)));
+        warnings
+    }
+
+    /// Completes the brief answer to an apply from its dry run. An object of which only the owner has changed counts as
+    /// unchanged.
+    pub(super) fn complete(&mut self, dry_run: &Plan, has_new_owner: impl Fn(ObjectKey) -> bool) {
+        for ((set, result), (_, planned)) in self.value_sets.iter_mut().zip(&dry_run.value_sets) {
+            let is_same = planned.outcome() == Outcome::Unchanged && result.changes.is_empty();
+            if is_same && has_new_owner(ObjectKey::ValueSet(set.key.clone())) {
+                result.set_outcome(Outcome::Unchanged);
+            }
+        }
+        for done in &mut self.services {
+            let Some(planned) = dry_run.services.iter().find(|it| it.key == done.key) else { continue };
+            done.is_job = planned.is_job;
+            let is_same = planned.outcome == Outcome::Unchanged && !done.result.rollout;
+            if is_same && has_new_owner(ObjectKey::Service(done.key.clone())) {
+                done.outcome = Outcome::Unchanged;
+            }
+        }
+    }
+}
