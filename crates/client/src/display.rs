@@ -2,11 +2,13 @@
 //!
 //! The states are part of the JSON output, so they are a stable interface.
 
+use std::fmt::Display;
+
 use jiff::tz::TimeZone;
 use model::{
-    Bytes, ContainerObserved, ContainerState, Desired, Observed, Phase, Probe, ProbeAction, Replica,
-    Revision, RevisionStatus, RolloutPhase, Scheduling, Service, ServiceKey, ServiceSpec, Strategy,
-    Timestamp, probe::ProbePort, value_set::UNNAMED, waiting::roughly,
+    Author, ContainerObserved, ContainerState, Desired, JobIdentity, Observed, Phase, Port, Probe,
+    ProbeAction, Protocol, Replica, Revision, RevisionStatus, RolloutPhase, Scheduling, Service, ServiceKey,
+    ServiceSpec, Strategy, Timestamp, probe::ProbePort, value_set::UNNAMED, waiting::roughly,
 };
 use proto::v1::{self, certificate_status::State};
 
@@ -61,15 +63,25 @@ pub fn rollout_failure(phase: &RolloutPhase) -> Option<&str> {
 /// The published ports: `8080->80,53->53/udp,127.0.0.1:9000-9010->8000-8010(local)`, or a dash.
 pub fn published(spec: &ServiceSpec) -> String {
     let shown = spec.template.ports.iter().filter_map(|port| {
-        let (published, own) = (port_range(&port.published()?), port_range(&port.numbers()));
-        let address = port.address.map(|address| format!("{}:", host(address))).unwrap_or_default();
-        let protocol = match port.protocol {
-            model::Protocol::Tcp => "",
-            model::Protocol::Udp => "/udp",
-        };
-        Some(format!("{address}{published}->{own}{protocol}{}", if port.local { "(local)" } else { "" }))
+        let local = if port.local { "(local)" } else { "" };
+        Some(format!("{}->{}{local}", published_at(port)?, own_ports(port)))
     });
     text_or_dash(&shown.collect::<Vec<_>>().join(","))
+}
+
+/// A port with its name: `dns 53/udp, published at 127.0.0.1:5353`.
+pub fn declared_port(port: &Port) -> String {
+    let published = published_at(port).map(|at| format!(", published at {at}"));
+    format!("{} {}{}", port.name, own_ports(port), published.unwrap_or_default())
+}
+
+fn own_ports(port: &Port) -> String {
+    port_range(&port.numbers()) + if port.protocol == Protocol::Udp { "/udp" } else { "" }
+}
+
+fn published_at(port: &Port) -> Option<String> {
+    let address = port.address.map(|address| format!("{}:", host(address))).unwrap_or_default();
+    Some(address + &port_range(&port.published()?))
 }
 
 /// A range of ports: `8000-8010`, or `80` for a single one.
@@ -84,13 +96,13 @@ pub fn host(address: std::net::IpAddr) -> String {
 }
 
 /// The keys of a config or secret. A single value without a key has none.
-pub fn keys<'a>(keys: impl Iterator<Item = &'a String>) -> String {
+pub fn keys<'a>(keys: impl Iterator<Item = &'a String>, separator: &str) -> String {
     const SHOWN: usize = 20;
     let keys: Vec<&str> = keys.map(String::as_str).filter(|key| *key != UNNAMED).collect();
     // A folder can have thousands of files.
     let more = keys.len().saturating_sub(SHOWN);
-    let shown = printable(&keys[..keys.len() - more].join(","));
-    if more > 0 { format!("{shown},+{more}") } else { shown }
+    let shown = printable(&keys[..keys.len() - more].join(separator));
+    if more > 0 { format!("{shown}{separator}+{more}") } else { shown }
 }
 
 pub fn service_name(key: &v1::ServiceKey) -> String {
@@ -141,13 +153,23 @@ pub fn container_state(state: &ContainerState) -> &'static str {
 
 /// The readiness of a node, with its scheduling state if it gets no new replicas: `ready`, `down,drained`.
 pub fn node_state(found: &NodeView) -> String {
-    let scheduling = match &found.node.scheduling {
-        Scheduling::Open => return found.readiness.as_str().to_owned(),
-        Scheduling::Cordoned { .. } => "cordoned",
-        Scheduling::Draining { .. } if found.replicas == 0 => "drained",
-        Scheduling::Draining { .. } => "draining",
-    };
-    format!("{},{scheduling}", found.readiness.as_str())
+    let words: Vec<&str> = [found.readiness.as_str()].into_iter().chain(scheduling(found)).collect();
+    words.join(",")
+}
+
+/// The reason why a node gets no new replicas, in one word.
+pub fn scheduling(found: &NodeView) -> Option<&'static str> {
+    match found.node.scheduling {
+        Scheduling::Open => None,
+        Scheduling::Cordoned { .. } => Some("cordoned"),
+        Scheduling::Draining { .. } if found.replicas == 0 => Some("drained"),
+        Scheduling::Draining { .. } => Some("draining"),
+    }
+}
+
+/// The labels of a node: `disk=ssd`.
+pub fn labels(found: &NodeView) -> Vec<String> {
+    found.labels.iter().map(|(name, value)| format!("{name}={value}")).collect()
 }
 
 /// The result of a revision of a service, and the reason why it is not stable.
@@ -224,8 +246,9 @@ pub fn format_time(at: Timestamp, zone: TimeZone, format: &str) -> String {
 }
 
 /// The warning for a node with little free disk space.
-pub fn low_disk(free: Bytes) -> String {
-    format!("low disk space: {} free for images and containers", size(free.0))
+pub fn low_disk(found: &NodeView) -> Option<String> {
+    let free = found.used.as_ref().filter(|used| used.is_disk_low())?.free_disk?;
+    Some(format!("low disk space: {} free for images and containers", size(free.0)))
 }
 
 /// Formats the time of a response, given in milliseconds.
@@ -251,12 +274,34 @@ pub fn promotion_commands(key: &ServiceKey) -> String {
     format!("continue with `wharf rollout promote {key}`, or go back with `wharf rollout abort {key}`")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The name by which replicas of all namespaces reach a service.
+pub fn dns_name(key: &ServiceKey) -> String {
+    format!("{}.{}.wharf.internal", key.name, key.namespace)
+}
 
-    #[test]
-    fn reports_a_full_disk_as_0_free() {
-        assert_eq!(low_disk(Bytes(0)), "low disk space: 0 free for images and containers");
-    }
+/// The known facts about the CI job of an author, with their labels. `job` is the label of its name.
+pub fn claims<'a>(author: &'a Author, job: &'a str) -> impl Iterator<Item = (&'a str, &'a String)> {
+    let of =
+        move |it: &'a JobIdentity| [("repository", &it.repository), ("commit", &it.commit), (job, &it.job)];
+    author.job.iter().flat_map(of).filter(|(_, value)| !value.is_empty())
+}
+
+/// The name of a container, without that of the main one: `web.2`, `web.2/proxy`, or `backup` without a slot.
+pub fn container_name(service: impl Display, slot: Option<u32>, container: &str) -> String {
+    let replica = slot.map_or(service.to_string(), |slot| format!("{service}.{slot}"));
+    if container == "main" { replica } else { format!("{replica}/{}", printable(container)) }
+}
+
+/// Splits a list in which equal images are adjacent, so that each part has one image on all its nodes.
+pub fn same_images(all: &[v1::Image]) -> impl Iterator<Item = &[v1::Image]> {
+    all.chunk_by(|a, b| (&a.reference, &a.digest) == (&b.reference, &b.digest))
+}
+
+pub fn image_nodes(same: &[v1::Image]) -> Vec<&str> {
+    same.iter().map(|image| image.node_name.as_str()).filter(|name| !name.is_empty()).collect()
+}
+
+/// Returns `sha256:` and twelve digits.
+pub fn short_digest(digest: &str) -> &str {
+    digest.get(..19).unwrap_or(digest)
 }

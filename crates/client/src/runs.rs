@@ -88,3 +88,12 @@ pub fn trigger(trigger: &Trigger) -> String {
         Trigger::Schedule(schedule) => format!("{} {}", schedule.cron, schedule.time_zone),
     }
 }
+
+pub fn scheduled_at(run: &Run) -> Option<Timestamp> {
+    if let RunCause::Schedule { at } = run.cause { Some(at) } else { None }
+}
+
+/// The progress of a run with several slots: `2 of 3 done`.
+pub fn done(run: &Run) -> Option<String> {
+    (run.slots > 1).then(|| format!("{} of {} done", succeeded(run), run.slots))
+}

@@ -145,6 +145,14 @@ impl ServiceView {
         if self.service.spec.is_job() { &self.attempts } else { &self.replicas }
     }
 
+    /// Returns the conditions that the service waits for and the nodes that it leaves out, each list with its heading.
+    pub fn waiting_sections(&self, is_shown: impl Fn(&Waiting) -> bool) -> Vec<(&str, Vec<&Waiting>)> {
+        let shown = self.waiting_on.iter().filter(|waiting| is_shown(waiting));
+        let (skipped, awaited): (Vec<_>, _) = shown.partition(|waiting| waiting.is_skipped_node());
+        let sections = [("Waiting on", awaited), ("Nodes that are left out", skipped)];
+        sections.into_iter().filter(|(_, all)| !all.is_empty()).collect()
+    }
+
     /// Iterates over the replicas and the attempts.
     pub fn all_replicas(&self) -> impl Iterator<Item = &ReplicaView> {
         self.replicas.iter().chain(&self.attempts)
@@ -207,6 +215,10 @@ impl Waiting {
 }
 
 impl ReplicaView {
+    pub fn is_ready(&self) -> bool {
+        self.observed.as_ref().is_some_and(|seen| seen.ready_since.is_some())
+    }
+
     fn read(found: v1::ReplicaStatus) -> Result<ReplicaView, DecodeError> {
         Ok(ReplicaView {
             replica: found.replica.unwrap_or_default().try_into()?,

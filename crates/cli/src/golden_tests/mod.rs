@@ -244,3 +244,11 @@ fn help() {
     }
     check("help", &text);
 }
+
+#[test]
+fn reports_a_full_disk_as_0_free() {
+    let mut node = fixtures::node();
+    node.used.as_mut().expect("a report").free_disk = Some(model::Bytes(0));
+    let warning = client::display::low_disk(&node);
+    assert_eq!(warning.as_deref(), Some("low disk space: 0 free for images and containers"));
+}

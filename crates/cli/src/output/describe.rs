@@ -11,7 +11,7 @@ use client::{
     display::{self, text_or_dash},
     failed::Failed,
     policy, routes,
-    status::{EventView, ReplicaView, ServiceView, Waiting},
+    status::{EventView, ReplicaView, ServiceView},
     text::one_line,
     views,
 };
@@ -64,7 +64,7 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
     let counts =
         format_args!("{wanted} wanted, {ready} ready, {available} available, {up_to_date} up to date");
     page.fact("replicas", counts);
-    page.fact("name", format_args!("{}.{}.wharf.internal", service.key.name, service.key.namespace));
+    page.fact("name", display::dns_name(&service.key));
     if let Some(address) = service.virtual_address {
         match service.virtual_ipv6_address() {
             Some(ipv6) => page.fact("addresses", format_args!("{address}, {ipv6}")),
@@ -113,13 +113,9 @@ fn routes_section(page: &mut Page, found: &ServiceView, clock: &Clock) {
 }
 
 fn waiting_sections(page: &mut Page, found: &ServiceView) {
-    let (skipped, awaited): (Vec<&Waiting>, _) =
-        found.waiting_on.iter().partition(|waiting| waiting.is_skipped_node());
-    for (heading, all) in [("Waiting on", awaited), ("Nodes that are left out", skipped)] {
-        if !all.is_empty() {
-            page.heading(heading);
-            all.iter().for_each(|waiting| page.line(format_args!("  {}", waiting.text)));
-        }
+    for (heading, all) in found.waiting_sections(|_| true) {
+        page.heading(heading);
+        all.iter().for_each(|waiting| page.line(format_args!("  {}", waiting.text)));
     }
 }
 
@@ -264,11 +260,7 @@ fn revision(page: &mut Page, revision: &Revision, of: &Service) {
     let image = &revision.template.main.image.reference;
     page.line(format_args!("  {}{star} {} {image} {fate}{why}", revision.number, revision.hash));
     for model::Deploy { author, .. } in &revision.deploys {
-        let facts = author
-            .job
-            .iter()
-            .flat_map(|of| [("repository", &of.repository), ("commit", &of.commit), ("from", &of.job)]);
-        let known = facts.filter(|(_, value)| !value.is_empty());
+        let known = display::claims(author, "from");
         let job: Vec<String> = known.map(|(name, value)| format!(", {name} {value}")).collect();
         page.line(format_args!("     deployed by {}{}", author.name, job.concat()));
     }

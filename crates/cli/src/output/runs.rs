@@ -1,11 +1,11 @@
 //! The tables of jobs and runs, and short texts about runs.
 
 use client::{
-    display::{NOTHING, or_dash, text_or_dash},
+    display::{NOTHING, container_name, or_dash, text_or_dash},
     runs,
     status::ServiceView,
 };
-use model::{Ending, Run, RunCause, Service, ServiceKey, Timestamp, waiting::roughly};
+use model::{Ending, Run, Service, ServiceKey, waiting::roughly};
 use proto::v1;
 
 use super::{clock::Clock, table::Table, tables::Width};
@@ -72,16 +72,12 @@ pub fn runs(found: &[(&ServiceView, &Run)], clock: &Clock, width: Width) -> Tabl
             vec![
                 run.revision.to_string(),
                 format!("{}/{}", runs::succeeded(run), run.slots),
-                or_dash(scheduled_at(run).map(|at| clock.time(at))),
+                or_dash(runs::scheduled_at(run).map(|at| clock.time(at))),
                 or_dash(end.and_then(|end| end.reason.as_ref())),
             ]
         })
     };
     Table::new(&headings, found.iter().map(row).collect())
-}
-
-pub fn scheduled_at(run: &Run) -> Option<Timestamp> {
-    if let RunCause::Schedule { at } = run.cause { Some(at) } else { None }
 }
 
 fn nodes(of: &ServiceView, run: &Run) -> String {
@@ -99,9 +95,7 @@ pub fn summary(run: &Run, end: &Ending) -> String {
 
 /// Names the writer of a line of a run with `slots` slots: `backup`, `backup.2` or `backup/proxy`.
 pub fn origin(service: &ServiceKey, slots: u32, line: &v1::LogLine) -> String {
-    let slot = if slots > 1 { format!(".{}", line.slot) } else { String::new() };
-    let container = if line.container == "main" { String::new() } else { format!("/{}", line.container) };
-    format!("{service}{slot}{container}")
+    container_name(service, (slots > 1).then_some(line.slot), &line.container)
 }
 
 /// Returns the advice for a run with missing output.

@@ -6,6 +6,7 @@ use client::{
     policy,
     routes::{self, RouteView},
     status::{EventView, NodeView, ReplicaView, ServiceView},
+    views,
 };
 use model::{ContainerObserved, Revision, Service, ServiceSpec, Timestamp, ValueSet};
 use proto::v1;
@@ -86,7 +87,7 @@ pub fn replicas(found: &[&ReplicaView], clock: &Clock, width: Width) -> Table {
     let row = |found: &&ReplicaView| {
         let ReplicaView { replica, observed, node } = found;
         let seen = observed.as_ref();
-        let ready = if seen.is_some_and(|seen| seen.ready_since.is_some()) { "yes" } else { "no" };
+        let ready = if found.is_ready() { "yes" } else { "no" };
         let normal = vec![
             display::replica_label(replica),
             replica.revision.to_string(),
@@ -117,7 +118,7 @@ pub fn value_sets(found: &[(ValueSet, &v1::ValueSetStatus)], clock: &Clock, widt
     let row = |(set, found): &(ValueSet, &v1::ValueSetStatus)| {
         let normal = vec![
             set.key.qualified_name(),
-            text_or_dash(&display::keys(found.sizes.keys())),
+            text_or_dash(&display::keys(found.sizes.keys(), ",")),
             model::Bytes(found.sizes.values().sum()).roughly(),
             text_or_dash(&display::users(&found.users)),
             clock.age(set.changed_at),
@@ -174,15 +175,13 @@ pub fn nodes(found: &[&NodeView], clock: &Clock, width: Width) -> Table {
             info.agent_version.clone(),
         ];
         width.cells(normal, || {
-            let labels: Vec<String> =
-                found.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
             let used = found.used.as_ref();
             vec![
                 or_dash(used.map(|used| used.cpu)),
                 or_dash(used.map(|used| used.memory.roughly())),
                 info.address.to_string(),
                 info.id.to_string(),
-                text_or_dash(&labels.join(",")),
+                text_or_dash(&display::labels(found).join(",")),
                 info.platform.to_string(),
             ]
         })
@@ -254,16 +253,9 @@ const NODES_NAMED: usize = 3;
 pub fn images(images: &[v1::Image], clock: &Clock, width: Width) -> Table {
     let row = |same: &[v1::Image]| {
         let image = &same[0];
-        let digest = match width {
-            Width::Normal => image.digest.get(..19).unwrap_or(&image.digest),
-            Width::Wide => &image.digest,
-        };
-        let age = match image.created_at_unix_ms {
-            0 => display::NOTHING.to_owned(),
-            created => clock.age(Timestamp(created)),
-        };
-        let nodes: Vec<&str> =
-            same.iter().map(|image| image.node_name.as_str()).filter(|name| !name.is_empty()).collect();
+        let digest = if width == Width::Wide { &image.digest } else { display::short_digest(&image.digest) };
+        let age = or_dash(views::image(image).created_at.map(|at| clock.age(at.0)));
+        let nodes = display::image_nodes(same);
         let nodes = match nodes.len() {
             count if count > NODES_NAMED && width == Width::Normal => format!("{count} nodes"),
             _ => text_or_dash(&nodes.join(", ")),
@@ -280,8 +272,7 @@ pub fn images(images: &[v1::Image], clock: &Clock, width: Width) -> Table {
         ]
     };
     let head = ["IMAGE", "DIGEST", "SIZE", "AGE", "NODES", "USED BY"];
-    let same = |a: &v1::Image, b: &v1::Image| (&a.reference, &a.digest) == (&b.reference, &b.digest);
-    Table::new(&head, images.chunk_by(same).map(row).collect())
+    Table::new(&head, display::same_images(images).map(row).collect())
 }
 
 pub fn routes(found: &[&RouteView], clock: &Clock, width: Width) -> Table {

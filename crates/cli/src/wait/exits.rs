@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::{
     Client,
+    display::container_name,
     status::{ClusterStatus, ServiceView},
     text::printable,
     wait::{
@@ -155,12 +156,7 @@ impl ExitReporter {
                 && is_of_target(found, *replica, *revision)
                 && self.told.insert((*replica, container.clone(), exit.at))
             {
-                let replica_name = format!("{service}.{slot}");
-                let replica_name = if container.as_str() == "main" {
-                    replica_name
-                } else {
-                    format!("{replica_name}/{container}")
-                };
+                let replica_name = container_name(service, Some(slot.get()), container.as_str());
                 let has_run = !matches!(exit.cause, ExitCause::NotStarted { .. });
                 let heading = format!("{replica_name} {}", describe(exit));
                 new.push(NewExit { service: service.clone(), replica: *replica, heading, has_run });

@@ -72,13 +72,13 @@ pub fn certificate_problem(found: &RouteView, clock: &Clock) -> Option<String> {
     Some(problem + &reason + &retry.unwrap_or_default())
 }
 
-fn proxy_problem(proxy: &v1::NodeProxy) -> Option<String> {
-    match (&proxy.problem, proxy.is_listening) {
-        (Some(problem), _) if proxy.is_unknown => Some(format!("state unknown: {problem}")),
-        (problem, true) => problem.clone(),
-        (Some(problem), false) if !proxy.open_ports.is_empty() => Some(format!("lacks a port: {problem}")),
-        (Some(problem), false) => Some(format!("not listening: {problem}")),
-        (None, false) => Some("not listening".to_owned()),
+/// The state of a proxy in words.
+pub fn proxy_state(proxy: &v1::NodeProxy) -> &'static str {
+    match (proxy.is_unknown, proxy.is_listening) {
+        (true, _) => "unknown",
+        (false, true) => "listening",
+        (false, false) if !proxy.open_ports.is_empty() => "lacks a port",
+        (false, false) => "not listening",
     }
 }
 
@@ -91,7 +91,13 @@ pub fn proxy_problems(found: &Routes) -> Vec<String> {
 }
 
 pub fn proxy_line(proxy: &v1::NodeProxy) -> Option<String> {
-    proxy_problem(proxy).map(|problem| format!("proxy on {}: {problem}", proxy.node_name))
+    let problem = match &proxy.problem {
+        Some(problem) if proxy.is_unknown => format!("state unknown: {problem}"),
+        problem if proxy.is_listening => problem.clone()?,
+        Some(problem) => format!("{}: {problem}", proxy_state(proxy)),
+        None => proxy_state(proxy).to_owned(),
+    };
+    Some(format!("proxy on {}: {problem}", proxy.node_name))
 }
 
 /// Returns a line for each problem of the routes and the proxies.

@@ -1,7 +1,7 @@
 //! Views of jobs, and of the runs of jobs and services.
 
 use manifest::Form;
-use model::{RunCause, Timestamp};
+use model::Timestamp;
 use serde::Serialize;
 use serde_json::Value as Json;
 
@@ -102,16 +102,12 @@ pub fn run(of: &ServiceView, run: &model::Run) -> Run {
         node: runs::node(of, attempt),
         outcome: outcome(attempt.started_at, attempt.end.as_ref()),
     };
-    let scheduled_at = match run.cause {
-        RunCause::Schedule { at } => Some(Time(at)),
-        RunCause::Change | RunCause::Request { .. } | RunCause::PreDeploy | RunCause::Attached { .. } => None,
-    };
     Run {
         metadata: Metadata::new(&of.service.key.name, &of.service.key.namespace),
         number: run.number.0,
         revision: run.revision.0,
         cause: runs::cause(run),
-        scheduled_at,
+        scheduled_at: runs::scheduled_at(run).map(Time),
         created_at: Time(run.created_at),
         slots: run.slots,
         outcome: outcome(runs::started_at(run), run.end.as_ref()),

@@ -73,20 +73,19 @@ pub enum Condition {
 fn conditions(found: &NodeView) -> Vec<Condition> {
     let (since, reason) = (found.since.map(Time), found.reason.clone());
     let readiness = Condition::State { r#type: found.readiness.as_str(), since, reason };
+    let r#type = display::scheduling(found).unwrap_or_default();
     let scheduling = match found.node.scheduling.clone() {
         Scheduling::Open => None,
         Scheduling::Cordoned { since, reason } => {
-            Some(Condition::State { r#type: "cordoned", since: Some(Time(since)), reason })
+            Some(Condition::State { r#type, since: Some(Time(since)), reason })
         }
         Scheduling::Draining { since, deadline, reason } => {
-            let r#type = if found.replicas == 0 { "drained" } else { "draining" };
             Some(Condition::Drain { r#type, since: Time(since), reason, deadline: deadline.map(Time) })
         }
     };
     let problem = |r#type, reason| Condition::Problem { r#type, reason };
     let isolated = found.isolated.clone().map(|reason| problem("isolated", reason));
-    let low_disk = found.used.as_ref().filter(|used| used.is_disk_low()).and_then(|used| used.free_disk);
-    let low_disk = low_disk.map(|free| problem("low-disk", display::low_disk(free)));
+    let low_disk = display::low_disk(found).map(|warning| problem("low-disk", warning));
     [Some(readiness), scheduling, isolated, low_disk].into_iter().flatten().collect()
 }
 

@@ -61,7 +61,7 @@ pub fn replica(found: &ReplicaView) -> Replica {
         node: node.clone(),
         desired: replica.desired.as_str(),
         state: display::state(replica, seen),
-        ready: seen.is_some_and(|seen| seen.ready_since.is_some()),
+        ready: found.is_ready(),
         address: seen.and_then(|seen| seen.address),
         ipv6_address: seen.and_then(|seen| seen.ipv6.as_ref()).map(|ipv6| ipv6.address),
         restarts: seen.map_or(0, display::restarts),

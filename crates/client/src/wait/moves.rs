@@ -30,8 +30,7 @@ pub fn evaluate(
     };
     let slot = || found.replicas.iter().filter(|view| view.replica.slot.get() == number);
     let has_arrived = |view: &ReplicaView| view.node.as_deref() == Some(to);
-    let is_ready = |view: &ReplicaView| view.observed.as_ref().is_some_and(|seen| seen.ready_since.is_some());
-    if slot().all(has_arrived) && slot().any(is_ready) {
+    if slot().all(has_arrived) && slot().any(ReplicaView::is_ready) {
         return Verdict::Ended(Outcome::Done, format!("runs on {to}"));
     }
     let mut failure = None;

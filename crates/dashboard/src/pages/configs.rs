@@ -47,7 +47,7 @@ pub async fn list(visit: Visit) -> Result<Page, Error> {
 
 fn row(set: &ValueSet, found: &v1::ValueSetStatus, now: Timestamp) -> [Markup; 6] {
     let ValueSetKey { kind, namespace, name } = &set.key;
-    let keys = display::keys(found.sizes.keys()).replace(',', ", ");
+    let keys = display::keys(found.sizes.keys(), ", ");
     [
         match kind {
             ValueSetKind::Config => {

@@ -7,10 +7,11 @@ use client::{
     query::{self, StatusQuery},
     status::NodeView,
     text::count,
+    views,
 };
 use futures_util::{StreamExt as _, stream};
 use maud::{Markup, html};
-use model::{Name, NodeReadiness, ServiceKey, Timestamp};
+use model::{Name, NodeReadiness, ServiceKey};
 use proto::v1;
 
 use crate::{
@@ -22,8 +23,6 @@ use crate::{
 
 /// Beyond this number, the nodes of an image are counted instead of named.
 const NODES_NAMED: usize = 3;
-/// `sha256:` and twelve digits.
-const SHORT_DIGEST: usize = 19;
 /// The shortest pause between two listings, for each of which all nodes read their stores.
 const PACE: Duration = Duration::from_secs(5);
 /// The time after which a node counts as silent.
@@ -38,10 +37,9 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     images.sort_by(|a, b| {
         (&a.reference, &a.digest, &a.node_name).cmp(&(&b.reference, &b.digest, &b.node_name))
     });
-    let is_same = |a: &v1::Image, b: &v1::Image| (&a.reference, &a.digest) == (&b.reference, &b.digest);
     let is_selected =
         |same: &&[v1::Image]| visit.finds(&[&same[0].reference, &same[0].digest, &same[0].used_by.join(" ")]);
-    let selected: Vec<&[v1::Image]> = images.chunk_by(is_same).filter(is_selected).collect();
+    let selected: Vec<&[v1::Image]> = display::same_images(&images).filter(is_selected).collect();
     let (shown, pager) = widgets::pager(&visit, &selected);
     let body = html! {
         (widgets::heading("Images", widgets::search(&visit)))
@@ -89,8 +87,7 @@ async fn list(visit: &Visit, nodes: &[NodeView]) -> (Vec<v1::Image>, Vec<String>
 /// `same` has one item for each node with the image.
 fn row(same: &[v1::Image]) -> [Markup; 5] {
     let image = &same[0];
-    let nodes: Vec<&str> =
-        same.iter().map(|image| image.node_name.as_str()).filter(|name| !name.is_empty()).collect();
+    let nodes = display::image_nodes(same);
     let key = |text: &String| {
         let (namespace, name) = text.split_once('/')?;
         Some(ServiceKey { namespace: Name::new(namespace).ok()?, name: Name::new(name).ok()? })
@@ -99,7 +96,7 @@ fn row(same: &[v1::Image]) -> [Markup; 5] {
         html! {
             strong.long { (text(&image.reference)) }
             small.mono title=(text(&image.digest)) {
-                (text(image.digest.get(..SHORT_DIGEST).unwrap_or(&image.digest))) " " (text(&image.platforms.join(" ")))
+                (text(display::short_digest(&image.digest))) " " (text(&image.platforms.join(" ")))
             }
         },
         widgets::or_dash((image.size_bytes > 0).then(|| display::size(image.size_bytes))),
@@ -114,8 +111,6 @@ fn row(same: &[v1::Image]) -> [Markup; 5] {
                 small { "kept for earlier revisions of " (count(image.kept_for.len() as u64, "service")) }
             }
         },
-        widgets::or_dash(
-            (image.created_at_unix_ms > 0).then(|| widgets::time(Timestamp(image.created_at_unix_ms))),
-        ),
+        widgets::or_dash(views::image(image).created_at.map(|at| widgets::time(at.0))),
     ]
 }

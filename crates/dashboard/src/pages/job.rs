@@ -79,7 +79,7 @@ fn row(visit: &Visit, found: &ServiceView, run: &Run, now: Timestamp) -> [Markup
         html! { strong { "Run " (run.number) } small { (runs::cause(run)) ", revision " (run.revision) } },
         html! {
             (result(run.end.as_ref()))
-            @if run.slots > 1 { small { (runs::succeeded(run)) " of " (run.slots) " done" } }
+            @if let Some(done) = runs::done(run) { small { (done) } }
             @if let Some(reason) = run.end.as_ref().and_then(|end| end.reason.as_ref()) {
                 small { (widgets::message(reason)) }
             }

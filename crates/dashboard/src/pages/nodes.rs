@@ -36,9 +36,7 @@ pub async fn list(visit: Visit) -> Result<Page, Error> {
         }
     };
     let is_selected = |found: &&NodeView| {
-        let labels: Vec<String> =
-            found.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        visit.finds(&[found.name(), &found.node.info.address.to_string(), &labels.join(" ")])
+        visit.finds(&[found.name(), &found.node.info.address.to_string(), &display::labels(found).join(" ")])
     };
     let selected: Vec<&NodeView> = nodes.iter().filter(is_selected).collect();
     let (shown, pager) = widgets::pager(&visit, &selected);

@@ -1,7 +1,7 @@
 //! Problems as the first page and the pages of their subjects list them.
 
 use maud::{Markup, html};
-use model::{Problem, ProblemLogs, ServiceKey, Severity, Subject, Timestamp};
+use model::{Problem, ProblemLogs, Severity, Subject, Timestamp};
 
 use crate::{
     assets, urls,
@@ -43,14 +43,6 @@ fn item(problem: &Problem, now: Timestamp) -> Markup {
                 a.button href=(logs_url(page, logs)) { "Logs" span.unseen { " of " (subject) } }
             }
         }
-    }
-}
-
-/// Returns the service or job that has a problem, or that of its route.
-pub fn workload(subject: &Subject) -> Option<&ServiceKey> {
-    match subject {
-        Subject::Service(key) | Subject::Job(key) | Subject::Route { service: key, .. } => Some(key),
-        _ => None,
     }
 }
 

@@ -88,12 +88,8 @@ fn certificate(found: &RouteView, now: Timestamp) -> Markup {
 }
 
 fn proxy(proxy: &v1::NodeProxy) -> [Markup; 3] {
-    let (tone, word) = match (proxy.is_unknown, proxy.is_listening) {
-        (true, _) => (Tone::Bad, "unknown"),
-        (false, true) => (Tone::Good, "listening"),
-        (false, false) if !proxy.open_ports.is_empty() => (Tone::Bad, "lacks a port"),
-        (false, false) => (Tone::Bad, "not listening"),
-    };
+    let tone = if proxy.is_listening && !proxy.is_unknown { Tone::Good } else { Tone::Bad };
+    let word = routes::proxy_state(proxy);
     [
         widgets::node_link(&proxy.node_name),
         html! { code { (Ipv4Addr::from(proxy.address_ipv4)) } },

@@ -64,7 +64,7 @@ pub fn knows_readiness(overview: &Overview) -> bool {
 fn worst_problems(overview: &Overview) -> BTreeMap<&ServiceKey, &Problem> {
     let mut worst = BTreeMap::new();
     for problem in &overview.problems {
-        for key in problems::workload(&problem.subject).into_iter().chain(&problem.affected) {
+        for key in problem.subject.service().into_iter().chain(&problem.affected) {
             worst.entry(key).or_insert(problem);
         }
     }

@@ -9,7 +9,7 @@ use model::{Attempt, Run, RunResult, Schedule, Service, waiting::roughly};
 use owo_colors::OwoColorize;
 
 use super::{Page, events_section, replica, revision, waiting_sections};
-use crate::output::{clock::Clock, runs::scheduled_at};
+use crate::output::clock::Clock;
 
 /// The number of scheduled times that are shown.
 const NEXT_TIMES: usize = 3;
@@ -81,13 +81,9 @@ pub(super) fn runs_section(page: &mut Page, found: &ServiceView, clock: &Clock) 
 
 fn run(page: &mut Page, of: &ServiceView, run: &Run, clock: &Clock) {
     let name = format!("run {}", run.number);
-    let scheduled = scheduled_at(run).map(|at| format!(" for {}", clock.time(at))).unwrap_or_default();
+    let scheduled = runs::scheduled_at(run).map(|at| format!(" for {}", clock.time(at))).unwrap_or_default();
     let (cause, revision, status) = (runs::cause(run), run.revision, runs::status(run.end.as_ref()));
-    let done = if run.slots > 1 {
-        format!(", {} of {} done", runs::succeeded(run), run.slots)
-    } else {
-        String::new()
-    };
+    let done = runs::done(run).map(|done| format!(", {done}")).unwrap_or_default();
     page.indented(&format!("{} ({cause}{scheduled}, revision {revision}): {status}{done}", name.bold()));
     let reason = run.end.as_ref().and_then(|end| end.reason.as_ref());
     let is_told = |reason: &&String| {

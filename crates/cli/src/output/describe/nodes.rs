@@ -18,9 +18,8 @@ fn node_conditions(page: &mut Page, found: &NodeView, clock: &Clock) {
     let because = |reason: Option<&str>| reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     let reason = because(found.reason.as_deref());
     page.fact("state", format_args!("{}{since}{reason}", found.readiness.as_str()));
-    if let Some(free) = found.used.as_ref().filter(|used| used.is_disk_low()).and_then(|used| used.free_disk)
-    {
-        page.fact("", display::low_disk(free));
+    if let Some(warning) = display::low_disk(found) {
+        page.fact("", warning);
     }
     if let Some(reason) = &found.isolated {
         page.fact("", format_args!("network problem: {reason}"));
@@ -28,19 +27,14 @@ fn node_conditions(page: &mut Page, found: &NodeView, clock: &Clock) {
     if let Some(purpose) = found.labels.get(Node::RESERVED_LABEL) {
         page.fact("reserved", format_args!("for workloads with `placement.reserved: {purpose}`"));
     }
-    match &found.node.scheduling {
-        Scheduling::Open => {}
-        Scheduling::Cordoned { since, reason } => {
-            let reason = because(reason.as_deref());
-            page.fact("", format_args!("cordoned, for {}{reason}", clock.age(*since)));
-        }
-        Scheduling::Draining { since, deadline, reason } => {
-            let word = if found.replicas == 0 { "drained" } else { "draining" };
-            let by = deadline.map(|at| format!(", deadline {}", clock.time(at)));
-            let (by, reason) = (by.unwrap_or_default(), because(reason.as_deref()));
-            page.fact("", format_args!("{word}, for {}{by}{reason}", clock.age(*since)));
-        }
-    }
+    let (since, deadline, reason) = match &found.node.scheduling {
+        Scheduling::Open => return,
+        Scheduling::Cordoned { since, reason } => (since, &None, reason),
+        Scheduling::Draining { since, deadline, reason } => (since, deadline, reason),
+    };
+    let by = deadline.map(|at| format!(", deadline {}", clock.time(at))).unwrap_or_default();
+    let (word, reason) = (display::scheduling(found).unwrap_or_default(), because(reason.as_deref()));
+    page.fact("", format_args!("{word}, for {}{by}{reason}", clock.age(*since)));
 }
 
 pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> String {
@@ -60,9 +54,7 @@ pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> Strin
     }
     page.fact("platform", &info.platform);
     page.fact("agent", format_args!("version {}", info.agent_version));
-    for (name, value) in &found.labels {
-        page.fact("label", format_args!("{name}={value}"));
-    }
+    display::labels(found).iter().for_each(|label| page.fact("label", label));
     page.fact("cpu", format_args!("{} of {} reserved", found.allocated_cpu, info.cpu));
     let (used, all) = (found.allocated_memory.roughly(), info.memory.roughly());
     page.fact("memory", format_args!("{used} of {all} reserved"));

@@ -10,7 +10,7 @@ mod stream;
 use std::collections::BTreeSet;
 
 use axum::{Router, routing::get};
-use client::{Error, status::ServiceView, text::printable};
+use client::{Error, display::container_name, status::ServiceView, text::printable};
 use maud::{Markup, html};
 use proto::{search::LogSearch, v1};
 
@@ -133,10 +133,7 @@ fn slots(found: &ServiceView) -> BTreeSet<u32> {
 
 /// Returns the source of a line, such as `web.2` or `web.2/proxy`.
 fn origin(service: &str, line: &v1::LogLine) -> String {
-    match line.container.as_str() {
-        "main" => format!("{service}.{}", line.slot),
-        container => format!("{service}.{}/{}", line.slot, printable(container)),
-    }
+    container_name(service, Some(line.slot), &line.container)
 }
 
 /// Returns the bytes of a line as text without terminal escapes, in which no control character has an effect.

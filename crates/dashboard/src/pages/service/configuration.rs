@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::{display, policy, status::ServiceView};
 use maud::{Markup, html};
-use model::{ContainerSpec, Protocol, ReplicaTemplate, Service, Strategy, UpdateOrder, ValueSetKind};
+use model::{ContainerSpec, Service, Strategy, UpdateOrder, ValueSetKind};
 
 use crate::{
     urls,
@@ -16,8 +16,8 @@ pub(super) fn card(found: &ServiceView) -> Markup {
     let (key, template, is_service) = (&service.key, &service.spec.template, !service.spec.is_job());
     let has_ports = !template.ports.is_empty();
     let facts = [
-        is_service.then(|| ("Name", html! { code { (key.name) "." (key.namespace) ".wharf.internal" } })),
-        has_ports.then(|| ("Ports", ports(template))),
+        is_service.then(|| ("Name", html! { code { (display::dns_name(key)) } })),
+        has_ports.then(|| ("Ports", lines(template.ports.iter().map(display::declared_port)))),
         has_ports.then(|| ("Callers", lines(policy::callers(found)))),
         is_service.then(|| ("Updates", html! { (updates(service)) })),
         (!template.pre_deploy.is_empty()).then(|| {
@@ -51,21 +51,6 @@ pub(super) fn card(found: &ServiceView) -> Markup {
 
 fn lines(all: impl IntoIterator<Item = String>) -> Markup {
     html! { @for line in all { div { (widgets::message(&line)) } } }
-}
-
-fn ports(template: &ReplicaTemplate) -> Markup {
-    lines(template.ports.iter().map(|port| {
-        let protocol = if port.protocol == Protocol::Udp { "/udp" } else { "" };
-        let address = port.address.map(|address| format!("{}:", display::host(address))).unwrap_or_default();
-        let published =
-            port.published().map(|range| format!(", published at {address}{}", display::port_range(&range)));
-        format!(
-            "{} {}{protocol}{}",
-            port.name,
-            display::port_range(&port.numbers()),
-            published.unwrap_or_default()
-        )
-    }))
 }
 
 fn updates(service: &Service) -> String {

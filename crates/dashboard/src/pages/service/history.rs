@@ -115,14 +115,10 @@ fn row(visit: &Visit, found: &ServiceView, revision: &Revision, now: Timestamp) 
 
 /// The claims of a CI job are texts of its issuer, so none of them becomes a link.
 fn deploy(Deploy { author, at }: &Deploy) -> Markup {
-    let claims = author
-        .job
-        .iter()
-        .flat_map(|of| [("repository", &of.repository), ("commit", &of.commit), ("job", &of.job)]);
     html! {
         div {
             span.long { (text(&author.name)) } " " span.muted { (widgets::time(*at)) }
-            @for (name, value) in claims.filter(|(_, value)| !value.is_empty()) {
+            @for (name, value) in display::claims(author, "job") {
                 small { (name) " " (text(value)) }
             }
         }

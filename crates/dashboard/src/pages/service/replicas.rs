@@ -30,8 +30,7 @@ pub(super) fn card(visit: &Visit, found: &ServiceView, now: Timestamp) -> Markup
 }
 
 pub(super) fn is_ready(view: &ReplicaView) -> bool {
-    view.replica.desired == Desired::Running
-        && view.observed.as_ref().is_some_and(|seen| seen.ready_since.is_some())
+    view.replica.desired == Desired::Running && view.is_ready()
 }
 
 pub(super) fn state(view: &ReplicaView) -> (Tone, &'static str) {

@@ -169,18 +169,14 @@ fn revision(found: &ServiceView, number: RevisionNumber, all: &[&ReplicaView], s
 pub(crate) fn waiting(found: &ServiceView) -> Markup {
     // The headline of the rollout describes a pause, and the buttons are the ways out of it.
     let is_paused = matches!(found.service.rollout.phase, RolloutPhase::Paused { .. });
-    let all =
-        found.waiting_on.iter().filter(|one| !is_paused || !matches!(one.on, WaitingOn::Decision { .. }));
-    let (skipped, awaited): (Vec<&Waiting>, _) = all.partition(|one| one.is_skipped_node());
+    let is_shown = |one: &Waiting| !is_paused || !matches!(one.on, WaitingOn::Decision { .. });
     html! {
-        @for (heading, all) in [("Waiting on", awaited), ("Nodes that are left out", skipped)] {
-            @if !all.is_empty() {
-                div.waiting {
-                    h3 { (heading) }
-                    ul {
-                        @for one in all.iter().take(MAX_WAITS) { li { (widgets::message(&one.text)) } }
-                        @if all.len() > MAX_WAITS { li.muted { "and " (all.len() - MAX_WAITS) " more" } }
-                    }
+        @for (heading, all) in found.waiting_sections(is_shown) {
+            div.waiting {
+                h3 { (heading) }
+                ul {
+                    @for one in all.iter().take(MAX_WAITS) { li { (widgets::message(&one.text)) } }
+                    @if all.len() > MAX_WAITS { li.muted { "and " (all.len() - MAX_WAITS) " more" } }
                 }
             }
         }
