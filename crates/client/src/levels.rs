@@ -25,3 +25,8 @@ pub fn unsupported(feature: &str) -> Error {
     let failure = Error::new(format!("the server is of an earlier version, without {feature}"));
     failure.help("upgrade the servers; see `wharf version`")
 }
+
+/// Returns an empty list if the server is of a version without this kind of objects.
+pub(crate) fn or_empty<T: Default>(listed: Result<T, Error>) -> Result<T, Error> {
+    listed.or_else(|error| if error.is_unknown_call { Ok(T::default()) } else { Err(error) })
+}

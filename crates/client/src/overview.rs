@@ -1,4 +1,4 @@
-//! The problems of a cluster, and a summary of its services and jobs. Start at [`get`].
+//! The problems of a cluster, and a summary of its services and jobs. Start at [`of_namespace`].
 
 use std::time::Duration;
 
@@ -51,12 +51,7 @@ pub struct Workload {
     pub last_run: Option<(RunNumber, Ending)>,
 }
 
-/// Returns the overview of everything that the caller may see.
-pub async fn get(client: &mut Client) -> Result<Overview, Error> {
-    query(client, v1::GetOverviewRequest::default()).await
-}
-
-/// Returns the overview of a namespace or, without one, as [`get`] does.
+/// Returns the overview of a namespace or, without one, of everything that the caller may see.
 pub async fn of_namespace(client: &mut Client, namespace: Option<&Name>) -> Result<Overview, Error> {
     query(client, v1::GetOverviewRequest { namespace: namespace.map(Name::to_string), only_problems: false })
         .await

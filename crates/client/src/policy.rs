@@ -15,19 +15,12 @@ struct Rules<'a> {
 }
 
 /// Returns `None` if everybody may connect.
-fn rules<'a>(
-    spec: &'a ServiceSpec,
-    of_namespace: Option<&'a [AllowRule]>,
-    namespace: &Name,
-) -> Option<Rules<'a>> {
-    let own = spec.allow_from.as_deref();
-    let own = own.map(|rules| Rules { rules, declared_by: "allowFrom of the service".to_owned() });
-    let declared_by = || format!("allowFrom of namespace {namespace}");
-    own.or_else(|| of_namespace.map(|rules| Rules { rules, declared_by: declared_by() }))
-}
-
 fn rules_of(found: &ServiceView) -> Option<Rules<'_>> {
-    rules(&found.service.spec, found.namespace_allow_from.as_deref(), &found.service.key.namespace)
+    let (rules, owner) = match &found.service.spec.allow_from {
+        Some(own) => (own, "the service".to_owned()),
+        None => (found.namespace_allow_from.as_ref()?, format!("namespace {}", found.service.key.namespace)),
+    };
+    Some(Rules { rules, declared_by: format!("allowFrom of {owner}") })
 }
 
 fn no_rules(namespace: &Name) -> String {
@@ -44,13 +37,16 @@ pub fn rule(rule: &AllowRule) -> String {
     }
 }
 
+pub fn numbered(rules: &[AllowRule]) -> impl Iterator<Item = String> {
+    (1..).zip(rules).map(|(number, allowed)| format!("{number}. allowed: {}", rule(allowed)))
+}
+
 /// Lists the rules in order, and the decision about all other callers.
 pub fn callers(found: &ServiceView) -> Vec<String> {
     let Some(Rules { rules, declared_by }) = rules_of(found) else {
         return vec![format!("everybody may connect: {}", no_rules(&found.service.key.namespace))];
     };
-    let numbered = (1..).zip(rules).map(|(number, allowed)| format!("{number}. allowed: {}", rule(allowed)));
-    let mut lines: Vec<String> = numbered.collect();
+    let mut lines: Vec<String> = numbered(rules).collect();
     lines.push(format!("all others are refused: {declared_by}"));
     lines.push("always allowed: replicas of the service, and the hosts of the cluster".to_owned());
     lines.extend(closed_ports(&found.service.spec, Some(rules)).as_deref().map(closed_ports_note));

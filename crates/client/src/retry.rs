@@ -22,7 +22,6 @@ use std::{
 };
 
 use backoff::Backoff;
-use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use proto::{
     reason::{reason_of, refuse},
@@ -150,14 +149,15 @@ async fn send_with_retries(
     let (head, body) = request.into_parts();
     // The request is encoded already, so reading it cannot fail.
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+    let copy = || http::Request::from_parts(head.clone(), Body::new(Full::new(body.clone())));
     let (began, limit) = (Instant::now(), if is_patient { RECONNECT_TIMEOUT } else { RETRY_TIMEOUT });
     let mut backoff = BACKOFF;
     let mut reported = String::new();
     let mut ambiguous = None;
     loop {
         let answer = match idempotency == Idempotent && pool.has_several() {
-            true => send_hedged(pool, || copy(&head, &body)).await,
-            false => send_once(pool, copy(&head, &body)).await,
+            true => send_hedged(pool, copy).await,
+            false => send_once(pool, copy()).await,
         };
         let may_succeed =
             is_retryable(&answer, idempotency, pool.has_several()) || is_patient && is_outage(&answer);
@@ -201,15 +201,6 @@ async fn send_hedged(pool: &ServerPool, request: impl Fn() -> http::Request<Body
     };
     pool.switch_to(&other_pool);
     answer
-}
-
-fn copy(head: &http::request::Parts, body: &Bytes) -> http::Request<Body> {
-    let mut request = http::Request::new(Body::new(Full::new(body.clone())));
-    *request.method_mut() = head.method.clone();
-    *request.uri_mut() = head.uri.clone();
-    *request.version_mut() = head.version;
-    *request.headers_mut() = head.headers.clone();
-    request
 }
 
 /// Whether a retry can succeed and is safe. If no server is reachable, or the only one is lost, users must be told at

@@ -126,7 +126,7 @@ impl ClusterStatus {
     }
 }
 
-fn all<T, U>(wire: Vec<T>, read: impl Fn(T) -> Result<U, DecodeError>) -> Result<Vec<U>, Error> {
+pub(crate) fn all<T, U>(wire: Vec<T>, read: impl Fn(T) -> Result<U, DecodeError>) -> Result<Vec<U>, Error> {
     decoded(wire.into_iter().map(read).collect())
 }
 

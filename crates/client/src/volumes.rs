@@ -6,9 +6,9 @@ use std::{
 };
 
 use model::{CopyId, CopyProgress, Name, NodeId, ServiceKey, Transfer, TransferPhase, Volume, VolumeKey};
-use proto::v1;
+use proto::{DecodeError, v1};
 
-use crate::{connect::Client, display::size, error::Error};
+use crate::{connect::Client, display::size, error::Error, levels::or_empty, status::all};
 
 /// The pause between two listings of volumes that are expected to change.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,8 +53,8 @@ pub struct UnknownCopy {
 impl Listing {
     fn read(wire: v1::ListVolumesResponse) -> Result<Listing, Error> {
         Ok(Listing {
-            volumes: wire.volumes.into_iter().map(VolumeView::read).collect::<Result<_, _>>()?,
-            unknown: wire.unknown_copies.into_iter().map(UnknownCopy::read).collect::<Result<_, _>>()?,
+            volumes: all(wire.volumes, VolumeView::read)?,
+            unknown: all(wire.unknown_copies, UnknownCopy::read)?,
         })
     }
 
@@ -80,25 +80,12 @@ pub async fn list(client: &mut Client, namespace: Option<&Name>) -> Result<Listi
 
 /// Like [`list`], for callers that have reached a server before. Waits for one that restarts.
 pub async fn list_again(client: &mut Client, namespace: Option<&Name>) -> Result<Listing, Error> {
-    let request = v1::ListVolumesRequest { namespace: namespace.map(Name::to_string) };
-    match client.patient().list_volumes(request).await {
-        // Servers from before volumes.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(Listing::default()),
-        answer => Listing::read(answer?.into_inner()),
-    }
-}
-
-fn unreadable(error: proto::DecodeError) -> Error {
-    Error::new("the server sent an invalid answer").caused_by(error)
-}
-
-fn nameless() -> Error {
-    Error::new("the server sent a volume without a name")
+    or_empty(list(&mut client.patient(), namespace).await)
 }
 
 impl VolumeView {
-    fn read(wire: v1::VolumeStatus) -> Result<VolumeView, Error> {
-        let volume = Volume::try_from(wire.volume.ok_or_else(nameless)?).map_err(unreadable)?;
+    fn read(wire: v1::VolumeStatus) -> Result<VolumeView, DecodeError> {
+        let volume = Volume::try_from(wire.volume.unwrap_or_default())?;
         let nodes = wire.node_names;
         Ok(VolumeView {
             node: name(&nodes, volume.current.node),
@@ -106,11 +93,11 @@ impl VolumeView {
             scaled_down: wire.mounted_by.filter(|_| wire.service.is_none()),
             service: wire.service.map(|service| service.name),
             shared_by: wire.shared_by,
-            transfer: wire.transfer.map(Transfer::try_from).transpose().map_err(unreadable)?,
+            transfer: wire.transfer.map(Transfer::try_from).transpose()?,
             transfer_to: wire.transfer_to.unwrap_or_default(),
             conflict: wire.conflict,
             is_moved_by_drain: wire.is_moved_by_drain,
-            progress: wire.progress.map(CopyProgress::try_from).transpose().map_err(unreadable)?,
+            progress: wire.progress.map(CopyProgress::try_from).transpose()?,
             nodes,
         })
     }
@@ -173,9 +160,9 @@ fn name(nodes: &BTreeMap<u64, String>, id: NodeId) -> String {
 }
 
 impl UnknownCopy {
-    fn read(wire: v1::UnknownCopy) -> Result<UnknownCopy, Error> {
+    fn read(wire: v1::UnknownCopy) -> Result<UnknownCopy, DecodeError> {
         let v1::UnknownCopy { volume, id, node_name, is_partial, is_newer } = wire;
-        let volume = volume.ok_or_else(nameless)?.try_into().map_err(unreadable)?;
+        let volume = volume.unwrap_or_default().try_into()?;
         Ok(UnknownCopy { volume, id: CopyId(id), node: node_name, is_partial, is_newer })
     }
 

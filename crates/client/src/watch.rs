@@ -9,7 +9,7 @@ use proto::{
     reason::reason,
     v1::{self, Reason},
 };
-use tokio::{sync::mpsc, task::JoinHandle};
+use tokio::{sync::mpsc, task::JoinSet};
 use tonic::{Code, Status, Streaming};
 
 use crate::{connect::Client, error::Error, query::StatusQuery, status::ClusterStatus};
@@ -26,7 +26,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct StatusWatch {
     answers: mpsc::Receiver<Result<v1::StatusResponse, Status>>,
-    task: JoinHandle<()>,
+    _task: JoinSet<()>,
 }
 
 impl StatusWatch {
@@ -44,7 +44,7 @@ impl StatusWatch {
         let (send, answers) = mpsc::channel(1);
         let subscriber =
             Subscriber { client: client.clone(), request: query.request(), send, last_answer_at };
-        StatusWatch { answers, task: tokio::spawn(subscriber.run()) }
+        StatusWatch { answers, _task: JoinSet::from_iter([subscriber.run()]) }
     }
 
     /// Returns the next status, initially and after each change. Fails if no server has answered for
@@ -57,12 +57,6 @@ impl StatusWatch {
             Some(Err(status)) => Err(status.into()),
             None => Err(Error::new("the watch has ended")),
         }
-    }
-}
-
-impl Drop for StatusWatch {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

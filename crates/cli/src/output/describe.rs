@@ -40,6 +40,16 @@ impl Page {
         self.title(text);
     }
 
+    /// Adds a heading with indented lines.
+    fn list(&mut self, heading: &str, lines: impl IntoIterator<Item = impl std::fmt::Display>) {
+        self.heading(heading);
+        let mut lines = lines.into_iter().peekable();
+        if lines.peek().is_none() {
+            self.line("  none");
+        }
+        lines.for_each(|line| self.line(format_args!("  {line}")));
+    }
+
     /// Adds lines that are formatted already.
     fn indented(&mut self, text: &str) {
         self.0.extend(text.lines().map(|line| format!("  {line}\n")));
@@ -73,15 +83,12 @@ pub fn service(found: &ServiceView, events: &[EventView], clock: &Clock) -> Stri
     }
     rollout(&mut page, service, clock);
     if let Some(failed) = Failed::of(found) {
-        page.heading("Failed");
-        page.line(format_args!("  {}", failed.summary()));
-        page.line(format_args!("  {}", failed.reason));
+        page.list("Failed", [&failed.summary(), failed.reason]);
         page.indented(&manifest::render_diff(&failed.changes(), &manifest::Style::COLOURS));
     }
     waiting_sections(&mut page, found);
     routes_section(&mut page, found, clock);
-    page.heading("Callers");
-    policy::callers(found).iter().for_each(|line| page.line(format_args!("  {line}")));
+    page.list("Callers", policy::callers(found));
     page.heading("Replicas");
     if found.replicas.is_empty() {
         page.line("  none");
@@ -101,7 +108,6 @@ fn routes_section(page: &mut Page, found: &ServiceView, clock: &Clock) {
     if service.spec.routes.is_empty() && service.maintenance.is_none() {
         return;
     }
-    page.heading("Routes");
     let lines: Vec<String> = match &found.routes {
         Some(known) => known.iter().map(|route| routes::summary(route, clock)).collect(),
         None => service.spec.all_routes().map(|route| routes::name(&route) + ": state unknown").collect(),
@@ -109,13 +115,12 @@ fn routes_section(page: &mut Page, found: &ServiceView, clock: &Clock) {
     let message = service.maintenance.iter().filter(|text| !text.is_empty());
     let maintenance =
         notices::maintenance(service).into_iter().chain(message.map(|text| format!("message: {text}")));
-    lines.into_iter().chain(maintenance).for_each(|line| page.line(format_args!("  {line}")));
+    page.list("Routes", lines.into_iter().chain(maintenance));
 }
 
 fn waiting_sections(page: &mut Page, found: &ServiceView) {
     for (heading, all) in found.waiting_sections(|_| true) {
-        page.heading(heading);
-        all.iter().for_each(|waiting| page.line(format_args!("  {}", waiting.text)));
+        page.list(heading, all.iter().map(|waiting| &waiting.text));
     }
 }
 
@@ -152,12 +157,8 @@ pub fn slot(found: &ServiceView, slot: u32, events: &[EventView], clock: &Clock)
 pub fn last_lines(failures: &[(String, Result<Vec<String>, String>)]) -> String {
     let mut page = Page::default();
     for (heading, lines) in failures {
-        page.heading(&format!("Last log lines of {heading}"));
-        match lines {
-            Ok(lines) if lines.is_empty() => page.line("  none"),
-            Ok(lines) => lines.iter().for_each(|line| page.line(format_args!("  {line}"))),
-            Err(why) => page.line(format_args!("  not available: {why}")),
-        }
+        let lines = lines.clone().unwrap_or_else(|why| vec![format!("not available: {why}")]);
+        page.list(&format!("Last log lines of {heading}"), lines);
     }
     page.0
 }
@@ -267,9 +268,5 @@ fn revision(page: &mut Page, revision: &Revision, of: &Service) {
 }
 
 fn events_section(page: &mut Page, events: &[EventView], clock: &Clock) {
-    page.heading("Events");
-    if events.is_empty() {
-        page.line("  none");
-    }
-    events.iter().for_each(|event| page.line(format_args!("  {}  {}", clock.time(event.at), event.what)));
+    page.list("Events", events.iter().map(|event| format!("{}  {}", clock.time(event.at), event.what)));
 }

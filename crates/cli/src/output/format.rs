@@ -94,13 +94,7 @@ impl ListOptions {
 
     /// Whether the output consists of tables, and not of data or names.
     pub fn prints_tables(&self) -> bool {
-        match self.output() {
-            Output::Table => !is_quiet(),
-            Output::Wide => true,
-            Output::Name | Output::Json | Output::Yaml | Output::JsonPath(_) | Output::CustomColumns(_) => {
-                false
-            }
-        }
+        *self.output() == Output::Wide || *self.output() == Output::Table && !is_quiet()
     }
 
     /// Formats a list. Empty tables have no headings either.

@@ -5,11 +5,10 @@ use std::time::Duration;
 use client::{
     failed::Failed,
     status::{ClusterStatus, ServiceView},
-    views::to_json,
 };
 use model::{Service, ServiceKey};
-use serde::Serialize;
-use serde_json::Value as Json;
+use proto::v1;
+use serde_json::{Value as Json, json};
 
 use crate::output::options::Output;
 
@@ -52,34 +51,15 @@ pub fn maintenance(service: &Service) -> Option<String> {
     service.maintenance.is_some().then(line)
 }
 
-/// The result of a stale read.
-#[derive(Serialize)]
-struct StaleAnswer<'a> {
-    stale: StaleSource<'a>,
-    items: Json,
-}
-
-/// The server that has answered a stale read.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct StaleSource<'a> {
-    server: Option<&'a str>,
-    leads: bool,
-    leader_heard_ms_ago: Option<u64>,
-}
-
 /// Adds the staleness to JSON and YAML. Answers that are not stale remain unchanged, and so does the value of formats
 /// that select parts of it.
 pub fn wrap(answer: &ClusterStatus, output: &Output, items: Json) -> Json {
     match &answer.stale {
-        Some(stale) if matches!(output, Output::Json | Output::Yaml) => to_json(StaleAnswer {
-            stale: StaleSource {
-                server: stale.server.as_deref(),
-                leads: stale.leads,
-                leader_heard_ms_ago: stale.leader_heard_ms_ago,
-            },
-            items,
-        }),
+        Some(stale) if matches!(output, Output::Json | Output::Yaml) => {
+            let v1::Staleness { server, leads, leader_heard_ms_ago } = stale;
+            let stale = json!({ "server": server, "leads": leads, "leaderHeardMsAgo": leader_heard_ms_ago });
+            json!({ "stale": stale, "items": items })
+        }
         Some(_) | None => items,
     }
 }

@@ -2,17 +2,16 @@
 //! caller may connect to a service.
 
 use client::{
-    Client,
-    namespaces::{self, NamespaceView},
+    Client, namespaces,
     policy::{self, AskedPort},
     query::{self, StatusQuery},
     routes::proxy_problems,
-    status::{ClusterStatus, ReplicaView, ServiceView},
-    value_sets::{self, Found},
+    status::{ReplicaView, ServiceView},
+    value_sets,
     views::{self, to_json},
     wait::last_log_lines,
 };
-use model::{Caller, NodeId, ServiceKey, Timestamp};
+use model::Caller;
 use serde_json::Value as Json;
 
 use super::apply::warn_of;
@@ -39,20 +38,10 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Describe) -> 
     }
     let mut data = Vec::new();
     for (index, target) in targets.into_iter().enumerate() {
-        let object = resolve(client, global, target).await?;
-        if output.is_data() {
-            data.push(json_of(client, global, &object).await?);
-            continue;
-        }
-        if index > 0 {
+        if index > 0 && !output.is_data() {
             print("\n")?;
         }
-        match &object {
-            Described::Node(name) => node(client, name).await?,
-            Described::Service(target) => service(client, global, target).await?,
-            Described::ValueSet(found) => value_set(found)?,
-            Described::Namespace(found, now) => print(&describe::namespace(found, &Clock::at(*now)))?,
-        }
+        data.extend(object(client, global, target, output).await?);
     }
     if output.is_data() {
         let value = if data.len() == 1 { data.remove(0) } else { data.into() };
@@ -95,79 +84,56 @@ async fn may_connect(
     Ok(Code::Done)
 }
 
-enum Described {
-    Node(String),
-    Service(Target),
-    ValueSet(Box<Found>),
-    /// With the time of the server.
-    Namespace(Box<NamespaceView>, Timestamp),
-}
-
-async fn resolve(client: &mut Client, global: &Global, target: DescribeTarget) -> Result<Described, Failure> {
+/// Prints the description of an object, or for `-o json` and the like, returns it as `wharf get` prints it.
+async fn object(
+    client: &mut Client,
+    global: &Global,
+    target: DescribeTarget,
+    output: &Output,
+) -> Result<Option<Json>, Failure> {
+    let show =
+        |data, text: String| if output.is_data() { Ok(Some(data)) } else { print(&text).map(|()| None) };
     let mut target = match target {
-        DescribeTarget::Node(name) => return Ok(Described::Node(name)),
+        DescribeTarget::Node(name) => {
+            let query = if output.is_data() { StatusQuery::nodes() } else { StatusQuery::on_node(&name) };
+            let answer = query::status(client, query).await?;
+            let found = query::require_node(&answer, &name)?;
+            eprint(&notices::text(&answer));
+            let all = answer.services.iter().flat_map(ServiceView::all_replicas);
+            let here: Vec<_> = all.filter(|view| view.replica.node == Some(found.node.info.id)).collect();
+            return show(to_json(views::node(found)), describe::node(found, &here, &Clock::at(answer.now)));
+        }
         DescribeTarget::Object(ObjectTarget::Service(target)) => target,
         DescribeTarget::Object(ObjectTarget::Namespace(target)) => {
             // A token for some namespaces may not read the one that is called `namespace`.
             if !lookup::is_service(client, &global.namespace, &target.service).await.unwrap_or(false) {
                 let (found, now) = namespaces::get(client, &target.name).await?;
-                return Ok(Described::Namespace(Box::new(found), now));
+                return show(to_json(views::namespace(&found)), describe::namespace(&found, &Clock::at(now)));
             }
             target.service
         }
         DescribeTarget::Object(ObjectTarget::ValueSet(target)) => {
             match lookup::resolve(client, &global.namespace, &target).await? {
-                Named::ValueSet(found) => return Ok(Described::ValueSet(found)),
+                Named::ValueSet(found) => {
+                    let set = value_sets::set(&found.status)?;
+                    let text = describe::value_set(&set, &found.status, &Clock::at(found.now));
+                    return show(to_json(views::value_set(&set, &found.status)), text);
+                }
                 Named::Service(target) => target,
             }
         }
     };
     lookup::settle(client, [&mut target]).await;
-    Ok(Described::Service(target))
+    service(client, global, &target, output).await
 }
 
-/// Returns the object as `wharf get` prints it. A slot is a list, because it can contain two replicas.
-async fn json_of(client: &mut Client, global: &Global, object: &Described) -> Result<Json, Failure> {
-    match object {
-        Described::Node(name) => {
-            let answer = query::status(client, StatusQuery::nodes()).await?;
-            eprint(&notices::text(&answer));
-            Ok(to_json(views::node(query::require_node(&answer, name)?)))
-        }
-        Described::Service(target) => {
-            let key = target.key(&global.namespace);
-            let mut answer = query::status(client, StatusQuery::named([&key])).await?;
-            if target.slot.is_none() {
-                lookup::add_routes(client, &mut answer).await;
-            }
-            let found = query::require_service(client, &answer, &key).await?;
-            eprint(&notices::text(&answer));
-            let Some(slot) = target.slot else { return Ok(views::job_or_service(found, answer.now)) };
-            Ok(query::require_slot(found, slot)?.into_iter().map(views::replica).map(to_json).collect())
-        }
-        Described::ValueSet(found) => {
-            Ok(to_json(views::value_set(&value_sets::set(&found.status)?, &found.status)))
-        }
-        Described::Namespace(found, _) => Ok(to_json(views::namespace(found))),
-    }
-}
-
-fn value_set(found: &Found) -> Result<(), Failure> {
-    let set = value_sets::set(&found.status)?;
-    print(&describe::value_set(&set, &found.status, &Clock::at(found.now)))
-}
-
-async fn node(client: &mut Client, name: &str) -> Result<(), Failure> {
-    let answer = query::status(client, StatusQuery::all()).await?;
-    let found = query::require_node(&answer, name)?;
-    eprint(&notices::text(&answer));
-    let id: NodeId = found.node.info.id;
-    let all = answer.services.iter().flat_map(ServiceView::all_replicas);
-    let here: Vec<&ReplicaView> = all.filter(|found| found.replica.node == Some(id)).collect();
-    print(&describe::node(found, &here, &Clock::at(answer.now)))
-}
-
-async fn service(client: &mut Client, global: &Global, target: &Target) -> Result<(), Failure> {
+/// The data of a slot is a list, because it can contain two replicas.
+async fn service(
+    client: &mut Client,
+    global: &Global,
+    target: &Target,
+    output: &Output,
+) -> Result<Option<Json>, Failure> {
     let key = target.key(&global.namespace);
     let events = target.slot.map_or(EVENT_LIMIT, |_| EVENT_LIMIT_FOR_SLOT);
     let mut answer = query::status(client, StatusQuery::named([&key]).with_events(events)).await?;
@@ -178,31 +144,24 @@ async fn service(client: &mut Client, global: &Global, target: &Target) -> Resul
     let found = query::require_service(client, &answer, &key).await?;
     eprint(&notices::text(&answer));
     let clock = Clock::at(answer.now);
-    let Some(slot) = target.slot else {
+    let failures = if let Some(slot) = target.slot {
+        let in_slot = query::require_slot(found, slot)?.into_iter();
+        if output.is_data() {
+            return Ok(Some(in_slot.map(views::replica).map(to_json).collect()));
+        }
+        print(&describe::slot(found, slot, &answer.events, &clock))?;
+        in_slot.filter_map(last_log_lines::of_replica).collect()
+    } else if output.is_data() {
+        return Ok(Some(views::job_or_service(found, answer.now)));
+    } else {
         let page = if found.service.spec.is_job() { describe::job } else { describe::service };
         print(&page(found, &answer.events, &clock))?;
         warn_of(&proxies);
-        return print_last_lines(client, &answer, &key, last_log_lines::failures(found)).await;
+        last_log_lines::failures(found)
     };
-    let in_slot = query::require_slot(found, slot)?.into_iter();
-    print(&describe::slot(found, slot, &answer.events, &clock))?;
-    print_last_lines(client, &answer, &key, in_slot.filter_map(last_log_lines::of_replica).collect()).await
-}
-
-/// Reads and prints the last log lines of failed replicas, after everything else, because a node may be slow to answer.
-async fn print_last_lines(
-    client: &mut Client,
-    answer: &ClusterStatus,
-    service: &ServiceKey,
-    failures: Vec<(String, last_log_lines::LogSource)>,
-) -> Result<(), Failure> {
-    if answer.stale.is_some() {
-        // Only the leader can read logs from nodes, and stale reads must work without one.
-        return Ok(());
+    // Log lines come last, because a node may be slow to answer. Stale reads must work without the leader, which gets them.
+    for (heading, of) in failures.into_iter().filter(|_| answer.stale.is_none()) {
+        print(&describe::last_lines(&[(heading, last_log_lines::read(client, &key, of).await)]))?;
     }
-    let mut told = Vec::new();
-    for (heading, of) in failures {
-        told.push((heading, last_log_lines::read(client, service, of).await));
-    }
-    print(&describe::last_lines(&told))
+    Ok(None)
 }

@@ -17,7 +17,7 @@ use crate::{
     args::{self, Global, ListOptions, Output, Rollout},
     exit::{Code, Failure},
     lookup,
-    output::{clock::Clock, eprint, format::List, notices, print, say, tables},
+    output::{clock::Clock, eprint, format::List, notices, plan::noun, print, say, tables},
     wait::{self, WaitTarget},
 };
 
@@ -40,7 +40,8 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             let service = lookup::key(client, global, &service.target()?).await;
             let request = v1::UndoRequest { service: Some(v1::ServiceKey::from(&service)), to_revision: to };
             let answer = query::answer_for(client.undo(request).await, client, &service).await?;
-            let noun = noun(client, &service).await;
+            // The change has been made, so a failed query is no error.
+            let noun = query::service(client, &service).await.map_or("service", |it| noun(&it.service.spec));
             say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
             let target = WaitTarget::runs(service, answer.generation, answer.revision);
             wait::for_replicas(client, vec![target], &waiting).await
@@ -79,12 +80,6 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             wait::for_replicas(client, vec![target], &waiting).await
         }
     }
-}
-
-/// Returns "job" or "service". The change has been made, so a failed query is no error.
-async fn noun(client: &mut Client, key: &ServiceKey) -> &'static str {
-    let is_job = query::service(client, key).await.is_ok_and(|found| found.service.spec.is_job());
-    if is_job { "job" } else { "service" }
 }
 
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {

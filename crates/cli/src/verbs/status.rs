@@ -30,14 +30,13 @@ pub async fn run(client: &mut Client, namespace: Option<&Name>, output: &Output)
     if !found.is_complete && found.stale.is_none() {
         eprint("the list may be incomplete: the leader has not heard from all hosts yet\n");
     }
-    let width = if *output == Output::Wide { Width::Wide } else { Width::Normal };
     let views: Vec<_> = found.problems.iter().map(views::problem).collect();
     let (problems, clock) = (&found.problems, Clock::at(found.now));
     let text = || match problems.is_empty() {
         true => "nothing needs attention\n".to_owned(),
         // Reasons are too long for the rows of a terminal.
         false if *output == Output::Table && std::io::stdout().is_terminal() => blocks(problems, &clock),
-        false => table(problems, &clock, width),
+        false => table(problems, &clock, output.width()),
     };
     print(&output.render(&views, text)?)?;
     Ok(match found.problems.iter().map(|problem| problem.severity).max() {

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Declaration, Name, ObjectKey, Service, ServiceKey, ValueSetKey, ValueSetKind};
-use proto::v1;
 
 use super::application::ANNOTATION;
 use crate::{
     Client, Error,
+    levels::or_empty,
     query::{self, StatusQuery},
     status::decoded,
     value_sets, volumes,
@@ -82,15 +82,7 @@ impl Inventory {
         kind: ValueSetKind,
         namespace: Option<&Name>,
     ) -> Result<(), Error> {
-        let (kind, namespace) = (v1::ValueSetKind::from(kind).into(), namespace.map(Name::to_string));
-        let found =
-            match client.list_value_sets(v1::ListValueSetsRequest { kind, namespace, name: None }).await {
-                Ok(answer) => answer.into_inner().sets,
-                // The server is of a version without configs and secrets.
-                Err(status) if status.code() == tonic::Code::Unimplemented => Vec::new(),
-                Err(status) => return Err(status.into()),
-            };
-        for status in found {
+        for status in or_empty(value_sets::list(client, kind, namespace).await)?.sets {
             let mut set = value_sets::set(&status)?;
             let users = decoded(status.users.into_iter().map(ServiceKey::try_from).collect())?;
             self.sets.insert(set.key, KnownSet { owner: set.annotations.remove(ANNOTATION), users });

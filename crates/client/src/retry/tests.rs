@@ -8,6 +8,7 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use dial::ServerEndpoint;
 use futures_util::{StreamExt as _, stream};
 use http_body_util::StreamBody;

@@ -6,8 +6,9 @@ use manifest::{DeclaredValues, Form};
 use model::{Namespace, ValueSet, ValueSetKind};
 use proto::{v1, values_from_wire};
 use serde::Serialize;
+use serde_json::json;
 
-use super::{Metadata, Time, WithStatus, to_json};
+use super::{Time, WithStatus};
 use crate::{display, namespaces::NamespaceView};
 
 #[derive(Clone, Debug, Serialize)]
@@ -83,25 +84,12 @@ fn namespace_manifest(declared: &Namespace) -> serde_json::Value {
     manifest::namespace_to_json(declared.into(), Form::Short)
 }
 
-/// A manifest that only names its object.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct BareManifest {
-    api_version: &'static str,
-    kind: &'static str,
-    metadata: Metadata,
-}
-
 /// The manifest contains only the name if the namespace was not declared.
 pub fn namespace(found: &NamespaceView) -> WithStatus<NamespaceStatus> {
     let declared = found.declared.as_ref();
     let manifest = match declared {
         Some(declared) => namespace_manifest(declared),
-        None => to_json(BareManifest {
-            api_version: "wharf/v1",
-            kind: "Namespace",
-            metadata: Metadata::without_namespace(&found.name),
-        }),
+        None => json!({ "apiVersion": "wharf/v1", "kind": "Namespace", "metadata": { "name": found.name } }),
     };
     let usage = found.uses.iter().map(|(quantity, of)| {
         (quantity.as_str(), LimitUsage { used: of.used, limit: of.limit, unlimited: of.unlimited.clone() })

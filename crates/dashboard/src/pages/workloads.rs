@@ -32,7 +32,8 @@ pub async fn jobs(visit: Visit) -> Result<Page, Error> {
 }
 
 async fn list(visit: &Visit, section: Section) -> Result<Page, Error> {
-    let (overview, namespace) = (overview::get(&mut visit.client()).await?, visit.namespace()?);
+    let (overview, namespace) =
+        (overview::of_namespace(&mut visit.client(), None).await?, visit.namespace()?);
     let are_jobs = section == Section::Jobs;
     let (title, advice) = if are_jobs { ("Jobs", FIRST_JOB) } else { ("Services", FIRST_SERVICE) };
     let all = overview.workloads.iter().filter(|found| found.mode.as_job().is_some() == are_jobs);

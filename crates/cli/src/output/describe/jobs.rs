@@ -41,8 +41,7 @@ pub fn job(found: &ServiceView, events: &[EventView], clock: &Clock) -> String {
     }
     waiting_sections(&mut page, found);
     if !job.spec.template.ports.is_empty() {
-        page.heading("Callers");
-        policy::callers(found).iter().for_each(|line| page.line(format_args!("  {line}")));
+        page.list("Callers", policy::callers(found));
     }
     runs_section(&mut page, found, clock);
     if !found.attempts.is_empty() {

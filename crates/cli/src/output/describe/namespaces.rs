@@ -21,16 +21,11 @@ pub fn namespace(found: &NamespaceView, clock: &Clock) -> String {
     }
     status(&mut page, found, clock);
     uses(&mut page, found);
-    page.heading("Callers of services without allowFrom");
-    match found.settings().and_then(|settings| settings.allow_from.as_deref()) {
-        None => page.line("  everybody may connect"),
-        Some(rules) => {
-            for (number, allowed) in (1..).zip(rules) {
-                page.line(format_args!("  {number}. allowed: {}", policy::rule(allowed)));
-            }
-            page.line("  all others are refused");
-        }
-    }
+    let callers = match found.settings().and_then(|settings| settings.allow_from.as_deref()) {
+        None => vec!["everybody may connect".to_owned()],
+        Some(rules) => policy::numbered(rules).chain(["all others are refused".to_owned()]).collect(),
+    };
+    page.list("Callers of services without allowFrom", callers);
     page.fact("applies to", text_or_dash(&display::users(&found.without_rules)));
     page.0
 }

@@ -159,7 +159,9 @@ impl Listing {
     fn render(&self, answer: &ClusterStatus, clock: &Clock) -> Result<String, Failure> {
         let mut lists = self.lists(answer, clock)?;
         if let [(_, list)] = lists.as_mut_slice() {
-            if self.names_one_object() {
+            // A single named service, job or node is an object, which can be applied again. Everything else is a list.
+            let are_workloads = matches!(self.kind, Kind::Services | Kind::Jobs);
+            if self.nodes.len() == 1 || are_workloads && self.targets.len() == 1 {
                 list.json = list.json[0].take();
             }
             list.json = notices::wrap(answer, self.options.output(), list.json.take());
@@ -174,24 +176,6 @@ impl Listing {
         let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
         let gap = if self.options.prints_tables() { "\n" } else { "" };
         Ok(texts.into_iter().filter(|text| !text.is_empty()).collect::<Vec<_>>().join(gap))
-    }
-
-    /// A single named service, job or node is an object, which can be applied again. Everything else is a list.
-    fn names_one_object(&self) -> bool {
-        match self.kind {
-            Kind::Services | Kind::Jobs => self.targets.len() == 1,
-            Kind::Nodes => self.nodes.len() == 1,
-            Kind::All
-            | Kind::Runs
-            | Kind::Replicas
-            | Kind::Routes
-            | Kind::Revisions
-            | Kind::Configs
-            | Kind::Secrets
-            | Kind::Namespaces
-            | Kind::Volumes
-            | Kind::Events => false,
-        }
     }
 
     /// Returns the selected objects by the name of their kind.

@@ -6,7 +6,6 @@ use client::{
 };
 use model::{Name, Timestamp, ValueSetKind};
 use proto::v1;
-use serde_json::Value as Json;
 
 use super::kinds::Lister;
 use crate::{
@@ -34,7 +33,12 @@ pub(super) async fn run(
         clock = Clock::at(now);
         found.push(status);
     }
-    show(&found, &objects.list, &clock, found.len() == 1)?;
+    let mut list = Lister(&objects.list, &clock).value_sets(&found)?;
+    // A single named one is an object, which can be applied again.
+    if found.len() == 1 {
+        list.json = list.json[0].take();
+    }
+    objects.list.print(list)?;
     Ok(Code::Done)
 }
 
@@ -65,19 +69,5 @@ pub async fn list(
         let kind = kind.as_str();
         eprint(&format!("no {kind}s in this namespace; create one with `wharf {kind} set NAME`\n"));
     }
-    show(&answer.sets, options, &Clock::at(Timestamp(answer.now_unix_ms)), false)
-}
-
-/// Prints configs or secrets. A single named one is an object, which can be applied again.
-fn show(
-    found: &[v1::ValueSetStatus],
-    options: &ListOptions,
-    clock: &Clock,
-    is_single: bool,
-) -> Result<(), Failure> {
-    let mut list = Lister(options, clock).value_sets(found)?;
-    if is_single {
-        list.json = list.json.get_mut(0).map(Json::take).unwrap_or_default();
-    }
-    options.print(list)
+    options.print(Lister(options, &Clock::at(Timestamp(answer.now_unix_ms))).value_sets(&answer.sets)?)
 }
