@@ -23,29 +23,25 @@ pub(crate) fn for_unknown(record: &str, key: &str, known: &[&str]) -> String {
     format!("it can have {}", known.join(", "))
 }
 
-/// Corrects general advice that would allow more callers if it were followed in a restriction such as `allowFrom`.
-pub(crate) fn with_consequence(path: &Path, help: String) -> String {
+/// Completes the advice for an optional field with its removal, unless that would allow more callers.
+pub(crate) fn or_remove(path: &Path, fix: &str) -> String {
     let path = path.to_string();
-    let restricts = [".allowFrom", ".basicAuth", "spec.domains"].iter().any(|field| path.ends_with(field));
-    if let Some(fix) =
-        help.strip_suffix(", or remove the line").filter(|_| restricts && path != "spec.allowFrom")
-    {
-        return format!("{fix}; without the line, there is no such restriction");
+    if path == "spec.allowFrom" {
+        "write a list of rules, or `[]` for nobody; without the line, everybody may be allowed".to_owned()
+    } else if [".allowFrom", ".basicAuth", "spec.domains"].iter().any(|field| path.ends_with(field)) {
+        format!("{fix}; without the line, there is no such restriction")
+    } else if path.starts_with("spec.allowFrom") && path.ends_with(".ports") {
+        format!("{fix}; without the line, the rule allows all ports")
+    } else {
+        format!("{fix}, or remove the line")
     }
-    let Some(inside) = path.strip_prefix("spec.allowFrom") else { return help };
-    match help.strip_suffix(", or remove the line") {
-        Some(_) if inside.is_empty() => {
-            "write a list of rules, or `[]` for nobody; without the line, everybody may be allowed".to_owned()
-        }
-        Some(fix) if inside.ends_with(".ports") => {
-            format!("{fix}; without the line, the rule allows all ports")
-        }
-        None if inside.is_empty() && help == "write `[none]`" => "write `[]` to allow nobody".to_owned(),
-        None if help.starts_with("keep only one of") => {
-            format!("{help}; a service of another namespace is `service: shop/web`")
-        }
-        Some(_) | None => help,
-    }
+}
+
+/// Returns the advice for fields that exclude each other.
+pub(crate) fn keep_one(path: &Path, names: &str) -> String {
+    let is_rule = path.to_string().starts_with("spec.allowFrom");
+    let example = if is_rule { "; a service of another namespace is `service: shop/web`" } else { "" };
+    format!("keep only one of {names}{example}")
 }
 
 /// Returns the hint for a record that is written as a single value or a list.

@@ -1,6 +1,5 @@
 //! The state while reading a document: the current path and the errors found so far.
 
-use crate::hints;
 use crate::path::{Path, Step};
 use crate::tree::Span;
 
@@ -53,7 +52,6 @@ impl Reader {
 
     /// Records a fault at another path.
     pub(crate) fn fault_at(&mut self, path: Path, at: Span, message: String, help: Option<String>) {
-        let help = help.map(|help| hints::with_consequence(&path, help));
         self.failed.push(path);
         self.faults.push(Fault { message, at, related: None, help });
     }

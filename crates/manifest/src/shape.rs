@@ -14,8 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value as Json, json};
 
 use crate::document::MAX_BYTES;
+use crate::hints;
 use crate::leaf::SHOWN;
 use crate::manual::Manual;
+use crate::path::Path;
 use crate::path::short;
 use crate::reader::Reader;
 use crate::tree::{Kind, MAX_NODES, Node, Scalar, Value};
@@ -85,8 +87,12 @@ pub(crate) fn wrong_kind(node: &Node, wanted: &str, fix: Option<String>, reader:
         Value::Map(_) => "a map",
         Value::Scalar(scalar) => match scalar.kind() {
             Kind::Null => {
-                let or_remove = if reader.is_required() { "" } else { ", or remove the line" };
-                let help = fix.unwrap_or_else(|| format!("write {wanted}{or_remove}"));
+                let write = format!("write {wanted}");
+                let help = fix.unwrap_or(if reader.is_required() {
+                    write
+                } else {
+                    hints::or_remove(reader.path(), &write)
+                });
                 return reader.fault(node.place(), format!("{path} has no value"), Some(help));
             }
             Kind::Bool(_) => "a boolean",
@@ -116,8 +122,9 @@ fn missing_space(node: &Node) -> Option<String> {
 }
 
 /// Returns a fix for a value that should be a list.
-fn as_a_list(node: &Node) -> Option<String> {
+fn as_a_list(node: &Node, path: &Path) -> Option<String> {
     match &node.value {
+Value::Scalar(scalar) if scalar.text == "none" && *path == Path::of("spec.allowFrom") => Some("write `[]` to allow nobody".to_owned()),
         Value::Scalar(scalar) if scalar.kind() == Kind::Null => None,
         Value::Scalar(Scalar { text, .. }) if text.chars().count() <= SHOWN && !node.has_many_lines() => {
             Some(format!("write `{}`", compose::command_line(text)))
@@ -140,13 +147,13 @@ pub(crate) struct List<S> {
 impl<S: Shape> List<S> {
     fn items(&self, node: &Node, reader: &mut Reader) -> Option<Vec<S::Value>> {
         let Value::List(items) = &node.value else {
-            wrong_kind(node, "a list", as_a_list(node), reader);
+            wrong_kind(node, "a list", as_a_list(node, reader.path()), reader);
             return None;
         };
         let List { min, max, .. } = self;
         let says = match items.len() {
             0 if *min > 0 => {
-                Some(("is empty".to_owned(), "write at least one item, or remove the line".to_owned()))
+                Some(("is empty".to_owned(), hints::or_remove(reader.path(), "write at least one item")))
             }
             len if len > *max => Some((format!("has {len} items"), format!("at most {max} are possible"))),
             _ => None,

@@ -252,7 +252,7 @@ impl<T: Clone + 'static> Record<T> {
             }
             (Some((first, _)), Some((second, node))) => {
                 let message = format!("`{}` has both `{first}` and `{second}`", reader.path());
-                reader.fault(node.key_place(), message, Some(format!("keep only one of {names}")));
+                reader.fault(node.key_place(), message, Some(hints::keep_one(reader.path(), &names)));
                 false
             }
         }
