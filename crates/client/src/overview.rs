@@ -142,6 +142,6 @@ impl Workload {
     /// Returns the next scheduled time of a job. `None` without a schedule, and while it is suspended.
     pub fn next_run(&self, now: Timestamp) -> Option<Timestamp> {
         let model::Trigger::Schedule(schedule) = &self.mode.as_job()?.trigger else { return None };
-        schedule.timetable().ok().filter(|_| !schedule.is_suspended)?.after(now).next()
+        schedule.active_timetable()?.after(now).next()
     }
 }

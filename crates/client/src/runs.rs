@@ -2,7 +2,9 @@
 //!
 //! The words for causes and states are part of the JSON output, so they are a stable interface.
 
-use model::{Attempt, Ending, ExitCause, Millis, Run, RunCause, RunResult, Service, Timestamp, Trigger};
+use model::{
+    Attempt, Ending, ExitCause, Millis, Run, RunCause, RunResult, Schedule, Service, Timestamp, Trigger,
+};
 
 use crate::status::ServiceView;
 
@@ -74,8 +76,7 @@ pub fn last_success_at(job: &Service) -> Option<Timestamp> {
 
 /// The next scheduled times. Empty without a schedule, and while it is suspended.
 pub fn next_times(job: &Service, now: Timestamp, count: usize) -> Vec<Timestamp> {
-    let schedule = job.spec.schedule().filter(|schedule| !schedule.is_suspended);
-    let timetable = schedule.and_then(|schedule| schedule.timetable().ok());
+    let timetable = job.spec.schedule().and_then(Schedule::active_timetable);
     timetable.map(|timetable| timetable.after(now).take(count).collect()).unwrap_or_default()
 }
 

@@ -53,6 +53,11 @@ impl Schedule {
         time_zone(name).map(|_| ())
     }
 
+    /// Returns `None` while the schedule is suspended.
+    pub fn active_timetable(&self) -> Option<Timetable> {
+        (!self.is_suspended).then(|| self.timetable().ok())?
+    }
+
     pub fn timetable(&self) -> Result<Timetable, ScheduleError> {
         if self.cron.len() > Schedule::MAX_CRON_BYTES {
             return Err(ScheduleError::Syntax(format!(

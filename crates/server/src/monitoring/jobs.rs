@@ -61,7 +61,7 @@ fn last_success(job: &Service) -> Option<Timestamp> {
 }
 
 fn timetable(job: &Service) -> Option<Timetable> {
-    job.spec.schedule().filter(|schedule| !schedule.is_suspended)?.timetable().ok()
+    job.spec.schedule()?.active_timetable()
 }
 
 /// A change counts like a success, so that a new or resumed schedule is not overdue at once.

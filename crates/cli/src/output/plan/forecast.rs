@@ -58,8 +58,10 @@ pub(super) fn stages(spec: &ServiceSpec, change: &ServiceChange) -> String {
 
 /// Returns the next times of a schedule in its time zone (RFC 3339). A suspended schedule has none.
 pub(super) fn next_times(change: &ServiceChange, now: Timestamp) -> Vec<String> {
-    let schedule = change.spec().and_then(ServiceSpec::schedule).filter(|schedule| !schedule.is_suspended);
-    let Some(timetable) = schedule.and_then(|schedule| schedule.timetable().ok()) else { return Vec::new() };
+    let schedule = change.spec().and_then(ServiceSpec::schedule);
+    let Some(timetable) = schedule.and_then(|schedule| schedule.active_timetable()) else {
+        return Vec::new();
+    };
     timetable.after(now).take(SHOWN_TIMES).map(|at| timetable.format(at)).collect()
 }
 
