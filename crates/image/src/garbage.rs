@@ -10,12 +10,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::durable::{At, IoError, sync_directory};
+use image_archive::{At, IoError};
+use reference::Digest;
+
+use crate::durable::sync_directory;
 use crate::error::Error;
 use crate::index::{Index, Listed};
 use crate::prepare::Layer;
 use crate::store::{Inner, State, Store};
-use reference::Digest;
 
 /// The result of a garbage collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

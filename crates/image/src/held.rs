@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
-use crate::durable::{At, IoError};
-use crate::store::{Inner, Store};
+use image_archive::{At, IoError};
 use reference::Digest;
+
+use crate::store::{Inner, Store};
 
 impl Store {
     /// Keeps an image for a day. The image may arrive after this call.

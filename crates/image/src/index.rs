@@ -9,9 +9,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::document::{Descriptor, IndexDocument, OCI_INDEX};
-use reference::Digest;
-use reference::{Platform, TaggedName};
+use image_archive::document::{Descriptor, IndexDocument, OCI_INDEX};
+use reference::{Digest, Platform, TaggedName};
 
 const NAME: &str = "org.opencontainers.image.ref.name";
 const CREATED: &str = "org.opencontainers.image.created";
@@ -190,7 +189,7 @@ mod tests {
     fn listed(names: &[&str]) -> Listed {
         Listed {
             names: names.iter().map(|name| name.parse().unwrap()).collect(),
-            media_type: crate::document::OCI_MANIFEST.to_owned(),
+            media_type: image_archive::document::OCI_MANIFEST.to_owned(),
             manifest_bytes: 10,
             total_bytes: 100,
             created: None,

@@ -27,15 +27,17 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use image_archive::{At, IoError};
+use reference::Digest;
 use rustix::io::Errno;
 
-use crate::durable::{At, IoError, make_directory, replace_file};
+use crate::durable::{make_directory, replace_file};
 use crate::prepare::ParsedImage;
 use crate::store::Inner;
 use crate::unpack::rename_new;
-pub(crate) use earlier::mark_layers;
-use reference::Digest;
 use stack::Stack;
+
+pub(crate) use earlier::mark_layers;
 
 /// Paths relative to the root of a layer.
 type Paths = BTreeSet<Vec<u8>>;

@@ -17,21 +17,17 @@
 //!
 //! | operation | reads and writes | flushes |
 //! |---|---|---|
-//! | `load_*` | each file written and hashed once | one per blob, blob directory, index file and its directory |
+//! | `load` | each file written and hashed once | one per blob, blob directory, index file and its directory |
 //! | `prepare`, nothing unpacked | each blob read once, each file of it written | one `syncfs` per layer |
 //! | `prepare`, all unpacked | one `getxattr` per layer (first time in a process: manifest, configuration, records of `inherited`) | none |
-//! | `pull` | each missing layer read once, each file of it written | documents as `load_*`; one `syncfs` per layer |
+//! | `pull` | each missing layer read once, each file of it written | documents as `load`; one `syncfs` per layer |
 //! | `pull` that keeps layers | each missing layer written once in compressed form, then as `prepare` | one per layer, and the blob directory |
 //! | `accept` | each layer written once when it was pushed, then as `prepare` | one per part, and the blob directory |
 //! | `resolve`, `list` | none: the index is in memory | none |
 //! | `create_snapshot`, `remove_snapshot` | three `mkdir` with their modes and a `rename`; a `rename` | none |
 //! | `remove`, `collect_garbage` | one rename or unlink per object | index file and its directory |
 
-mod blob;
-mod compression;
 mod content;
-mod digest;
-mod document;
 mod durable;
 mod error;
 mod garbage;
@@ -53,19 +49,18 @@ mod volumes;
 mod written;
 
 pub use content::DirectoryAccess;
-pub use digest::Hasher;
-pub use document::{Healthcheck, ImageConfig};
-pub use durable::IoError;
 pub use error::Error;
 pub use garbage::Freed;
-pub use load::{FileContent, FileEntry, LoadError};
-pub use platforms::{Platforms, host_platform};
+pub use image_archive::digest::Hasher;
+pub use image_archive::document::{Healthcheck, ImageConfig};
+pub use image_archive::load::{FileContent, FileEntry, Image, LoadError};
+pub use image_archive::{IoError, Platforms, host_platform};
 pub use prepare::Prepared;
 pub use pull::{Keep, Origin, PullError};
 pub use push::{Budget, PushError, Pushed, Upload, UploadId};
 pub use reference::{Digest, DigestError, Platform, Reference, ReferenceError, TaggedName};
 pub use snapshot::{Snapshot, SnapshotIdError};
-pub use store::{Image, Store};
+pub use store::Store;
 pub use tarball::TarError;
 pub use unpack::{Limits, Refusal, UnpackError};
 pub use user::{User, UserError};

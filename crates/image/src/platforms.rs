@@ -10,41 +10,14 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::blob::{Blobs, Staged};
-use crate::document::{self, Descriptor, IndexDocument, ListOrManifest, host_architecture};
-use crate::load::{LoadError, Source, oci};
-use crate::pull::{Documents, Origin, PullError};
-use crate::store::Store;
+use image_archive::blob::{Blobs, Staged};
+use image_archive::document::{self, Descriptor, IndexDocument, ListOrManifest};
+use image_archive::load::{LoadError, Source, describe, oci};
+use image_archive::{Platforms, host_platform};
 use reference::{Digest, Platform};
 
-/// The platforms to select from an image.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Platforms {
-    Host,
-    /// All that the image lists. A missing one is an error.
-    All,
-    /// All whose content is present. Docker exports an index with only the platforms that it has pulled.
-    Present,
-}
-
-/// Returns the platform of this host.
-pub fn host_platform() -> Platform {
-    Platform::linux(host_architecture()).unwrap_or_default()
-}
-
-impl Platforms {
-    pub(crate) fn includes(self, platform: &Platform) -> bool {
-        self != Platforms::Host || *platform == host_platform()
-    }
-
-    /// Returns the error for an image that has none of these platforms.
-    pub(crate) fn refuse(self, offered: String) -> LoadError {
-        match self {
-            Platforms::Host => LoadError::WrongPlatform { offered },
-            Platforms::All | Platforms::Present => LoadError::NotLinux { offered },
-        }
-    }
-}
+use crate::pull::{Documents, Origin, PullError};
+use crate::store::Store;
 
 /// Returns an index of several images without its attestations. `None` if it has none, or is another document.
 ///
@@ -116,9 +89,7 @@ impl Store {
             return is_manifest && self.is_copyable(digest);
         }
         let mut stored = Stored(&self.inner.blobs);
-        let Some(Staged { digest, size, .. }) = stored.find(digest) else { return false };
-        let root =
-            Descriptor { media_type: String::new(), digest, size, platform: None, annotations: [].into() };
+        let Some(root) = stored.find(digest).map(|index| describe("", &index)) else { return false };
         let all = oci::follow_root(&mut stored, &root, Platforms::All);
         all.is_ok_and(|all| all.iter().all(|one| self.is_copyable(&one.manifest.digest)))
     }

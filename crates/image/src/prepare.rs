@@ -14,16 +14,17 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, Weak};
 
+use image_archive::blob::read_document;
+use image_archive::document::{self, ConfigDocument, ImageConfig, Manifest};
+use image_archive::{At, IoError};
 use parking_lot::{Condvar, Mutex};
+use reference::Digest;
 use rustix::io::Errno;
 
-use crate::blob::read_document;
-use crate::document::{self, ConfigDocument, ImageConfig, Manifest};
-use crate::durable::{At, IoError, make_directory};
+use crate::durable::make_directory;
 use crate::error::Error;
 use crate::store::{Inner, Store};
 use crate::unpack::{self, OPAQUE_XATTR};
-use reference::Digest;
 
 /// An image whose layers are all unpacked. Garbage collection keeps the image as long as this value exists.
 #[derive(Clone, Debug)]

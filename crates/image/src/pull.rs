@@ -9,25 +9,24 @@
 //! Memory use does not depend on the size of a layer: each has a decompressor and a few buffers.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use image_archive::blob::{StageError, Staged, StagedFile, Staging, read_document};
+use image_archive::document::{Descriptor, ListOrManifest, Typed};
+use image_archive::load::manifests::Chosen;
+use image_archive::load::{LoadError, Source, describe, oci, stage_error};
+use image_archive::{IoError, Platforms};
 use parking_lot::Mutex;
-use serde::Deserialize;
+use reference::Digest;
 
-use crate::blob::{StageError, Staged, StagedFile, Staging, read_document};
-use crate::document::{Descriptor, ListOrManifest};
-use crate::durable::{At, IoError, sync_directory};
+use crate::durable::sync_directory;
 use crate::error::Error;
-use crate::load::{LoadError, Source, stage_error};
-use crate::load::{manifests::Chosen, oci};
-use crate::platforms::Platforms;
 use crate::prepare::{Layer, ParsedImage, Pin, Prepared};
 use crate::store::{Inner, Store};
-use reference::Digest;
 
 /// The number of layers that are fetched concurrently, as in Docker and containerd.
 const MAX_CONCURRENT_LAYERS: usize = 3;
@@ -192,8 +191,8 @@ impl Inner {
         let staged = staging.add(self.fetch_layer(image, layer, origin)?).map_err(|error| match error {
             StageError::Input(source) => self.not_fetched(image, layer, source),
             StageError::Disk(error) => error.into(),
-            StageError::TooLarge => {
-                let limit = format!("it has more than {} bytes", self.limits.archive_bytes);
+            StageError::TooLarge { limit_bytes } => {
+                let limit = format!("it has more than {limit_bytes} bytes");
                 self.not_fetched(image, layer, io::Error::other(limit))
             }
         })?;
@@ -208,8 +207,7 @@ impl Inner {
     /// and the store's lock is not needed.
     fn store_blob(&self, staged: Staged) -> Result<(), Error> {
         staged.flush()?;
-        let path = self.blobs.path(&staged.digest);
-        fs::rename(&staged.path, &path).at("keep", &path)?;
+        self.blobs.keep(&staged)?;
         Ok(sync_directory(&self.blobs.dir)?)
     }
 }
@@ -227,7 +225,7 @@ impl Read for Tee<'_, '_> {
         written.map_err(|error| match error {
             StageError::Input(source) => source,
             StageError::Disk(error) => error.source,
-            StageError::TooLarge => io::Error::other("it is larger than the limit of the image store"),
+            StageError::TooLarge { .. } => io::Error::other("it is larger than the limit of the image store"),
         })?;
         Ok(n)
     }
@@ -276,7 +274,6 @@ enum Part {
 pub(crate) struct Documents<'a> {
     origin: &'a dyn Origin,
     staging: Staging,
-    limit_bytes: u64,
     /// All digests that documents have referred to so far, by their hex digits.
     parts: BTreeMap<String, (Digest, Part)>,
     /// The root document, until it is read.
@@ -285,38 +282,24 @@ pub(crate) struct Documents<'a> {
 
 impl<'a> Documents<'a> {
     pub(crate) fn new(store: &Inner, origin: &'a dyn Origin) -> Result<Documents<'a>, Error> {
-        let (staging, limit_bytes) = (store.staging()?, store.limits.archive_bytes);
-        Ok(Documents { origin, staging, limit_bytes, parts: BTreeMap::new(), first: None })
+        Ok(Documents { origin, staging: store.staging()?, parts: BTreeMap::new(), first: None })
     }
 
     /// Fetches the root document, of which only the digest is known, and returns its descriptor and its content.
     pub(crate) fn begin(&mut self, digest: &Digest) -> Result<(Descriptor, Vec<u8>), LoadError> {
-        #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Typed {
-            #[serde(default)]
-            media_type: String,
-        }
         let staged = self.fetch(digest, Part::Manifest)?;
         let bytes = read_document(&staged.path)?.unwrap_or_default();
         // An invalid document is reported when it is parsed later.
         let media_type = serde_json::from_slice::<Typed>(&bytes).map(|typed| typed.media_type);
-        let (_, staged) = self.first.insert((digest.clone(), staged));
-        let size = staged.size;
-        let root = Descriptor {
-            media_type: media_type.unwrap_or_default(),
-            digest: digest.clone(),
-            size,
-            platform: None,
-            annotations: BTreeMap::new(),
-        };
+        let root =
+            Descriptor { digest: digest.clone(), ..describe(&media_type.unwrap_or_default(), &staged) };
+        self.first = Some((digest.clone(), staged));
         Ok((root, bytes))
     }
 
     fn fetch(&mut self, digest: &Digest, part: Part) -> Result<Staged, LoadError> {
-        let limit_bytes = self.limit_bytes;
         let mut stage = |input: &mut dyn Read| {
-            self.staging.add(input).map_err(|error| stage_error(error, digest.as_str(), limit_bytes))
+            self.staging.add(input).map_err(|error| stage_error(error, digest.as_str()))
         };
         match part {
             Part::Manifest => stage(&mut &*self.origin.manifest(digest).map_err(LoadError::Fetch)?),

@@ -20,15 +20,18 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-pub use self::budget::Budget;
-use crate::digest::Hasher;
-use crate::durable::{At, IoError, replace_file, sync_directory};
-use crate::error::Error;
-use crate::platforms::{Platforms, host_platform, without_attestations};
-use crate::pull::{Fetched, Origin, PullError};
-use crate::store::{Inner, Store};
+use image_archive::digest::Hasher;
+use image_archive::{At, IoError, Platforms, host_platform};
 use parking_lot::{Mutex, MutexGuard};
 use reference::{Digest, Platform};
+
+use crate::durable::{replace_file, sync_directory};
+use crate::error::Error;
+use crate::platforms::without_attestations;
+use crate::pull::{Fetched, Origin, PullError};
+use crate::store::{Inner, Store};
+
+pub use self::budget::Budget;
 
 /// The time for which a complete part without an image is kept.
 const PART_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
@@ -398,7 +401,7 @@ impl PushedParts<'_> {
 impl Origin for PushedParts<'_> {
     fn manifest(&self, digest: &Digest) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        self.open(digest)?.take(crate::blob::MAX_DOCUMENT_BYTES + 1).read_to_end(&mut bytes)?;
+        self.open(digest)?.take(image_archive::blob::MAX_DOCUMENT_BYTES + 1).read_to_end(&mut bytes)?;
         Ok(bytes)
     }
 

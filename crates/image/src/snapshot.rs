@@ -7,7 +7,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::durable::{At, IoError, make_directory};
+use image_archive::{At, IoError};
+
+use crate::durable::make_directory;
 use crate::error::Error;
 use crate::store::Store;
 use crate::unpack::rename_new;

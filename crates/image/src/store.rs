@@ -22,19 +22,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use image_archive::blob::{Blobs, Staging};
+use image_archive::load::Image;
+use image_archive::{At, IoError};
 use parking_lot::{Mutex, MutexGuard};
+use reference::{Digest, Reference, TaggedName};
 use rustix::fs::FlockOperation;
 
-use crate::blob::{Blobs, Staging};
-use crate::durable::{At, IoError, Trash, make_directory, replace_file};
+use crate::durable::{Trash, make_directory, replace_file};
 use crate::error::Error;
 use crate::index::Index;
 use crate::inherited::mark_layers;
 use crate::prepare::{ParsedImage, UnpackTasks};
 use crate::push::Uploads;
 use crate::unpack::Limits;
-use reference::Digest;
-use reference::{Reference, TaggedName};
 
 /// The image store of a node. Cheap to clone; all clones share one store.
 #[derive(Clone, Debug)]
@@ -64,19 +65,6 @@ pub(crate) struct State {
     pub(crate) parsed: HashMap<Digest, Arc<ParsedImage>>,
     /// The number of users in this process for each image that is prepared or being prepared.
     pub(crate) pins: BTreeMap<Digest, usize>,
-}
-
-/// A named image in the store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Image {
-    /// The normalised name, such as `busybox:latest`.
-    pub name: String,
-    /// The digest of the manifest, which identifies the image.
-    pub digest: Digest,
-    /// The total size of manifest, configuration and stored layers.
-    pub size_bytes: u64,
-    /// The creation time from the image's configuration (RFC 3339); reproducible images often have none.
-    pub created: Option<String>,
 }
 
 impl Store {

@@ -26,11 +26,13 @@ use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
-use crate::digest::Hashing;
-use crate::durable::advice;
-use entry_path::{EntryPath, MAX_PATH_BYTES, Role};
+use image_archive::advice;
+use image_archive::blob::Staging;
+use image_archive::digest::Hashing;
 use reference::Digest;
 use tarball::{Kind, Member, Members, TarError, shown};
+
+use entry_path::{EntryPath, MAX_PATH_BYTES, Role};
 use tree::{Location, Tree};
 
 pub(crate) use tree::{OPAQUE_XATTR, is_whiteout, open_in_root, rename_new};
@@ -60,7 +62,7 @@ impl Default for Limits {
             layer_bytes: 64 << 30,
             layer_entries: 2_000_000,
             layer_path_bytes: 256 << 20,
-            archive_bytes: 128 << 30,
+            archive_bytes: Staging::LIMIT_BYTES,
         }
     }
 }
@@ -164,7 +166,7 @@ pub(crate) fn unpack(
     limits: &Limits,
 ) -> Result<Unpacked, UnpackError> {
     let at_start = |error| UnpackError::Stream { after: None, source: TarError::Read(error) };
-    let plain = crate::compression::decompress(layer).map_err(at_start)?;
+    let plain = image_archive::compression::decompress(layer).map_err(at_start)?;
     let exhausted = Rc::new(Cell::new(false));
     let bounded = Bounded { inner: plain, left: limits.layer_bytes, exhausted: Rc::clone(&exhausted) };
     let mut hashing = Hashing::new(bounded);

@@ -3,18 +3,11 @@
 //! Nodes can have different processors, and copy images from each other. So all of them select the lowest variant that
 //! an index offers, and each compares it with its own processor only before it runs the image.
 
+use image_archive::platforms::{UNKNOWN, rank};
+
 use crate::error::Error;
 use crate::prepare::Prepared;
 use crate::store::Store;
-
-/// Returns the major and minor number of a variant such as `v8.2`. No variant is the lowest, an unknown one the highest.
-pub(crate) fn rank(variant: Option<&str>) -> (u32, u32) {
-    let Some(variant) = variant.filter(|variant| !variant.is_empty()) else { return (0, 0) };
-    let numbers = variant.strip_prefix('v').map(|numbers| numbers.split_once('.').unwrap_or((numbers, "0")));
-    numbers.and_then(|(major, minor)| major.parse().ok().zip(minor.parse().ok())).unwrap_or(UNKNOWN)
-}
-
-const UNKNOWN: (u32, u32) = (u32::MAX, u32::MAX);
 
 impl Store {
     /// Fails if the image is built for another platform, or for a higher level of amd64 than the processor of this host
@@ -51,21 +44,4 @@ fn amd64_level() -> Option<u32> {
 #[cfg(not(target_arch = "x86_64"))]
 fn amd64_level() -> Option<u32> {
     None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn variants_are_ordered_by_their_numbers(major in 1_u32..20, minor in 1_u32..20, other in any::<String>()) {
-            let rank_of = |variant: String| rank(Some(&variant));
-            let ranks = [format!("v{major}"), format!("v{major}.{minor}"), format!("v{}", major + 1)].map(rank_of);
-            prop_assert!(rank(None) < ranks[0] && ranks[0] < ranks[1] && ranks[1] < ranks[2]);
-            prop_assert_eq!(rank_of(format!("x{other}")), UNKNOWN);
-            rank_of(format!("v{other}"));
-        }
-    }
 }

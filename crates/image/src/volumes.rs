@@ -16,12 +16,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
+use image_archive::{At, IoError};
 use rustix::fs::{Mode, OFlags, RenameFlags, XattrFlags};
 use rustix::io::Errno;
 use rustix::path::Arg;
 
 use crate::content::copy_owner_and_mode;
-use crate::durable::{At, IoError};
 use crate::error::Error;
 use crate::merged;
 use crate::prepare::Prepared;

@@ -8,10 +8,10 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
+use image_archive::{At, IoError};
 use rustix::fs::{AtFlags, Dir, FileType};
 use rustix::io::Errno;
 
-use crate::durable::{At, IoError};
 use crate::error::Error;
 use crate::store::Store;
 use crate::volumes;

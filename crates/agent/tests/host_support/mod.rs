@@ -106,7 +106,7 @@ impl TestHost {
             files.push(file(&format!("/bin/{applet}"), 0o755, FileContent::SymlinkTo("busybox".into())));
         }
         let config = ImageConfig { cmd: vec!["/bin/sleep".into(), "1000".into()], ..ImageConfig::default() };
-        let image = store.import_files(IMAGE, &files, config).unwrap();
+        let image = store.import(&files, vec![(IMAGE, config)], None).unwrap().remove(0);
         *self.digest.borrow_mut() = image.digest.to_string().parse().unwrap();
     }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use compose::LocalFiles;
+use image_archive::digest::Hashing;
 use model::Digest;
 use tar::{Header, HeaderMode};
 
@@ -32,7 +33,7 @@ pub(super) fn owner(found: &fs::Metadata) -> (u32, u32) {
 
 /// Writes a tar archive with the files at [`LocalFiles::TOP`]. Returns its digest and its size.
 pub fn write(files: &LocalFiles, times: Times, output: impl Write) -> io::Result<(Digest, u64)> {
-    let mut archive = tar::Builder::new(Hashing { output, hasher: image::Hasher::default() });
+    let mut archive = tar::Builder::new(Hashing::new(output));
     for (path, found) in entries(files)? {
         let name: PathBuf =
             Path::new(LocalFiles::TOP).iter().chain(path.iter().skip(files.path.iter().count())).collect();
@@ -57,7 +58,7 @@ pub fn write(files: &LocalFiles, times: Times, output: impl Write) -> io::Result
         append().map_err(|error| at(&path, &error))?;
     }
     let mut written = archive.into_inner()?;
-    written.flush().map(|()| written.hasher.finish())
+    written.flush().map(|()| written.finish())
 }
 
 /// Lists the files, folders and links in a fixed order.
@@ -91,19 +92,4 @@ fn entries(files: &LocalFiles) -> io::Result<Vec<(PathBuf, fs::Metadata)>> {
 
 fn at(path: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
-}
-
-struct Hashing<W> {
-    output: W,
-    hasher: image::Hasher,
-}
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.output.write(bytes).inspect(|length| self.hasher.update(&bytes[..*length]))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.output.flush()
-    }
 }

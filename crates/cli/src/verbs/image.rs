@@ -7,6 +7,7 @@ mod files;
 mod platforms;
 mod push;
 mod running;
+mod store;
 
 use std::{
     collections::BTreeSet,

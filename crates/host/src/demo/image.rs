@@ -59,7 +59,7 @@ pub fn import(store: &Store, stamp: &Path) -> Result<(), Error> {
         ..ImageConfig::default()
     };
     let variants = names.iter().zip(TAGS).map(|(name, tag)| (name.as_str(), config(tag)));
-    store.import_variants(&files, variants.collect(), Some(env!("CARGO_PKG_VERSION")))?;
+    store.import(&files, variants.collect(), Some(env!("CARGO_PKG_VERSION")))?;
     fs::write(stamp, build)?;
     Ok(())
 }

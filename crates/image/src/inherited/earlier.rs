@@ -9,12 +9,13 @@ use std::fs::{self, File};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use image_archive::{At, IoError};
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, StatxFlags, StatxTimestamp};
 use rustix::io::Errno;
 
 use super::Paths;
 use super::stack::is_opaque;
-use crate::durable::{At, IoError, make_directory, sync_directory};
+use crate::durable::{make_directory, sync_directory};
 use crate::unpack::open_in_root;
 
 /// The record of a layer whose implied directories are unknown. No path in a record starts with a slash.

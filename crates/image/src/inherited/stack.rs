@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use image_archive::{At, IoError};
 use rustix::fs::{Mode, OFlags, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
 use super::Paths;
 use crate::content::copy_owner_and_mode;
-use crate::durable::{At, IoError};
 use crate::unpack::{OPAQUE_XATTR, is_kept_xattr, open_in_root};
 
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW);

@@ -7,9 +7,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
+use image_archive::{At, IoError};
 use reference::Digest;
 
-use crate::durable::{At, IoError};
 use crate::store::Inner;
 
 /// The space that a file takes at least, so that the budget also bounds the number of files.

@@ -8,9 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
-use crate::support::{Home, Layout, Mount, Tar, home, listing, load};
 use error_chain::chain;
 use image::{Digest, Error, Store};
+
+use crate::support::{Home, Layout, Layouts, Mount, Tar, home, listing, load};
 
 /// The environment variable with the working directory of the child process.
 const CHILD: &str = "WHARF_IMAGE_CRASH_CHILD";

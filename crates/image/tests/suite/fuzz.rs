@@ -3,13 +3,14 @@
 use std::cell::Cell;
 use std::fs;
 
-use crate::support::{Layout, Tar, architecture, entry, home, listing};
 use error_chain::chain;
 use image::Digest;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::{Config, TestRunner};
 use serde_json::{Value, json};
+
+use crate::support::{Layout, Layouts, Tar, architecture, entry, home, listing};
 
 fn runner(cases: u32) -> TestRunner {
     TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() })

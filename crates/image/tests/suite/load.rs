@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use error_chain::chain;
+use image::{Digest, FileContent, FileEntry, ImageConfig};
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
-use crate::support::{Home, Layout, Tar, architecture, entry, gzip, home, listing, load};
-use error_chain::chain;
-use image::{Digest, FileContent, FileEntry, ImageConfig};
+use crate::support::{Home, Layout, Layouts, Tar, architecture, entry, gzip, home, listing, load};
 
 fn layer(text: &str) -> Vec<u8> {
     Tar::new().file("file", text).end()
@@ -591,10 +591,11 @@ fn an_image_from_files_is_reproducible_and_complete() {
     ];
     let config = ImageConfig { entrypoint: vec!["/bin/program".into()], ..ImageConfig::default() };
     let (here, there) = (home(), home());
-    let image = here.store.import_files("wharf.local/hello", &files, config.clone()).unwrap();
+    let image =
+        here.store.import(&files, vec![("wharf.local/hello", config.clone())], None).unwrap().remove(0);
     let mut shuffled = files.to_vec();
     shuffled.reverse();
-    let other = there.store.import_files("other", &shuffled, config.clone()).unwrap();
+    let other = there.store.import(&shuffled, vec![("other", config.clone())], None).unwrap().remove(0);
     assert_eq!(image.digest, other.digest);
     assert_eq!(image.name, "wharf.local/hello:latest");
     let prepared = here.store.prepare(&image.digest).unwrap();
@@ -611,7 +612,7 @@ fn an_image_from_files_is_reproducible_and_complete() {
         ("/bin/program", "the path is given twice"),
     ] {
         let twice = [files[0].clone(), file(path, 0o644, FileContent::Bytes(vec![]))];
-        let error = here.store.import_files("x", &twice, config.clone()).unwrap_err();
+        let error = here.store.import(&twice, vec![("x", config.clone())], None).unwrap_err();
         assert_eq!(chain(&error), format!("file {path:?} of the image to build: {problem}"));
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
-use crate::support::{Home, Layout, Tar, architecture, gzip, home, listing};
 use error_chain::chain;
 use image::{Digest, PushError, Store, UploadId};
+
+use crate::support::{Home, Layout, Layouts, Tar, architecture, gzip, home, listing};
 
 fn id(number: u32) -> UploadId {
     format!("{number:032x}").parse().unwrap()

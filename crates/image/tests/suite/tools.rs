@@ -5,8 +5,9 @@
 use std::fs::File;
 use std::path::PathBuf;
 
-use crate::support::{Home, home, listing, run};
 use image::{Image, Prepared, Store};
+
+use crate::support::{Home, Layouts, home, listing, run};
 
 /// Creates a busybox image with three layers, including whiteouts, as an OCI layout by umoci.
 fn busybox_layout(home: &Home) -> PathBuf {

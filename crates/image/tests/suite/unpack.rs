@@ -3,9 +3,10 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-use crate::support::{Home, Layout, Tar, gzip, home, listing, load};
 use error_chain::chain;
 use image::{Limits, Store};
+
+use crate::support::{Home, Layout, Layouts, Tar, gzip, home, listing, load};
 
 /// Returns the error of unpacking this layer, with the digest of the layer removed.
 fn refusal(home: &Home, layer: Vec<u8>) -> String {

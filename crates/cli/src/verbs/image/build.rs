@@ -7,7 +7,6 @@ use std::path::Path;
 
 use client::{Client, nodes};
 use compose::Build;
-use image::Store;
 use model::PushedName;
 use owo_colors::OwoColorize;
 
@@ -15,6 +14,7 @@ use super::{
     builder::Builder,
     exported,
     push::{has_parts, load_only, name_in_cluster, push},
+    store::Store,
 };
 use crate::{
     exit::{Failure, OrFail as _},
@@ -32,9 +32,7 @@ async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
     input.builds().try_for_each(|(_, build)| check_context(build))?;
     let builder = Builder::find(&first.service).await?;
     nodes::wait_until_known(client).await?;
-    let folder = tempfile::Builder::new().prefix("wharf-build-").tempdir();
-    let folder = folder.or_fail("cannot create a temporary folder")?;
-    let store = Store::open(&folder.path().join("store")).or_fail("cannot create a temporary image store")?;
+    let store = Store::create("wharf-build-")?;
     // All images are built before the first push, so that a failed build leaves the cluster as it is.
     let mut built: Vec<(&Build, PushedName, Vec<u8>)> = Vec::new();
     for (namespace, build) in input.builds() {
@@ -43,7 +41,7 @@ async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
             Some((.., manifest)) => manifest.clone(),
             None => {
                 say(format_args!("building {} with {}", build.image.bold(), builder.program()));
-                let own = tempfile::tempdir_in(folder.path()).or_fail("cannot create a temporary folder")?;
+                let own = tempfile::tempdir_in(store.path()).or_fail("cannot create a temporary folder")?;
                 let id = builder.build(build, own.path()).await?;
                 match exported::find(&build.image, &id) {
                     Some(manifest) if has_parts(&client.images(), &name, &manifest).await => manifest,

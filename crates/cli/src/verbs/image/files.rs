@@ -8,11 +8,13 @@ use std::{
 
 use client::{Client, nodes};
 use compose::LocalFiles;
-use image::Store;
 use model::Digest;
 use serde_json::{Value as Json, json};
 
-use super::push::{load_only, name_in_cluster, push};
+use super::{
+    push::{load_only, name_in_cluster, push},
+    store::Store,
+};
 use crate::{
     exit::{Failure, OrFail as _},
     manifests::{
@@ -31,13 +33,8 @@ pub(super) async fn push_all(client: &Client, input: &Input) -> Result<(), Failu
     missing.retain(|(reference, _)| known.iter().all(|image| image.reference != **reference));
     for (reference, files) in missing {
         let name = name_in_cluster(&input.namespace, reference)?;
-        let folder = tempfile::Builder::new()
-            .prefix("wharf-files-")
-            .tempdir()
-            .or_fail("cannot create a temporary folder")?;
-        let store =
-            Store::open(&folder.path().join("store")).or_fail("cannot create a temporary image store")?;
-        let layout = folder.path().join("layout");
+        let store = Store::create("wharf-files-")?;
+        let layout = store.path().join("layout");
         tokio::task::block_in_place(|| write_layout(files, &layout)).or_cannot("pack", &files.path)?;
         push(&client.images(), &store, &name, load_only(&store, &layout, &name)?).await?;
     }

@@ -1,19 +1,15 @@
 //! The platforms of an image that is pushed.
 
+use image_archive::document::{Descriptor, ListOrManifest};
 use model::{Digest, Platform, PushedName};
 use owo_colors::OwoColorize;
-use serde_json::Value;
 
 use crate::output::{report as warn, say};
 
 /// Returns the manifests of the images that an index lists, without attestations. Empty for a manifest.
 pub(super) fn manifests(document: &[u8]) -> Vec<Digest> {
-    let index: Value = serde_json::from_slice(document).unwrap_or_default();
-    let is_image = |entry: &&Value| {
-        entry["platform"]["os"] != "unknown" && entry["annotations"]["vnd.docker.reference.type"].is_null()
-    };
-    let images = index["manifests"].as_array().into_iter().flatten().filter(is_image);
-    images.filter_map(|entry| entry["digest"].as_str()?.parse().ok()).collect()
+    let listed = serde_json::from_slice(document).ok().and_then(|index: ListOrManifest| index.manifests);
+    listed.into_iter().flatten().filter(Descriptor::is_image).map(|entry| entry.digest).collect()
 }
 
 /// Names the platforms that the cluster has kept, unless that is `linux/amd64` as expected. Older clusters name none.

@@ -19,18 +19,24 @@ use std::{
 use bytes::Bytes;
 use client::{ImageClient, display, nodes};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use image::{Platforms, Store};
+use image_archive::{
+    document::{Descriptor, Manifest},
+    load::Image,
+};
 use model::{CLUSTER_REGISTRY, Digest, Name, PushedName, pushed_image::split_registry};
 use proto::v1::{
     self,
     push_part_request::{Part, Start},
 };
-use serde::Deserialize;
 use tokio::{sync::mpsc, task::spawn_blocking, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code as Grpc, Response, Status};
 
-use super::{builder::tagged, platforms};
+use super::{
+    builder::tagged,
+    platforms,
+    store::{Store, UNREADABLE},
+};
 use crate::{
     args::Global,
     connect,
@@ -52,19 +58,6 @@ const MAX_ATTEMPTS: u32 = 5;
 /// The container engines in which an image is searched, in this order.
 const ENGINES: [&str; 2] = ["docker", "podman"];
 
-/// An OCI image manifest, with the fields that a push needs.
-#[derive(Deserialize)]
-struct Manifest {
-    config: Descriptor,
-    layers: Vec<Descriptor>,
-}
-
-#[derive(Clone, Deserialize)]
-struct Descriptor {
-    digest: Digest,
-    size: u64,
-}
-
 /// The location of the image on this host.
 enum Source<'a> {
     /// A file, a folder, or `-` for standard input.
@@ -83,9 +76,7 @@ pub async fn run(global: &Global, image: &str, name: Option<&str>) -> Result<Cod
     }
     let source = find(image)?;
     nodes::wait_until_known(&connect::connect(global).await?).await?;
-    let folder = tempfile::Builder::new().prefix("wharf-push-").tempdir();
-    let folder = folder.or_fail("cannot create a temporary folder")?;
-    let store = Store::open(folder.path()).or_fail("cannot create a temporary image store")?;
+    let store = Store::create("wharf-push-")?;
     let known = match source {
         Source::Engine(_) => Some(name.unwrap_or(image)),
         Source::Archive(_) => None,
@@ -94,7 +85,7 @@ pub async fn run(global: &Global, image: &str, name: Option<&str>) -> Result<Cod
     let registry = connect::connect(global).await?.images();
     for found in loaded {
         let name = name_in_cluster(&global.namespace, known.unwrap_or(&found.name))?;
-        let manifest = read(&store, &found.digest)?;
+        let manifest = store.read(&found.digest)?;
         push(&registry, &store, &name, manifest).await?;
     }
     Ok(Code::Done)
@@ -106,7 +97,7 @@ pub(super) fn load_only(store: &Store, archive: &Path, name: &PushedName) -> Res
     let loaded =
         tokio::task::block_in_place(|| load(store, &Source::Archive(archive), &image, Some(&image)))?;
     let only = loaded.first().ok_or_else(|| Failure::new(format!("the archive of {image} has no image")))?;
-    read(store, &only.digest)
+    store.read(&only.digest)
 }
 
 /// Returns the name of an image in the cluster. In the namespace `shop`, `web:v2` and `shop/web:v2` are the same. A
@@ -143,24 +134,17 @@ fn find(image: &str) -> Result<Source<'_>, Failure> {
     Err(failure.help("name an image of Docker or Podman on this host, an archive, or an OCI layout"))
 }
 
-fn load(
-    store: &Store,
-    source: &Source<'_>,
-    image: &str,
-    name: Option<&str>,
-) -> Result<Vec<image::Image>, Failure> {
+fn load(store: &Store, source: &Source<'_>, image: &str, name: Option<&str>) -> Result<Vec<Image>, Failure> {
     let unreadable = |error| Failure::new(format!("cannot read {image}")).caused_by(error);
     let unusable = |error| Failure::new(format!("{image} cannot be pushed")).caused_by(error);
     match source {
         Source::Archive(path) if *path == Path::new("-") => {
-            store.load_archive_for(std::io::stdin().lock(), name, Platforms::Present).map_err(unusable)
+            store.load_archive(std::io::stdin().lock(), name).map_err(unusable)
         }
-        Source::Archive(path) if path.is_dir() => {
-            store.load_layout_for(path, name, Platforms::Present).map_err(unusable)
+        Source::Archive(path) if path.is_dir() => store.load_layout(path, name).map_err(unusable),
+        Source::Archive(path) => {
+            store.load_archive(File::open(path).map_err(unreadable)?, name).map_err(unusable)
         }
-        Source::Archive(path) => store
-            .load_archive_for(File::open(path).map_err(unreadable)?, name, Platforms::Present)
-            .map_err(unusable),
         Source::Engine(engine) => {
             // The id of an image has no tag.
             let is_id = image.len() >= 12 && image.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -170,8 +154,7 @@ fn load(
                 .stdout(Stdio::piped())
                 .spawn()
                 .map_err(unreadable)?;
-            let loaded =
-                saving.stdout.take().map(|archive| store.load_archive_for(archive, None, Platforms::Present));
+            let loaded = saving.stdout.take().map(|archive| store.load_archive(archive, None));
             let ended = ended(engine, &mut saving);
             // An invalid archive is closed early. The engine then fails too, but that is not the cause.
             let loaded = loaded.unwrap_or_else(|| Ok(Vec::new())).map_err(unusable)?;
@@ -189,21 +172,6 @@ fn ended(engine: &str, saving: &mut Child) -> Result<(), Failure> {
     }
 }
 
-fn read(store: &Store, digest: &Digest) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
-    open(store, digest)?.read_to_end(&mut bytes).map_err(lost)?;
-    Ok(bytes)
-}
-
-fn open(store: &Store, digest: &Digest) -> Result<File, Failure> {
-    let part = store.part(digest).map_err(lost)?;
-    part.ok_or_else(|| Failure::new(format!("{digest} is missing in the temporary image store")))
-}
-
-fn lost(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Failure {
-    Failure::new("the temporary image store cannot be read").caused_by(error)
-}
-
 /// Whether the cluster has all parts of an image, so that [`push`] needs only its manifest.
 pub(super) async fn has_parts(registry: &ImageClient, name: &PushedName, manifest: &[u8]) -> bool {
     let Ok(parts) = parts(manifest) else { return false };
@@ -217,7 +185,7 @@ async fn has_part(registry: &ImageClient, repository: String, part: &Descriptor)
 }
 
 fn parts(manifest: &[u8]) -> serde_json::Result<Vec<Descriptor>> {
-    let Manifest { config, layers } = serde_json::from_slice(manifest)?;
+    let Manifest { config, layers, .. } = serde_json::from_slice(manifest)?;
     Ok(layers.into_iter().chain([config]).collect())
 }
 
@@ -229,11 +197,11 @@ pub(super) async fn push(
 ) -> Result<(), Failure> {
     let listed = platforms::manifests(&manifest)
         .iter()
-        .map(|digest| read(store, digest))
+        .map(|digest| store.read(digest))
         .collect::<Result<Vec<_>, _>>()?;
     let mut parts = Vec::new();
     for manifest in listed.iter().chain(listed.is_empty().then_some(&manifest)) {
-        parts.extend(self::parts(manifest).map_err(lost)?);
+        parts.extend(self::parts(manifest).or_fail(UNREADABLE)?);
     }
     parts.sort_by(|a, b| a.digest.cmp(&b.digest));
     parts.dedup_by(|a, b| a.digest == b.digest);
@@ -300,7 +268,7 @@ async fn push_missing(
     part: &Descriptor,
     sent: &Arc<AtomicU64>,
 ) -> Result<Option<u64>, Failure> {
-    let (mut registry, Descriptor { digest, size }) = (registry.clone(), part);
+    let (mut registry, Descriptor { digest, size, .. }) = (registry.clone(), part);
     if has_part(&registry, repository.clone(), part).await? {
         sent.fetch_add(*size, Ordering::Relaxed);
         return Ok(None);
@@ -313,7 +281,7 @@ async fn push_missing(
             Start { repository, upload, offset, digest, ..Start::default() }
         };
         let whole = start(Some(offset), Some(digest.to_string()));
-        let status = match registry.push_part(chunks(open(store, digest)?, whole, Arc::clone(sent))).await {
+        let status = match registry.push_part(chunks(store.open(digest)?, whole, Arc::clone(sent))).await {
             Ok(_) => return Ok(Some(*size)),
             Err(status) => status,
         };

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use image::{Digest, Image, Store};
+use image::{Digest, Image, LoadError, Platforms, Store};
 use tempfile::TempDir;
 
 /// A store that is removed with its directory.
@@ -261,5 +261,30 @@ impl Drop for Mount {
         if !std::thread::panicking() {
             assert!(done.is_ok_and(|status| status.success()), "{} stays mounted", self.0.display());
         }
+    }
+}
+
+/// Loads OCI image layouts into a store.
+pub trait Layouts {
+    fn load_layout_for(
+        &self,
+        dir: &Path,
+        name: Option<&str>,
+        platforms: Platforms,
+    ) -> Result<Vec<Image>, LoadError>;
+
+    fn load_layout(&self, dir: &Path, name: Option<&str>) -> Result<Vec<Image>, LoadError> {
+        self.load_layout_for(dir, name, Platforms::Host)
+    }
+}
+
+impl Layouts for Store {
+    fn load_layout_for(
+        &self,
+        dir: &Path,
+        name: Option<&str>,
+        platforms: Platforms,
+    ) -> Result<Vec<Image>, LoadError> {
+        self.load(|staging| image_archive::load::read_layout(dir, name, platforms, staging))
     }
 }

@@ -26,11 +26,7 @@ pub(super) struct ArchiveFiles {
     links: BTreeMap<String, String>,
 }
 
-pub(super) fn read(
-    input: impl Read,
-    staging: &mut Staging,
-    limit_bytes: u64,
-) -> Result<ArchiveFiles, LoadError> {
+pub(super) fn read(input: impl Read, staging: &mut Staging) -> Result<ArchiveFiles, LoadError> {
     let mut found = ArchiveFiles::default();
     let unreadable = |source| LoadError::Archive { after: None, source };
     let plain = decompress(input).map_err(|error| unreadable(TarError::Read(error)))?;
@@ -51,7 +47,7 @@ pub(super) fn read(
         let path = normal(&String::from_utf8_lossy(&member.path));
         match member.kind {
             Kind::File => {
-                let staged = stage(&mut members, staging, limit_bytes, &shown(&member.path))?;
+                let staged = stage(&mut members, staging, &shown(&member.path))?;
                 found.files.insert(path, staged);
             }
             Kind::Symlink => {
@@ -69,18 +65,13 @@ pub(super) fn read(
     Ok(found)
 }
 
-fn stage(
-    members: &mut Members<impl Read>,
-    staging: &mut Staging,
-    limit_bytes: u64,
-    name: &str,
-) -> Result<Staged, LoadError> {
+fn stage(members: &mut Members<impl Read>, staging: &mut Staging, name: &str) -> Result<Staged, LoadError> {
     // `Read` cannot return our errors, so the original error is stored beside it.
     let cause = RefCell::new(None);
     let content = MemberContent { members, cause: &cause };
     staging.add(content).map_err(|error| match (error, cause.take()) {
         (StageError::Input(_), Some(source)) => LoadError::Archive { after: Some(name.to_owned()), source },
-        (error, _) => super::stage_error(error, name, limit_bytes),
+        (error, _) => super::stage_error(error, name),
     })
 }
 

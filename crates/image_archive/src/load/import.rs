@@ -8,15 +8,14 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use super::{Candidate, LoadError, describe, stage_error, stage_json};
+use reference::TaggedName;
 use tar::EntryType;
 
+use super::{Candidate, LoadError, Loaded, describe, stage_error, stage_json};
 use crate::blob::{Staged, Staging};
 use crate::document::{
     ConfigDocument, ImageConfig, Manifest, OCI_CONFIG, OCI_LAYER, OCI_MANIFEST, RootFs, host_architecture,
 };
-use crate::store::{Image, Store};
-use reference::TaggedName;
 
 /// A file to put into an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,66 +36,52 @@ pub enum FileContent {
     Directory,
 }
 
-impl Store {
-    /// Creates an image with exactly these files and this configuration, and adds it to the index as `name`.
-    pub fn import_files(
-        &self,
-        name: &str,
-        files: &[FileEntry],
-        config: ImageConfig,
-    ) -> Result<Image, LoadError> {
-        self.import_variants(files, vec![(name, config)], None)?.pop().ok_or(LoadError::Empty)
+/// Creates one image for each name and configuration. All share one layer, which contains exactly these files.
+///
+/// Images with the same name and `release` count as the platforms of one index, although each host creates its own.
+/// That index has a digest, but no content.
+pub fn build(
+    files: &[FileEntry],
+    variants: Vec<(&str, ImageConfig)>,
+    release: Option<&str>,
+    staging: &mut Staging,
+) -> Result<Loaded, LoadError> {
+    let parse = |(name, config): (&str, _)| Ok((name.parse::<TaggedName>()?, config));
+    let variants = variants.into_iter().map(parse).collect::<Result<Vec<_>, LoadError>>()?;
+    let layer = stage_layer(staging, &sorted(files)?)?;
+    let mut candidates = Vec::new();
+    for (name, config) in variants {
+        let document = ConfigDocument {
+            variant: None,
+            created: None,
+            architecture: host_architecture().to_owned(),
+            os: "linux".to_owned(),
+            config: Some(config.into()),
+            rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![layer.digest.clone()] },
+        };
+        let config = stage_json(staging, &document)?;
+        let manifest = Manifest {
+            schema_version: 2,
+            media_type: OCI_MANIFEST.to_owned(),
+            config: describe(OCI_CONFIG, &config),
+            layers: vec![describe(OCI_LAYER, &layer)],
+        };
+        let index = release.map(|release| reference::Digest::of(format!("{name} {release}").as_bytes()));
+        candidates.push(Candidate {
+            names: BTreeSet::from([name]),
+            manifest: stage_json(staging, &manifest)?,
+            media_type: OCI_MANIFEST.to_owned(),
+            config,
+            layers: vec![layer.clone()],
+            arriving_bytes: 0,
+            created: None,
+            picked_from: index,
+            lists: Vec::new(),
+            platform: crate::host_platform(),
+            variant: None,
+        });
     }
-
-    /// Creates one image for each name and configuration. All share one layer, which contains exactly these files.
-    ///
-    /// Images with the same name and `release` count as the platforms of one index, although each host creates its own.
-    /// That index has a digest, but no content.
-    pub fn import_variants(
-        &self,
-        files: &[FileEntry],
-        variants: Vec<(&str, ImageConfig)>,
-        release: Option<&str>,
-    ) -> Result<Vec<Image>, LoadError> {
-        let parse = |(name, config): (&str, _)| Ok((name.parse::<TaggedName>()?, config));
-        let variants = variants.into_iter().map(parse).collect::<Result<Vec<_>, LoadError>>()?;
-        let limit = self.inner.limits.archive_bytes;
-        let mut staging = self.inner.staging()?;
-        let layer = stage_layer(&mut staging, &sorted(files)?, limit)?;
-        let mut candidates = Vec::new();
-        for (name, config) in variants {
-            let document = ConfigDocument {
-                variant: None,
-                created: None,
-                architecture: host_architecture().to_owned(),
-                os: "linux".to_owned(),
-                config: Some(config.into()),
-                rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![layer.digest.clone()] },
-            };
-            let config = stage_json(&mut staging, &document, limit)?;
-            let manifest = Manifest {
-                schema_version: 2,
-                media_type: OCI_MANIFEST.to_owned(),
-                config: describe(OCI_CONFIG, &config),
-                layers: vec![describe(OCI_LAYER, &layer)],
-            };
-            let index = release.map(|release| reference::Digest::of(format!("{name} {release}").as_bytes()));
-            candidates.push(Candidate {
-                names: BTreeSet::from([name]),
-                manifest: stage_json(&mut staging, &manifest, limit)?,
-                media_type: OCI_MANIFEST.to_owned(),
-                config,
-                layers: vec![layer.clone()],
-                arriving_bytes: 0,
-                created: None,
-                picked_from: index,
-                lists: Vec::new(),
-                platform: crate::host_platform(),
-                variant: None,
-            });
-        }
-        self.commit(candidates)
-    }
+    Ok(Loaded { images: candidates.iter().flat_map(Candidate::images).collect(), candidates })
 }
 
 /// Returns the entries by path, with their parent directories, which sort before them.
@@ -124,14 +109,9 @@ fn sorted(files: &[FileEntry]) -> Result<BTreeMap<String, FileEntry>, LoadError>
     Ok(all)
 }
 
-fn stage_layer(
-    staging: &mut Staging,
-    files: &BTreeMap<String, FileEntry>,
-    limit_bytes: u64,
-) -> Result<Staged, LoadError> {
+fn stage_layer(staging: &mut Staging, files: &BTreeMap<String, FileEntry>) -> Result<Staged, LoadError> {
     let mut layer = staging.create_file()?;
-    let mut put =
-        |bytes: &[u8]| layer.take(bytes).map_err(|error| stage_error(error, "the layer", limit_bytes));
+    let mut put = |bytes: &[u8]| layer.take(bytes).map_err(|error| stage_error(error, "the layer"));
     for (path, entry) in files {
         match &entry.content {
             FileContent::Bytes(bytes) => {

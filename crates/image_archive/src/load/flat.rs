@@ -3,29 +3,21 @@
 //! `manifest.json` is the manifest or the multi-platform index itself, and every other file is named by its digest
 //! alone. The image has no name.
 
-use serde::Deserialize;
+use reference::Digest;
 
 use super::archive::ArchiveFiles;
 use super::manifests::{Found, follow};
 use super::names::{Entry, Names};
-use super::{LoadError, Source, parse_document};
+use super::{LoadError, Source, describe, parse_document};
 use crate::blob::Staged;
-use crate::document::Descriptor;
+use crate::document::Typed;
 use crate::platforms::Platforms;
-use reference::Digest;
 
 /// The files of such a directory, found by digest.
 #[derive(Debug)]
 pub(super) struct Flat<'a> {
     files: &'a mut ArchiveFiles,
     manifest: Staged,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Typed {
-    #[serde(default)]
-    media_type: String,
 }
 
 impl<'a> Flat<'a> {
@@ -40,12 +32,9 @@ impl<'a> Flat<'a> {
     pub(super) fn entries(&mut self, platforms: Platforms) -> Result<Vec<Entry<Found>>, LoadError> {
         let file = "manifest.json";
         let Typed { media_type } = parse_document(file, &self.manifest)?;
-        let Staged { digest, size, .. } = self.manifest.clone();
-        let label = digest.to_string();
-        let manifest =
-            Descriptor { media_type, digest, size, platform: None, annotations: Default::default() };
+        let manifest = describe(&media_type, &self.manifest);
         let image = follow(self, file, &manifest, None, 0, platforms);
-        Ok(vec![Entry { names: Names::default(), digest: label, image }])
+        Ok(vec![Entry { names: Names::default(), digest: manifest.digest.to_string(), image }])
     }
 }
 

@@ -9,63 +9,73 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::digest::Hasher;
-use crate::durable::{At, IoError};
 use reference::Digest;
 
+use crate::digest::Hasher;
+use crate::io_error::{At, IoError};
+
 #[derive(Debug)]
-pub(crate) struct Blobs {
-    pub(crate) dir: PathBuf,
+pub struct Blobs {
+    pub dir: PathBuf,
 }
 
 /// A directory in `tmp/` that is removed with this value, or after a crash when the store is opened again.
 #[derive(Debug)]
-pub(crate) struct Staging {
+pub struct Staging {
     dir: PathBuf,
     next: u64,
+    limit_bytes: u64,
     left_bytes: u64,
 }
 
 /// A file in a staging area, hashed but not yet flushed.
 #[derive(Clone, Debug)]
-pub(crate) struct Staged {
-    pub(crate) digest: Digest,
-    pub(crate) size: u64,
-    pub(crate) path: PathBuf,
+pub struct Staged {
+    pub digest: Digest,
+    pub size: u64,
+    pub path: PathBuf,
 }
 
 /// The cause of a failed copy into the staging area.
 #[derive(Debug)]
-pub(crate) enum StageError {
+pub enum StageError {
     Input(io::Error),
     Disk(IoError),
-    TooLarge,
+    TooLarge { limit_bytes: u64 },
 }
 
 impl Blobs {
-    pub(crate) fn path(&self, digest: &Digest) -> PathBuf {
+    pub fn path(&self, digest: &Digest) -> PathBuf {
         self.dir.join(digest.hex())
     }
 
-    pub(crate) fn open(&self, digest: &Digest) -> Result<File, IoError> {
+    pub fn open(&self, digest: &Digest) -> Result<File, IoError> {
         let path = self.path(digest);
         File::open(&path).at("open", &path)
     }
 
-    pub(crate) fn contains(&self, digest: &Digest) -> bool {
+    /// Moves a staged file to the blobs, without a flush.
+    pub fn keep(&self, staged: &Staged) -> Result<(), IoError> {
+        fs::rename(&staged.path, self.path(&staged.digest)).at("keep", &staged.path)
+    }
+
+    pub fn contains(&self, digest: &Digest) -> bool {
         self.path(digest).exists()
     }
 }
 
 impl Staging {
+    /// The usual limit for the files of an archive.
+    pub const LIMIT_BYTES: u64 = 128 << 30;
+
     /// `limit_bytes` limits the total size of all files in this staging area.
-    pub(crate) fn create(dir: PathBuf, limit_bytes: u64) -> Result<Staging, IoError> {
+    pub fn create(dir: PathBuf, limit_bytes: u64) -> Result<Staging, IoError> {
         fs::create_dir(&dir).at("create", &dir)?;
-        Ok(Staging { dir, next: 0, left_bytes: limit_bytes })
+        Ok(Staging { dir, next: 0, limit_bytes, left_bytes: limit_bytes })
     }
 
     /// Copies all of `input` to a new file.
-    pub(crate) fn add(&mut self, mut input: impl Read) -> Result<Staged, StageError> {
+    pub fn add(&mut self, mut input: impl Read) -> Result<Staged, StageError> {
         let mut file = self.create_file().map_err(StageError::Disk)?;
         let mut buffer = vec![0; 128 * 1024];
         loop {
@@ -80,33 +90,34 @@ impl Staging {
     }
 
     /// Creates a new file that is written piece by piece.
-    pub(crate) fn create_file(&mut self) -> Result<StagedFile<'_>, IoError> {
+    pub fn create_file(&mut self) -> Result<StagedFile<'_>, IoError> {
         let path = self.dir.join(self.next.to_string());
         self.next += 1;
         let mut options = OpenOptions::new();
         let file = options.write(true).create_new(true).mode(0o444).open(&path).at("create", &path)?;
-        Ok(StagedFile { file, path, hash: Hasher::default(), left_bytes: &mut self.left_bytes })
+        Ok(StagedFile { file, path, hash: Hasher::default(), staging: self })
     }
 }
 
 /// A file in a staging area that is being written.
 #[derive(Debug)]
-pub(crate) struct StagedFile<'a> {
+pub struct StagedFile<'a> {
     file: File,
     path: PathBuf,
     hash: Hasher,
-    left_bytes: &'a mut u64,
+    staging: &'a mut Staging,
 }
 
 impl StagedFile<'_> {
-    pub(crate) fn take(&mut self, bytes: &[u8]) -> Result<(), StageError> {
-        *self.left_bytes = self.left_bytes.checked_sub(bytes.len() as u64).ok_or(StageError::TooLarge)?;
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), StageError> {
+        let too_large = StageError::TooLarge { limit_bytes: self.staging.limit_bytes };
+        self.staging.left_bytes = self.staging.left_bytes.checked_sub(bytes.len() as u64).ok_or(too_large)?;
         self.file.write_all(bytes).at("write", &self.path).map_err(StageError::Disk)?;
         self.hash.update(bytes);
         Ok(())
     }
 
-    pub(crate) fn finish(self) -> Staged {
+    pub fn finish(self) -> Staged {
         let (digest, size) = self.hash.finish();
         Staged { digest, size, path: self.path }
     }
@@ -123,21 +134,21 @@ impl Drop for Staging {
 }
 
 impl Staged {
-    pub(crate) fn open(&self) -> Result<File, IoError> {
+    pub fn open(&self) -> Result<File, IoError> {
         File::open(&self.path).at("open", &self.path)
     }
 
     /// Makes the content durable, but not yet the name.
-    pub(crate) fn flush(&self) -> Result<(), IoError> {
+    pub fn flush(&self) -> Result<(), IoError> {
         self.open()?.sync_data().at("flush", &self.path)
     }
 }
 
 /// The largest accepted document. Real documents are far smaller.
-pub(crate) const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
+pub const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
 
 /// Reads a small document into memory; `None` if it is larger than [`MAX_DOCUMENT_BYTES`].
-pub(crate) fn read_document(path: &Path) -> Result<Option<Vec<u8>>, IoError> {
+pub fn read_document(path: &Path) -> Result<Option<Vec<u8>>, IoError> {
     let mut bytes = Vec::new();
     let file = File::open(path).at("open", path)?;
     file.take(MAX_DOCUMENT_BYTES + 1).read_to_end(&mut bytes).at("read", path)?;

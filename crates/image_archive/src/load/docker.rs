@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use reference::TaggedName;
 use serde::Deserialize;
 
 use super::names::{self, Names};
@@ -13,9 +14,8 @@ use super::{Candidate, LoadError, Source, check_config, describe, parse_document
 use crate::blob::{Staged, Staging};
 use crate::compression::{Compression, sniff};
 use crate::document::{ConfigDocument, Manifest, OCI_CONFIG, OCI_LAYER, OCI_MANIFEST};
-use crate::durable::At;
+use crate::io_error::At;
 use crate::platforms::Platforms;
-use reference::TaggedName;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -32,7 +32,6 @@ struct Image {
 pub(super) fn entries(
     source: &mut impl Source,
     staging: &mut Staging,
-    limit_bytes: u64,
     platforms: Platforms,
 ) -> Result<Vec<names::Entry<Result<Candidate, LoadError>>>, LoadError> {
     let file = "manifest.json";
@@ -44,7 +43,7 @@ pub(super) fn entries(
         let mut names = Names::default();
         image.repo_tags.iter().flatten().for_each(|name| names.extend(Names::complete(name)));
         let digest = image.config.clone();
-        names::Entry { names, digest, image: candidate(source, staging, limit_bytes, file, image, platforms) }
+        names::Entry { names, digest, image: candidate(source, staging, file, image, platforms) }
     };
     Ok(images.into_iter().map(entry).collect())
 }
@@ -58,7 +57,6 @@ pub(super) fn candidates(
 fn candidate(
     source: &mut impl Source,
     staging: &mut Staging,
-    limit_bytes: u64,
     named_by: &str,
     image: Image,
     platforms: Platforms,
@@ -88,7 +86,7 @@ fn candidate(
     };
     Ok(Candidate {
         names: BTreeSet::new(),
-        manifest: stage_json(staging, &manifest, limit_bytes)?,
+        manifest: stage_json(staging, &manifest)?,
         media_type: OCI_MANIFEST.to_owned(),
         config,
         layers,

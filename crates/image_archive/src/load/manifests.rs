@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use reference::Digest;
+
 use super::{Candidate, LoadError, Source, check_config, parse_document, platform_name};
 use crate::blob::{MAX_DOCUMENT_BYTES, Staged};
 use crate::document::{ConfigDocument, Descriptor, DocumentKind, ListOrManifest, OCI_MANIFEST, Platform};
-use crate::platforms::Platforms;
-use crate::variant;
-use reference::Digest;
+use crate::platforms::{Platforms, rank};
 
 /// The largest nesting depth of indexes. An index inside an index is allowed and occurs in practice, deeper nesting
 /// does not.
@@ -18,28 +18,28 @@ const MAX_DEPTH: u32 = 4;
 const MAX_TRIED_ENTRIES: usize = 8;
 
 /// The selected platforms of an image: at least one, and each only once.
-pub(crate) type Found = Result<Vec<Chosen>, LoadError>;
+pub type Found = Result<Vec<Chosen>, LoadError>;
 
 /// The verified documents of one platform of an image. Its layers are not copied yet.
 #[derive(Debug)]
-pub(crate) struct Chosen {
+pub struct Chosen {
     /// The path of the manifest, for messages.
     file: String,
-    pub(crate) manifest: Staged,
-    pub(crate) media_type: String,
-    pub(crate) config: Staged,
-    pub(crate) document: ConfigDocument,
+    pub manifest: Staged,
+    pub media_type: String,
+    pub config: Staged,
+    pub document: ConfigDocument,
     /// The layers; their number and order match the diff ids of the configuration.
-    pub(crate) layers: Vec<Descriptor>,
-    pub(crate) picked_from: Option<Digest>,
-    pub(crate) platform: reference::Platform,
+    pub layers: Vec<Descriptor>,
+    pub picked_from: Option<Digest>,
+    pub platform: reference::Platform,
     /// The indexes that lead to the manifest.
     lists: Vec<Staged>,
 }
 
 impl Chosen {
     /// Returns an image with the documents alone, without a name.
-    pub(crate) fn without_layers(self) -> Candidate {
+    pub fn without_layers(self) -> Candidate {
         Candidate {
             names: BTreeSet::new(),
             layers: Vec::new(),
@@ -120,7 +120,7 @@ fn preference(platform: Option<&Platform>, platforms: Platforms) -> Preference {
     if !platform.parsed().is_some_and(|platform| platforms.includes(&platform)) {
         return Preference::Foreign;
     }
-    Preference::Wanted(variant::rank(platform.variant.as_deref()))
+    Preference::Wanted(rank(platform.variant.as_deref()))
 }
 
 fn offered(entries: &[&Descriptor]) -> String {
@@ -132,7 +132,7 @@ fn offered(entries: &[&Descriptor]) -> String {
 }
 
 /// Follows a descriptor to the manifests of the wanted platforms. `picked_from` is the index that contains the descriptor.
-pub(crate) fn follow(
+pub fn follow(
     source: &mut impl Source,
     named_by: &str,
     descriptor: &Descriptor,

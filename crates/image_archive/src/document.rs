@@ -11,8 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use reference::Digest;
 use tarball::shown;
 
-pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
-pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub(crate) const OCI_CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 pub(crate) const OCI_LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
@@ -35,7 +35,7 @@ const LAYERS: [&str; 10] = [
 ];
 
 /// Parses a document. An error does not quote long texts of the document.
-pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
+pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(bytes).map_err(|error| {
         let (text, line, column) = (error.to_string(), error.line(), error.column());
         match shown(text.as_bytes()) {
@@ -55,87 +55,95 @@ pub(crate) enum DocumentKind {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Descriptor {
+pub struct Descriptor {
     #[serde(default)]
-    pub(crate) media_type: String,
-    pub(crate) digest: Digest,
-    pub(crate) size: u64,
+    pub media_type: String,
+    pub digest: Digest,
+    pub size: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) platform: Option<Platform>,
+    pub platform: Option<Platform>,
     #[serde(default, deserialize_with = "null_is_empty", skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) annotations: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Platform {
+pub struct Platform {
     #[serde(default)]
-    pub(crate) architecture: String,
+    pub architecture: String,
     #[serde(default)]
-    pub(crate) os: String,
+    pub os: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) variant: Option<String>,
+    pub variant: Option<String>,
+}
+
+/// The media type that a document states for itself.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Typed {
+    #[serde(default)]
+    pub media_type: String,
 }
 
 /// The fields by which an index and a manifest without a media type are distinguished.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ListOrManifest {
+pub struct ListOrManifest {
     #[serde(default)]
-    pub(crate) manifests: Option<Vec<Descriptor>>,
+    pub manifests: Option<Vec<Descriptor>>,
     #[serde(default)]
-    pub(crate) config: Option<Descriptor>,
+    pub config: Option<Descriptor>,
     #[serde(default)]
-    pub(crate) layers: Option<Vec<Descriptor>>,
+    pub layers: Option<Vec<Descriptor>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct IndexDocument {
-    pub(crate) schema_version: u32,
+pub struct IndexDocument {
+    pub schema_version: u32,
     #[serde(default)]
-    pub(crate) media_type: String,
+    pub media_type: String,
     #[serde(default, deserialize_with = "null_is_empty")]
-    pub(crate) manifests: Vec<Descriptor>,
+    pub manifests: Vec<Descriptor>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Manifest {
-    pub(crate) schema_version: u32,
+pub struct Manifest {
+    pub schema_version: u32,
     #[serde(default)]
-    pub(crate) media_type: String,
-    pub(crate) config: Descriptor,
-    pub(crate) layers: Vec<Descriptor>,
+    pub media_type: String,
+    pub config: Descriptor,
+    pub layers: Vec<Descriptor>,
 }
 
 /// The image configuration: the command to run, and the uncompressed layers of the root file system.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ConfigDocument {
+pub struct ConfigDocument {
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) created: Option<String>,
+    pub created: Option<String>,
     #[serde(default)]
-    pub(crate) architecture: String,
+    pub architecture: String,
     #[serde(default)]
-    pub(crate) os: String,
+    pub os: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) variant: Option<String>,
+    pub variant: Option<String>,
     #[serde(default)]
-    pub(crate) config: Option<RunConfig>,
-    pub(crate) rootfs: RootFs,
+    pub config: Option<RunConfig>,
+    pub rootfs: RootFs,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RootFs {
+pub struct RootFs {
     #[serde(rename = "type", default)]
     pub(crate) kind: String,
     #[serde(default, deserialize_with = "null_is_empty")]
-    pub(crate) diff_ids: Vec<Digest>,
+    pub diff_ids: Vec<Digest>,
 }
 
 /// The `config` object. Ports and volumes are sets, written as maps to empty objects.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(crate) struct RunConfig {
+pub struct RunConfig {
     #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "String::is_empty")]
     user: String,
     #[serde(deserialize_with = "null_is_empty", skip_serializing_if = "BTreeMap::is_empty")]
@@ -186,7 +194,7 @@ fn healthcheck<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Heal
 
 /// The value of a set in JSON: `{}`, or `null` from some tools. Its content is ignored.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Empty;
+pub struct Empty;
 
 impl Serialize for Empty {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -256,7 +264,7 @@ impl From<ImageConfig> for RunConfig {
 impl ConfigDocument {
     /// Returns the platform of the image; `None` if it is not Linux. Hand-made images may omit it, and are then assumed
     /// to match this host.
-    pub(crate) fn platform(&self) -> Option<reference::Platform> {
+    pub fn platform(&self) -> Option<reference::Platform> {
         let architecture =
             if self.architecture.is_empty() { host_architecture() } else { &self.architecture };
         reference::Platform::linux(architecture).ok().filter(|_| self.os.is_empty() || self.os == "linux")
@@ -265,7 +273,7 @@ impl ConfigDocument {
 
 impl Platform {
     /// Returns the platform without its variant; `None` if it is not Linux.
-    pub(crate) fn parsed(&self) -> Option<reference::Platform> {
+    pub fn parsed(&self) -> Option<reference::Platform> {
         reference::Platform::linux(&self.architecture).ok().filter(|_| self.os == "linux")
     }
 }
@@ -294,7 +302,7 @@ impl Descriptor {
         matches!(self.media_type.as_str(), OCI_CONFIG | DOCKER_CONFIG)
     }
 
-    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+    pub fn annotation(&self, key: &str) -> Option<&str> {
         self.annotations.get(key).map(String::as_str)
     }
 }

@@ -1,40 +1,32 @@
-//! Stores loaded images, of which each may have several platforms.
+//! Identifies loaded images, of which each may have several platforms.
 //!
 //! One index identifies such an image. It is the index of the archive if that lists exactly the loaded platforms.
 //! Otherwise a new one is created, which is the same for the same manifests.
 
 use std::collections::BTreeSet;
 
-use super::{Candidate, LoadError, check_names, describe, parse_document, stage_json};
+use super::{Candidate, Image, LoadError, Loaded, check_names, describe, parse_document, stage_json};
 use crate::blob::{Staged, Staging};
 use crate::document::{Descriptor, IndexDocument, OCI_INDEX, Platform};
-use crate::store::{Image, Store};
 
-impl Store {
-    /// Stores images. Each consists of its platforms, of which the first has the names.
-    pub(super) fn commit_images(
-        &self,
-        images: Vec<Vec<Candidate>>,
-        staging: &mut Staging,
-    ) -> Result<Vec<Image>, LoadError> {
-        let (mut loaded, mut all) = (Vec::new(), Vec::new());
-        for mut platforms in images {
-            let mut named: Vec<Image> = platforms.iter().flat_map(Candidate::images).collect();
-            if platforms.len() > 1 {
-                let index = match own_index(&platforms)? {
-                    Some(index) => index,
-                    None => stage_json(staging, &new_index(&platforms), self.inner.limits.archive_bytes)?,
-                };
-                named.iter_mut().for_each(|image| image.digest = index.digest.clone());
-                platforms.iter_mut().for_each(|one| one.lists = vec![index.clone()]);
-            }
-            loaded.extend(named);
-            all.extend(platforms);
+/// Returns the digests and files of images. Each consists of its platforms, of which the first has the names.
+pub(super) fn identify(images: Vec<Vec<Candidate>>, staging: &mut Staging) -> Result<Loaded, LoadError> {
+    let (mut loaded, mut all) = (Vec::new(), Vec::new());
+    for mut platforms in images {
+        let mut named: Vec<Image> = platforms.iter().flat_map(Candidate::images).collect();
+        if platforms.len() > 1 {
+            let index = match own_index(&platforms)? {
+                Some(index) => index,
+                None => stage_json(staging, &new_index(&platforms))?,
+            };
+            named.iter_mut().for_each(|image| image.digest = index.digest.clone());
+            platforms.iter_mut().for_each(|one| one.lists = vec![index.clone()]);
         }
-        check_names(&all)?;
-        self.commit(all)?;
-        Ok(loaded)
+        loaded.extend(named);
+        all.extend(platforms);
     }
+    check_names(&all)?;
+    Ok(Loaded { images: loaded, candidates: all })
 }
 
 /// Returns the index in the archive whose images are exactly these manifests.

@@ -6,7 +6,7 @@
 use std::io::{self, BufRead, BufReader, Read};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Compression {
+pub enum Compression {
     Plain,
     Gzip,
     Zstd,
@@ -61,7 +61,7 @@ pub(crate) fn sniff(input: impl Read) -> io::Result<(Compression, impl BufRead)>
 }
 
 /// Returns the decompressed bytes of `input`.
-pub(crate) fn decompress<'a>(input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+pub fn decompress<'a>(input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let (compression, input) = sniff(input)?;
     Ok(match compression {
         Compression::Plain => Box::new(input),

@@ -1,6 +1,6 @@
-//! Readers that compute the digest of the data that passes through them.
+//! Readers and writers that compute the digest of the data that passes through them.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 use reference::Digest;
 use sha2::{Digest as _, Sha256};
@@ -19,7 +19,7 @@ impl Hasher {
     }
 
     /// The number of bytes so far.
-    pub(crate) fn count(&self) -> u64 {
+    pub fn count(&self) -> u64 {
         self.count
     }
 
@@ -29,19 +29,19 @@ impl Hasher {
     }
 }
 
-/// A reader that computes the digest of the bytes it returns.
+/// A reader or writer that computes the digest of its bytes.
 #[derive(Debug)]
-pub(crate) struct Hashing<R> {
+pub struct Hashing<R> {
     inner: R,
     hasher: Hasher,
 }
 
-impl<R: Read> Hashing<R> {
-    pub(crate) fn new(inner: R) -> Hashing<R> {
+impl<R> Hashing<R> {
+    pub fn new(inner: R) -> Hashing<R> {
         Hashing { inner, hasher: Hasher::default() }
     }
 
-    pub(crate) fn finish(self) -> (Digest, u64) {
+    pub fn finish(self) -> (Digest, u64) {
         self.hasher.finish()
     }
 }
@@ -51,6 +51,16 @@ impl<R: Read> Read for Hashing<R> {
         let n = self.inner.read(buffer)?;
         self.hasher.update(&buffer[..n]);
         Ok(n)
+    }
+}
+
+impl<W: Write> Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.inner.write(bytes).inspect(|length| self.hasher.update(&bytes[..*length]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
     }
 }
 

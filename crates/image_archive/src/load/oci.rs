@@ -108,7 +108,7 @@ fn groups(entries: Vec<Descriptor>) -> Vec<(Names, Vec<Descriptor>)> {
 }
 
 /// Follows the root document of an image, within the limit for reading documents.
-pub(crate) fn follow_root(source: &mut impl Source, root: &Descriptor, platforms: Platforms) -> Found {
+pub fn follow_root(source: &mut impl Source, root: &Descriptor, platforms: Platforms) -> Found {
     follow(&mut Bounded { source, left_bytes: MAX_DOCUMENTS_BYTES }, "the registry", root, None, 0, platforms)
 }
 
@@ -161,7 +161,7 @@ impl Descriptor {
         self.kind() == DocumentKind::Other && !self.media_type.is_empty()
     }
 
-    pub(crate) fn is_image(&self) -> bool {
+    pub fn is_image(&self) -> bool {
         let unknown = self.platform.as_ref().is_some_and(|platform| platform.os == "unknown");
         !unknown && self.annotation(REFERENCE_TYPE).is_none()
     }

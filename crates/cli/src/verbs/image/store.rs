@@ -1,0 +1,67 @@
+//! The temporary folder with the parts of the images that a command pushes.
+
+use std::{
+    fs::{self, File, Permissions},
+    io::Read,
+    os::unix::fs::PermissionsExt as _,
+    path::Path,
+};
+
+use image_archive::{
+    Platforms,
+    blob::{Blobs, Staging},
+    load::{self, Image, LoadError, Loaded},
+};
+use model::Digest;
+use tempfile::TempDir;
+
+use crate::exit::{Failure, OrFail as _};
+
+pub(super) const UNREADABLE: &str = "the temporary image store cannot be read";
+
+/// Verified parts by digest. They are removed when this is dropped.
+pub(super) struct Store {
+    folder: TempDir,
+    blobs: Blobs,
+}
+
+impl Store {
+    pub fn create(prefix: &str) -> Result<Store, Failure> {
+        // Images can contain secrets.
+        let folder =
+            tempfile::Builder::new().prefix(prefix).permissions(Permissions::from_mode(0o700)).tempdir();
+        let folder = folder.or_fail("cannot create a temporary folder")?;
+        Ok(Store { blobs: Blobs { dir: folder.path().to_owned() }, folder })
+    }
+
+    /// Returns the folder, in which callers may create other temporary files.
+    pub fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    pub fn load_archive(&self, input: impl Read, name: Option<&str>) -> Result<Vec<Image>, LoadError> {
+        self.load(|staging| load::read_archive(input, name, Platforms::Present, staging))
+    }
+
+    pub fn load_layout(&self, layout: &Path, name: Option<&str>) -> Result<Vec<Image>, LoadError> {
+        self.load(|staging| load::read_layout(layout, name, Platforms::Present, staging))
+    }
+
+    fn load(
+        &self,
+        read: impl FnOnce(&mut Staging) -> Result<Loaded, LoadError>,
+    ) -> Result<Vec<Image>, LoadError> {
+        let mut staging = Staging::create(self.path().join("staging"), Staging::LIMIT_BYTES)?;
+        let Loaded { images, candidates } = read(&mut staging)?;
+        load::distinct_parts(&candidates).iter().try_for_each(|part| self.blobs.keep(part))?;
+        Ok(images)
+    }
+
+    pub fn open(&self, digest: &Digest) -> Result<File, Failure> {
+        self.blobs.open(digest).or_fail(UNREADABLE)
+    }
+
+    pub fn read(&self, digest: &Digest) -> Result<Vec<u8>, Failure> {
+        fs::read(self.blobs.path(digest)).or_fail(UNREADABLE)
+    }
+}
