@@ -1,16 +1,136 @@
-//! Backups of volumes as tar archives, which GNU tar reads and writes as well.
-//!
-//! Archives are in PAX format with numeric owners, and keep times with nanoseconds, extended attributes
-//! (`SCHILY.xattr`), hard links and holes (GNU sparse format 1.0). With GNU tar, use
-//! `--numeric-owner --xattrs --xattrs-include='*'` to keep all of them.
-//!
-//! The crate `tarball` reads archives. The crate `tar` only builds the headers that are written.
+//! Writes backups of volumes and restores them, in the format of the crate `volume_archive`.
 
-mod pax;
-mod read;
-mod restore;
-mod write;
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::path::Path;
 
-pub use read::ArchiveError;
-pub use restore::restore_archive;
-pub use write::{Compression, write_archive};
+use rustix::fs::OFlags;
+use tarball::{Members, Rules};
+use volume_archive::entry::{Attributes, Entry, Kind, Time, Version};
+use volume_archive::read::{ArchiveError, Member, decompress, next_member};
+use volume_archive::{Compression, Holes, WriteError, blocks};
+
+use crate::checks::{check_entry, check_path};
+use crate::error::Error;
+use crate::local::LocalVolume;
+use crate::source::{Source, Writers};
+use crate::target::Target;
+
+/// Writes a directory as an archive.
+///
+/// With [`Writers::Running`], files may change meanwhile, and the archive can contain a mixture of their versions. With
+/// [`Writers::Stopped`], that is an error.
+pub fn write_archive(
+    directory: &LocalVolume,
+    writers: Writers,
+    compression: Compression,
+    output: impl Write,
+) -> Result<(), Error> {
+    let tree = directory.tree();
+    // Clients unpack parts with a reader that does not know this format of holes.
+    let holes = if directory.is_part() { Holes::AsZeros } else { Holes::Kept };
+    volume_archive::write(&tree.shown(b""), holes, compression, output, |archive| {
+        let mut add = |entry: &Entry| {
+            let file = if entry.kind == Kind::File { tree.file(&entry.path, OFlags::RDONLY)? } else { None };
+            match archive.add(entry, file) {
+                Err(WriteError::Changed { .. }) if writers == Writers::Running => Ok(()),
+                added => Ok(added?),
+            }
+        };
+        directory.list(writers, &mut |batch| batch.iter().try_for_each(&mut add))
+    })
+}
+
+/// Restores a tar archive, which can be compressed with gzip or zstd, into an empty directory. The result is durable.
+/// After an error, the directory contains a part of the archive.
+///
+/// The size of the whole archive is unknown, so the space is checked for each file.
+///
+/// Paths of the archive cannot leave the directory, also not through links.
+pub fn restore_archive(input: impl Read, directory: &Path) -> Result<(), Error> {
+    let target = Target::open(directory)?;
+    if !target.is_empty()? {
+        return Err(Error::NotEmpty { path: directory.to_owned() });
+    }
+    let mut members = Members::new(decompress(input)?, Rules::Backup);
+    // Their times change with their content, so they are set at the end.
+    let (mut directories, mut first) = (BTreeMap::new(), None);
+    while let Some(mut member) = next_member(&mut members)? {
+        member.entry.path = clean(&member.entry.path);
+        first.get_or_insert_with(|| member.entry.clone());
+        check_entry(&member.entry)?;
+        make_parents(&target, &member.entry.path)?;
+        if member.entry.is_directory() {
+            if !member.entry.path.is_empty() {
+                target.make_directory(&member.entry)?;
+            }
+            directories.insert(member.entry.path.clone(), member.entry);
+        } else {
+            restore(&target, &member, &mut members)?;
+        }
+    }
+    let first = first.ok_or(ArchiveError::Empty)?;
+    // An archive of `*` has no entry for the directory itself, which must not belong to root then.
+    directories.entry(Vec::new()).or_insert_with(|| {
+        let attributes = Attributes { mode: 0o755, xattrs: Vec::new(), ..first.attributes };
+        Entry { path: Vec::new(), kind: Kind::Directory, attributes, ..first }
+    });
+    directories.values().try_for_each(|directory| target.finish(directory))?;
+    target.sync()
+}
+
+/// Restores anything but a directory. A later member replaces an earlier one with the same path, as in GNU tar.
+fn restore(target: &Target, member: &Member, members: &mut Members<impl Read>) -> Result<(), Error> {
+    let entry = &member.entry;
+    if let Some(original) = &member.original {
+        let original = clean(original);
+        check_path(&original)?;
+        if !target.replace_by_link(&original, &entry.path)? {
+            let [path, target] =
+                [&entry.path, &original].map(|path| String::from_utf8_lossy(path).into_owned());
+            return Err(ArchiveError::MissingTarget { path, target }.into());
+        }
+        return Ok(());
+    }
+    target.replace(entry)?;
+    if entry.kind == Kind::File {
+        target.space().expect(entry.allocated_bytes)?;
+        let file = target.file(&entry.path)?;
+        let mut buffer = blocks::buffer(&(0..entry.version.size));
+        for block in member.parts.iter().cloned().flat_map(blocks::blocks) {
+            let buffer = &mut buffer[..(block.end - block.start) as usize];
+            members.fill(buffer).map_err(ArchiveError::from)?;
+            target.write(&entry.path, &file, buffer, block.start)?;
+        }
+    }
+    target.finish(entry)
+}
+
+/// Creates directories that the archive does not list before their content.
+fn make_parents(target: &Target, path: &[u8]) -> Result<(), Error> {
+    for (slash, _) in path.iter().enumerate().filter(|(_, byte)| **byte == b'/') {
+        let attributes =
+            Attributes { mode: 0o755, uid: 0, gid: 0, mtime: Time::default(), xattrs: Vec::new() };
+        let version = Version { inode: 0, size: 0, ctime: Time::default() };
+        let path = path[..slash].to_vec();
+        let parent = Entry {
+            path,
+            kind: Kind::Directory,
+            attributes,
+            links: 1,
+            version,
+            allocated_bytes: 0,
+            is_settled: false,
+        };
+        if target.make_directory(&parent)? {
+            target.finish(&parent)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes what has no meaning in a path, such as the beginning of `./a` and `/a`. `..` stays, and is refused.
+fn clean(path: &[u8]) -> Vec<u8> {
+    let names = path.split(|byte| *byte == b'/').filter(|name| !matches!(*name, b"" | b"."));
+    names.collect::<Vec<_>>().join(&b'/')
+}

@@ -52,7 +52,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::entry::Entry;
+use volume_archive::entry::Entry;
+
+use crate::checks::check_entry;
 use crate::error::Error;
 use crate::source::{Source, Writers};
 use crate::store::Temporary;
@@ -218,7 +220,7 @@ impl Copying {
 fn receive(source: &dyn Source, writers: Writers) -> Result<Vec<Entry>, Error> {
     let mut listing = Vec::new();
     source.list(writers, &mut |batch| {
-        batch.iter().try_for_each(Entry::check)?;
+        batch.iter().try_for_each(check_entry)?;
         listing.extend(batch);
         Ok(())
     })?;

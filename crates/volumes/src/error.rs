@@ -6,8 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
+use volume_archive::WriteError;
+use volume_archive::read::ArchiveError;
 
-use crate::archive::ArchiveError;
 use crate::space::Shortage;
 use crate::store::CopyName;
 
@@ -78,6 +79,15 @@ impl Error {
 
     pub(crate) fn unexpected(what: &'static str, path: &[u8]) -> Error {
         Error::Unexpected { what, path: PathBuf::from(OsStr::from_bytes(path)) }
+    }
+}
+
+impl From<WriteError> for Error {
+    fn from(error: WriteError) -> Error {
+        match error {
+            WriteError::Io { doing, path, source } => Error::Io { doing, path, source },
+            WriteError::Changed { path } => Error::StillChanging { path },
+        }
     }
 }
 

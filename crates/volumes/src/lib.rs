@@ -23,8 +23,7 @@ mod source;
 mod archive;
 
 mod attributes;
-mod blocks;
-mod entry;
+mod checks;
 mod error;
 mod ownership;
 mod removal;
@@ -32,12 +31,14 @@ mod space;
 mod target;
 mod tree;
 
-pub use archive::{ArchiveError, Compression, restore_archive, write_archive};
+pub use archive::{restore_archive, write_archive};
 pub use copying::{Copying, PassReport, Progress};
-pub use entry::{Attributes, Device, Entry, Kind, Time, Version, Xattr};
 pub use error::Error;
 pub use local::LocalVolume;
 pub use ownership::Ownership;
-pub use source::{Activity, BLOCK_BYTES, BlockHash, Content, Piece, Source, Wanted, Watched, Writers};
+pub use source::{Activity, Content, Piece, Source, Wanted, Watched, Writers};
 pub use space::Shortage;
 pub use store::{Claim, CopyName, Limit, Listed, Owner, Skipped, Stage, Supply, Temporary, VolumeStore};
+pub use volume_archive::Compression;
+pub use volume_archive::blocks::{BLOCK_BYTES, BlockHash};
+pub use volume_archive::entry::{Attributes, Device, Entry, Kind, Time, Version, Xattr};

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FileType, OFlags};
 use rustix::time::ClockId;
+use volume_archive::blocks::{self, BlockHash};
+use volume_archive::entry::{Device, Entry, Kind, Time};
 
 use crate::attributes;
-use crate::blocks;
-use crate::entry::{Device, Entry, Kind, Time, check_path};
+use crate::checks::check_path;
 use crate::error::{At, Error};
-use crate::source::{BlockHash, Content, Piece, Source, Wanted, Writers};
+use crate::source::{Content, Piece, Source, Wanted, Writers};
 use crate::tree::{self, Handle, Tree};
 
 /// The difference by which a ctime must be older than a flush to count as settled.

@@ -1,19 +1,13 @@
 //! The two operations by which a volume is copied: list all entries, and read the blocks that differ.
 //!
-//! [`crate::Directory`] implements them for a local directory. For another node, the caller implements them with two
-//! requests that are answered by streams, and serves them there from a [`crate::Directory`]. Each message is below 2
+//! [`crate::LocalVolume`] implements them for a local directory. For another node, the caller implements them with two
+//! requests that are answered by streams, and serves them there from a [`crate::LocalVolume`]. Each message is below 2
 //! MiB.
 
-use crate::entry::{Entry, Version};
+use volume_archive::blocks::BlockHash;
+use volume_archive::entry::{Entry, Version};
+
 use crate::error::Error;
-
-/// The size of a block, except for the last one of a file. Databases write pages of 4 to 16 KiB in place: smaller
-/// blocks save bytes after scattered writes, but cost more hashes.
-pub const BLOCK_BYTES: u64 = 128 << 10;
-
-/// The BLAKE3 hash of a block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BlockHash(pub [u8; 32]);
 
 /// Whether programs may write to the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +23,7 @@ pub struct Wanted {
     pub path: Vec<u8>,
     /// The version that was listed.
     pub version: Version,
-    /// A multiple of [`BLOCK_BYTES`].
+    /// A multiple of [`crate::BLOCK_BYTES`].
     pub offset: u64,
     pub length: u64,
     /// The hashes of the target's blocks from `offset`. The target has a hole after the last one.

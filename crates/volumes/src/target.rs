@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FallocateFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
+use volume_archive::blocks;
+use volume_archive::entry::{Device, Entry, Kind};
 
 use crate::attributes;
-use crate::blocks;
-use crate::entry::{Device, Entry, Kind};
 use crate::error::{At, Error};
 use crate::removal;
 use crate::space::Space;

@@ -10,10 +10,10 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Statx, StatxFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Statx, StatxFlags};
 use rustix::io::Errno;
+use volume_archive::entry::{Time, Version};
 
-use crate::entry::{Time, Version};
 use crate::error::{At, Error};
 
 #[derive(Debug)]
@@ -144,20 +144,8 @@ impl Handle {
         rustix::fs::open(self.path(), access | OFlags::CLOEXEC, Mode::empty())
     }
 
-    /// Returns the names in a directory, sorted. A name is returned once, even if its file was replaced meanwhile.
     pub(crate) fn names(&self) -> Result<Vec<Vec<u8>>, Errno> {
-        let opened = rustix::fs::openat(&self.fd, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-        let mut names = Vec::new();
-        for entry in Dir::new(opened)? {
-            let entry = entry?;
-            let name = entry.file_name().to_bytes();
-            if name != b"." && name != b".." {
-                names.push(name.to_vec());
-            }
-        }
-        names.sort_unstable();
-        names.dedup();
-        Ok(names)
+        volume_archive::names(self)
     }
 }
 

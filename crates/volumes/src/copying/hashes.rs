@@ -8,9 +8,7 @@ use std::io;
 use std::ops::Range;
 
 use parking_lot::Mutex;
-
-use crate::blocks;
-use crate::source::{BLOCK_BYTES, BlockHash};
+use volume_archive::blocks::{self, BLOCK_BYTES, BlockHash};
 
 /// The known hashes of the whole blocks of one file, by the number of the block.
 #[derive(Debug, Default)]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use volume_archive::blocks::BLOCK_BYTES;
+use volume_archive::entry::{Entry, Kind};
+
 use super::hashes::Hashes;
-use crate::entry::{Entry, Kind};
-use crate::source::BLOCK_BYTES;
 
 /// The largest number of files in one request. Batching saves a round trip for each small file.
 const MAX_PARTS: usize = 256;

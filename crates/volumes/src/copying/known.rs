@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::entry::{Entry, Version};
+use volume_archive::entry::{Entry, Version};
 
 /// The beginning of a path's hash. Paths themselves would need several times the memory.
 type Key = [u8; 16];

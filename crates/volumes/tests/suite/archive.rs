@@ -51,6 +51,15 @@ fn archive(source: &Path, compression: Compression) -> Vec<u8> {
     bytes
 }
 
+/// Returns a backup in each compression, and the archive of `wharf volume import`.
+fn compressed(source: &Path) -> [(&'static str, Vec<u8>); 3] {
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    gzip.write_all(&archive(source, Compression::None)).unwrap();
+    let mut imported = Vec::new();
+    volume_archive::write_folder(source, &mut imported).unwrap();
+    [("gzip", gzip.finish().unwrap()), ("zstd", archive(source, Compression::Zstd)), ("import", imported)]
+}
+
 /// Runs GNU tar with an input, and returns its output.
 fn gnu_tar(arguments: &[&str], directory: &Path, input: &[u8]) -> Vec<u8> {
     let mut command = Command::new("tar");
@@ -76,8 +85,9 @@ fn gnu_tar(arguments: &[&str], directory: &Path, input: &[u8]) -> Vec<u8> {
 fn restored_archives_are_equal_in_every_compression() {
     let (_dir, source, target) = directories();
     fill(&source);
-    for compression in [Compression::None, Compression::Gzip, Compression::Zstd] {
-        let bytes = archive(&source, compression);
+    for (compression, bytes) in
+        compressed(&source).into_iter().chain([("none", archive(&source, Compression::None))])
+    {
         assert!(bytes.len() < 1 << 20, "{} bytes: holes are stored", bytes.len());
         restore_archive(&bytes[..], &target).unwrap();
         snapshot::assert_equal(&source, &target);
@@ -171,8 +181,7 @@ fn a_changed_byte_in_a_compressed_archive_is_detected() {
     let mut content = vec![0; 400_000];
     blake3::Hasher::new().finalize_xof().fill(&mut content);
     fs::write(source.join("file"), content).unwrap();
-    for compression in [Compression::Gzip, Compression::Zstd] {
-        let mut bytes = archive(&source, compression);
+    for (compression, mut bytes) in compressed(&source) {
         bytes[200_000] ^= 1;
         assert!(refusal(&bytes).contains("cannot be read or decompressed"), "{compression:?}");
     }

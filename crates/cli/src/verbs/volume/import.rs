@@ -5,7 +5,7 @@
 
 use std::{
     io::{self, ErrorKind, PipeReader, Read},
-    path::Path,
+    path::{Path, PathBuf},
     thread::{self, JoinHandle},
 };
 
@@ -16,7 +16,7 @@ use client::{
     volumes::{Listing, list},
 };
 use model::{NodeReadiness, VolumeKey};
-use volumes::{Compression, LocalVolume, Writers};
+use volume_archive::{WriteError, write_folder};
 
 use super::archive::{self, Upload};
 use crate::{
@@ -26,6 +26,10 @@ use crate::{
 };
 
 const NEEDS_ROOT: &str = "containers write files as other users; repeat the command as root";
+const STOP_WRITERS: &str =
+    "stop the programs that write to the folder, for example with `docker compose stop`";
+const OTHER_FILE_SYSTEM: &str =
+    "another file system or subvolume is there: move it out of the volume, then try again";
 
 /// The reaction to a volume that exists already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +45,7 @@ pub(super) async fn run(
     node: Option<String>,
     present: Present,
 ) -> Result<(), Failure> {
-    let source = open(folder)?;
+    let source = resolve(folder)?;
     nodes::wait_until_known(client).await?;
     let listing = list(client, Some(&key.namespace)).await?;
     let exists = listing.keys().contains(key);
@@ -61,12 +65,10 @@ pub(super) async fn run(
 }
 
 /// Refuses an empty folder, which is most likely the wrong one.
-fn open(folder: &Path) -> Result<LocalVolume, Failure> {
+fn resolve(folder: &Path) -> Result<PathBuf, Failure> {
     let failure = Failure::new(format!("cannot import {}", folder.display()));
     match std::fs::read_dir(folder).map(|mut entries| entries.next()) {
-        Ok(Some(_)) => {
-            LocalVolume::open(&folder.canonicalize().or_cannot("read", folder)?).or_cannot("read", folder)
-        }
+        Ok(Some(_)) => folder.canonicalize().or_cannot("read", folder),
         Ok(None) => Err(failure.because("the folder is empty").help("a new volume needs no import")),
         Err(error) if error.kind() == ErrorKind::NotADirectory => {
             Err(failure.because("it is not a folder").help("`wharf volume restore` reads archives"))
@@ -96,13 +98,13 @@ async fn choose_node(client: &mut Client, listing: &Listing) -> Result<String, F
 /// The archive of a folder, which a thread writes. An error of the thread takes the place of the end.
 struct Archive {
     pipe: PipeReader,
-    writer: Option<JoinHandle<Result<(), volumes::Error>>>,
+    writer: Option<JoinHandle<Result<(), WriteError>>>,
 }
 
 impl Archive {
-    fn start(source: LocalVolume) -> io::Result<Archive> {
+    fn start(source: PathBuf) -> io::Result<Archive> {
         let (pipe, output) = io::pipe()?;
-        let write = move || volumes::write_archive(&source, Writers::Stopped, Compression::Zstd, output);
+        let write = move || write_folder(&source, output);
         Ok(Archive { pipe, writer: Some(thread::Builder::new().spawn(write)?) })
     }
 }
@@ -118,15 +120,14 @@ impl Read for Archive {
     }
 }
 
-fn explained(error: volumes::Error) -> io::Error {
-    if let volumes::Error::StillChanging { path } = &error {
-        let advice = "stop the programs that write to the folder, for example with `docker compose stop`";
-        return io::Error::other(format!("{} changed during the copy; {advice}", path.display()));
-    }
-    if let volumes::Error::Io { path, source, .. } = &error
-        && source.kind() == ErrorKind::PermissionDenied
-    {
-        return io::Error::other(format!("{} is not readable; {NEEDS_ROOT}", path.display()));
-    }
-    io::Error::other(error)
+fn explained(error: WriteError) -> io::Error {
+    let text = match &error {
+        WriteError::Changed { .. } => format!("{error}; {STOP_WRITERS}"),
+        WriteError::Io { path, source, .. } => match source.kind() {
+            ErrorKind::PermissionDenied => format!("{} is not readable; {NEEDS_ROOT}", path.display()),
+            ErrorKind::CrossesDevices => format!("{error} ({OTHER_FILE_SYSTEM})"),
+            _ => return io::Error::other(error),
+        },
+    };
+    io::Error::other(text)
 }

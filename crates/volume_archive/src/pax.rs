@@ -62,7 +62,7 @@ pub(super) fn decode_xattr_name(name: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Entry;
+    use crate::entry::Entry;
 
     /// Returns the entry of an empty file with these records; `None` if they are refused.
     fn read(records: &[u8]) -> Option<Entry> {
@@ -78,7 +78,7 @@ mod tests {
         }
         let bytes = archive.into_inner().unwrap();
         let mut members = tarball::Members::new(&bytes[..], tarball::Rules::Backup);
-        Some(crate::archive::read::next_member(&mut members).ok()??.entry)
+        Some(crate::read::next_member(&mut members).ok()??.entry)
     }
 
     #[test]

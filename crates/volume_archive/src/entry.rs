@@ -1,6 +1,6 @@
 //! Descriptions of files, as one node sends them to another.
 
-use crate::error::Error;
+use rustix::fs::Stat;
 
 /// A time of the file system that holds an entry. Such times are only compared with others of the same file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,13 @@ pub struct Version {
     pub inode: u64,
     pub size: u64,
     pub ctime: Time,
+}
+
+impl Version {
+    pub(crate) fn of(stat: &Stat) -> Version {
+        let ctime = Time { seconds: stat.st_ctime, nanoseconds: stat.st_ctime_nsec as u32 };
+        Version { inode: stat.st_ino, size: stat.st_size as u64, ctime }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,50 +79,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn is_directory(&self) -> bool {
+    pub fn is_directory(&self) -> bool {
         self.kind == Kind::Directory
-    }
-
-    /// Refuses values from another node that have a special meaning in system calls.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        let unexpected = |what| Err(Error::unexpected(what, &self.path));
-        check_path(&self.path)?;
-        // chown(2) leaves an owner unchanged if it is -1.
-        if [self.attributes.uid, self.attributes.gid].contains(&u32::MAX) {
-            return unexpected("its owner or group is out of range");
-        }
-        // utimensat(2) gives larger numbers a special meaning.
-        if self.attributes.mtime.nanoseconds >= 1_000_000_000 {
-            return unexpected("its modification time is out of range");
-        }
-        if self.path.is_empty() && !self.is_directory() {
-            return unexpected("the root of a volume must be a directory");
-        }
-        Ok(())
-    }
-}
-
-/// Refuses paths that do not consist of plain names. The kernel also refuses to leave the volume; this check gives a
-/// clear error, and protects the system calls that take a single name.
-pub(crate) fn check_path(path: &[u8]) -> Result<(), Error> {
-    let is_plain = |name: &[u8]| !matches!(name, b"" | b"." | b"..") && !name.contains(&0);
-    if path.is_empty() || path.split(|byte| *byte == b'/').all(is_plain) {
-        return Ok(());
-    }
-    Err(Error::unexpected("its path must be relative, without `.`, `..` and null bytes", path))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_paths_of_plain_names_are_accepted() {
-        for path in ["", "a", "a/b", "a/..b/c..", "...", "a b/\n"] {
-            assert!(check_path(path.as_bytes()).is_ok(), "{path:?}");
-        }
-        for path in ["/", "/a", "a/", "a//b", ".", "./a", "..", "a/../b", "a\0b"] {
-            assert!(check_path(path.as_bytes()).is_err(), "{path:?}");
-        }
     }
 }

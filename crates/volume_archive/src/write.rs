@@ -1,20 +1,18 @@
 //! Writes the content of a directory as a tar stream.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::OFlags;
 use tar::{EntryType, Header};
 
 use super::pax;
 use crate::blocks::{self, BUFFER_BYTES};
-use crate::entry::{Entry, Kind};
-use crate::error::{At, Error};
-use crate::local::LocalVolume;
-use crate::source::{Source, Writers};
-use crate::tree;
+use crate::entry::{Entry, Kind, Version};
 
 /// The limit of data ranges in a sparse file. A file with more is stored densely, so that no sparse map gets large.
 const MAX_PARTS: usize = 100_000;
@@ -25,56 +23,73 @@ const MAX_SIZE: u64 = 0o77_777_777_777;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
     None,
-    Gzip,
     Zstd,
 }
 
-/// Writes a directory as an archive.
-///
-/// With [`Writers::Running`], files may change meanwhile, and the archive can contain a mixture of their versions. With
-/// [`Writers::Stopped`], that is an error.
-pub fn write_archive(
-    directory: &LocalVolume,
-    writers: Writers,
+/// The way in which an archive stores the holes of files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holes {
+    Kept,
+    AsZeros,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum WriteError {
+    #[error("cannot {doing} {}", path.display())]
+    Io { doing: &'static str, path: PathBuf, source: io::Error },
+    /// The archive stays valid, but lacks this file or has a mixture of its versions.
+    #[error("{} changed during the copy", path.display())]
+    Changed { path: PathBuf },
+}
+
+/// Returns a function that adds the operation and the path to a failed system call.
+pub(crate) fn failed<E: Into<io::Error>>(doing: &'static str, path: &Path) -> impl Fn(E) -> WriteError {
+    move |error| WriteError::Io { doing, path: path.to_owned(), source: error.into() }
+}
+
+/// Writes an archive of the entries that `fill` adds. `root` is the path of their directory, for messages.
+pub fn write<E: From<WriteError>>(
+    root: &Path,
+    holes: Holes,
     compression: Compression,
     output: impl Write,
-) -> Result<(), Error> {
-    let at = |written: io::Result<()>| written.at("write the archive of", &directory.tree().shown(b""));
-    let output = BufWriter::with_capacity(BUFFER_BYTES, output);
+    fill: impl FnOnce(&mut Archive<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let write_tar = |output: &mut dyn Write| {
+        let mut archive = Archive { root, holes, output, linked: HashMap::new() };
+        fill(&mut archive)?;
+        // Two empty blocks mark the end.
+        archive.put(&[0; 1024]).map_err(E::from)
+    };
+    let unwritten = failed("write the archive of", root);
+    let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
     match compression {
-        Compression::None => at(write(directory, writers, output)?.flush()),
-        Compression::Gzip => {
-            let encoder = flate2::write::GzEncoder::new(output, flate2::Compression::default());
-            at(write(directory, writers, encoder)?.finish().and_then(|mut output| output.flush()))
-        }
+        Compression::None => write_tar(&mut output)?,
         Compression::Zstd => {
-            let encoder = zstd::Encoder::new(output, zstd::DEFAULT_COMPRESSION_LEVEL);
+            let mut encoder =
+                zstd::Encoder::new(&mut output, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(&unwritten)?;
             // The checksums of tar cover only its headers.
-            let encoder = encoder.and_then(|mut encoder| encoder.include_checksum(true).map(|()| encoder));
-            let encoder = encoder.at("compress the archive of", &directory.tree().shown(b""))?;
-            at(write(directory, writers, encoder)?.finish().and_then(|mut output| output.flush()))
+            encoder.include_checksum(true).map_err(&unwritten)?;
+            write_tar(&mut encoder)?;
+            encoder.finish().map_err(&unwritten)?;
         }
     }
+    Ok(output.flush().map_err(unwritten)?)
 }
 
-fn write<W: Write>(directory: &LocalVolume, writers: Writers, output: W) -> Result<W, Error> {
-    let mut archive = Archive { directory, writers, output, linked: HashMap::new() };
-    directory.list(writers, &mut |batch| batch.iter().try_for_each(|entry| archive.add(entry)))?;
-    // Two empty blocks mark the end.
-    archive.put(&[0; 1024])?;
-    Ok(archive.output)
-}
-
-struct Archive<'a, W> {
-    directory: &'a LocalVolume,
-    writers: Writers,
-    output: W,
+/// An archive that is being written.
+#[expect(missing_debug_implementations, reason = "the output has none")]
+pub struct Archive<'a> {
+    root: &'a Path,
+    holes: Holes,
+    output: &'a mut dyn Write,
     /// The first path of each file that has several hard links.
     linked: HashMap<u64, Vec<u8>>,
 }
 
-impl<W: Write> Archive<'_, W> {
-    fn add(&mut self, entry: &Entry) -> Result<(), Error> {
+impl Archive<'_> {
+    /// Adds an entry after its directory. `file` is the content of a regular file, or `None` if that has vanished.
+    pub fn add(&mut self, entry: &Entry, file: Option<File>) -> Result<(), WriteError> {
         if let Some(first) = self.linked.get(&entry.version.inode).filter(|_| entry.links > 1) {
             let first = first.clone();
             return self.header(entry, EntryType::Link, &first, Vec::new(), 0);
@@ -83,7 +98,7 @@ impl<W: Write> Archive<'_, W> {
             self.linked.insert(entry.version.inode, entry.path.clone());
         }
         match &entry.kind {
-            Kind::File => self.file(entry),
+            Kind::File => self.file(entry, file),
             Kind::Directory => self.header(entry, EntryType::Directory, b"", Vec::new(), 0),
             Kind::Symlink { target } => self.header(entry, EntryType::Symlink, target, Vec::new(), 0),
             Kind::Fifo => self.header(entry, EntryType::Fifo, b"", Vec::new(), 0),
@@ -92,22 +107,21 @@ impl<W: Write> Archive<'_, W> {
         }
     }
 
-    fn file(&mut self, entry: &Entry) -> Result<(), Error> {
-        let shown = self.directory.tree().shown(&entry.path);
-        let writers = self.writers;
-        let changed = || match writers {
-            Writers::Running => Ok(()),
-            Writers::Stopped => Err(Error::StillChanging { path: shown.clone() }),
-        };
-        let Some(file) = self.directory.tree().file(&entry.path, OFlags::RDONLY)? else { return changed() };
+    fn shown(&self, entry: &Entry) -> PathBuf {
+        self.root.join(OsStr::from_bytes(&entry.path))
+    }
+
+    fn file(&mut self, entry: &Entry, file: Option<File>) -> Result<(), WriteError> {
+        let shown = self.shown(entry);
+        let changed = || Err(WriteError::Changed { path: shown.clone() });
+        let Some(file) = file else { return changed() };
         if entry.links > 1 {
             self.linked.insert(entry.version.inode, entry.path.clone());
         }
         let size = entry.version.size;
-        let mut parts = blocks::data_ranges(&file, 0..size).at("find the holes of", &shown)?;
+        let mut parts = blocks::data_ranges(&file, 0..size).map_err(failed("find the holes of", &shown))?;
         let stored: u64 = parts.iter().map(|part| part.end - part.start).sum();
-        // Clients unpack parts with a reader that does not know this format of holes.
-        if stored == size || self.directory.is_part() || parts.len() > MAX_PARTS {
+        if stored == size || self.holes == Holes::AsZeros || parts.len() > MAX_PARTS {
             self.header(entry, EntryType::Regular, b"", Vec::new(), size)?;
             parts = std::iter::once(0..size).collect();
             self.data(&file, entry, &parts)?;
@@ -128,17 +142,17 @@ impl<W: Write> Archive<'_, W> {
             self.data(&file, entry, &parts)?;
             self.pad(stored)?;
         }
-        let now = tree::stat(&file).at("look at", &shown)?;
-        if tree::version(&now) == entry.version { Ok(()) } else { changed() }
+        let now = rustix::fs::fstat(&file).map_err(failed("look at", &shown))?;
+        if Version::of(&now) == entry.version { Ok(()) } else { changed() }
     }
 
     /// Writes parts of a file. If it became shorter, the rest is zeros, because the size is already written.
-    fn data(&mut self, file: &File, entry: &Entry, parts: &[Range<u64>]) -> Result<(), Error> {
+    fn data(&mut self, file: &File, entry: &Entry, parts: &[Range<u64>]) -> Result<(), WriteError> {
         let mut buffer = blocks::buffer(&(0..entry.version.size));
         for block in parts.iter().cloned().flat_map(blocks::blocks) {
             let buffer = &mut buffer[..(block.end - block.start) as usize];
             let read = blocks::read_block(file, buffer, block.start);
-            read.at("read", &self.directory.tree().shown(&entry.path))?;
+            read.map_err(failed("read", &self.shown(entry)))?;
             self.put(buffer)?;
         }
         Ok(())
@@ -152,7 +166,7 @@ impl<W: Write> Archive<'_, W> {
         link: &[u8],
         mut records: Vec<u8>,
         stored: u64,
-    ) -> Result<(), Error> {
+    ) -> Result<(), WriteError> {
         let attributes = &entry.attributes;
         let mut path = if entry.path.is_empty() { b".".to_vec() } else { entry.path.clone() };
         if kind == EntryType::Directory {
@@ -202,12 +216,12 @@ impl<W: Write> Archive<'_, W> {
         self.put(header.as_bytes())
     }
 
-    fn put(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.output.write_all(bytes).at("write the archive of", &self.directory.tree().shown(b""))
+    fn put(&mut self, bytes: &[u8]) -> Result<(), WriteError> {
+        self.output.write_all(bytes).map_err(failed("write the archive of", self.root))
     }
 
     /// Fills the last block of data.
-    fn pad(&mut self, length: u64) -> Result<(), Error> {
+    fn pad(&mut self, length: u64) -> Result<(), WriteError> {
         self.put(&[0; 512][..padding(length)])
     }
 }

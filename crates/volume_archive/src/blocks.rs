@@ -9,19 +9,25 @@ use std::sync::OnceLock;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
-use crate::source::{BLOCK_BYTES, BlockHash};
+/// The size of a block, except for the last one of a file. Databases write pages of 4 to 16 KiB in place: smaller
+/// blocks save bytes after scattered writes, but cost more hashes.
+pub const BLOCK_BYTES: u64 = 128 << 10;
+
+/// The BLAKE3 hash of a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlockHash(pub [u8; 32]);
 
 /// The size of a buffer for a block.
 pub(crate) const BUFFER_BYTES: usize = BLOCK_BYTES as usize;
 static ZEROS: [u8; BUFFER_BYTES] = [0; BUFFER_BYTES];
 
 impl BlockHash {
-    pub(crate) fn of(block: &[u8]) -> BlockHash {
+    pub fn of(block: &[u8]) -> BlockHash {
         BlockHash(*blake3::hash(block).as_bytes())
     }
 
     /// Returns the hash of a hole of at most one block.
-    pub(crate) fn of_hole(length: usize) -> BlockHash {
+    pub fn of_hole(length: usize) -> BlockHash {
         static WHOLE: OnceLock<BlockHash> = OnceLock::new();
         let whole = || BlockHash::of(&ZEROS);
         if length == ZEROS.len() { *WHOLE.get_or_init(whole) } else { BlockHash::of(&ZEROS[..length]) }
@@ -29,18 +35,18 @@ impl BlockHash {
 }
 
 /// Returns a buffer for each block of a range. Small files get a small one, because clearing it takes time.
-pub(crate) fn buffer(range: &Range<u64>) -> Vec<u8> {
+pub fn buffer(range: &Range<u64>) -> Vec<u8> {
     vec![0; range.end.saturating_sub(range.start).min(BLOCK_BYTES) as usize]
 }
 
 /// Splits a range into blocks.
-pub(crate) fn blocks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+pub fn blocks(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = range.end;
     range.step_by(BUFFER_BYTES).map(move |start| start..(start + BLOCK_BYTES).min(end))
 }
 
 /// Returns the parts of a range that are not holes, ascending.
-pub(crate) fn data_ranges(file: &File, range: Range<u64>) -> Result<Vec<Range<u64>>, Errno> {
+pub fn data_ranges(file: &File, range: Range<u64>) -> Result<Vec<Range<u64>>, Errno> {
     let mut found = Vec::new();
     let mut at = range.start;
     while at < range.end {
@@ -65,7 +71,7 @@ pub(crate) fn data_ranges(file: &File, range: Range<u64>) -> Result<Vec<Range<u6
 
 /// Returns the parts of `ranges` that lie inside `block`. Blocks and ranges are visited in ascending order, so ranges
 /// that end before the block are removed from `ranges`.
-pub(crate) fn inside(ranges: &mut &[Range<u64>], block: &Range<u64>) -> Vec<Range<u64>> {
+pub fn inside(ranges: &mut &[Range<u64>], block: &Range<u64>) -> Vec<Range<u64>> {
     while let Some((first, rest)) = ranges.split_first()
         && first.end <= block.start
     {
@@ -76,7 +82,7 @@ pub(crate) fn inside(ranges: &mut &[Range<u64>], block: &Range<u64>) -> Vec<Rang
 }
 
 /// Fills a buffer from a file. Bytes after the end of the file are zeros.
-pub(crate) fn read_block(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+pub fn read_block(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     let mut done = 0;
     while done < buffer.len() {
         match file.read_at(&mut buffer[done..], offset + done as u64) {
@@ -91,7 +97,7 @@ pub(crate) fn read_block(file: &File, buffer: &mut [u8], offset: u64) -> io::Res
 }
 
 /// Returns the hashes of a range. Holes are not read.
-pub(crate) fn hashes(file: &File, range: Range<u64>) -> io::Result<Vec<BlockHash>> {
+pub fn hashes(file: &File, range: Range<u64>) -> io::Result<Vec<BlockHash>> {
     let ranges = data_ranges(file, range.clone())?;
     let mut ranges = ranges.as_slice();
     let mut buffer = buffer(&range);

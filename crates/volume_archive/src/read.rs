@@ -50,16 +50,16 @@ impl From<TarError> for ArchiveError {
 
 /// A member of an archive. Its path is not checked.
 #[derive(Debug)]
-pub(super) struct Member {
-    pub(super) entry: Entry,
+pub struct Member {
+    pub entry: Entry,
     /// The path of an earlier member that this one is a hard link to.
-    pub(super) original: Option<Vec<u8>>,
+    pub original: Option<Vec<u8>>,
     /// The ranges of a file that are stored, ascending.
-    pub(super) parts: Vec<Range<u64>>,
+    pub parts: Vec<Range<u64>>,
 }
 
 /// Returns the decompressed content of a plain, gzip or zstd stream.
-pub(super) fn decompress<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, ArchiveError> {
+pub fn decompress<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read + 'a>, ArchiveError> {
     let mut start = Vec::new();
     input.by_ref().take(4).read_to_end(&mut start).map_err(ArchiveError::Read)?;
     let others: [(&[u8], &str); 4] = [
@@ -89,7 +89,7 @@ pub(super) fn decompress<'a>(mut input: impl Read + 'a) -> Result<Box<dyn Read +
 }
 
 /// Returns the next member; `None` at the end. Unread data of the previous one is skipped.
-pub(super) fn next_member(members: &mut tarball::Members<impl Read>) -> Result<Option<Member>, ArchiveError> {
+pub fn next_member(members: &mut tarball::Members<impl Read>) -> Result<Option<Member>, ArchiveError> {
     let Some(member) = members.next_member()? else { return Ok(None) };
     let malformed = |field| ArchiveError::Malformed { at: member.at, field };
     let device = member.device.map(|(major, minor)| Device { major, minor }).ok_or(malformed("device"));
