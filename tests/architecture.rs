@@ -41,7 +41,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("network", &["error_chain", "subnet"]),
     ("names", &["supervision", "error_chain", "model"]),
     ("proxy", &["error_chain", "model"]),
-    ("runtime", &[]),
+    ("runtime", &["tarball"]),
     ("agent_core", &["subnet", "backoff", "model"]),
     (
         "agent",
@@ -101,10 +101,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "dial",
             "client",
             "dashboard",
-            "runtime",
             "registry",
             "image_archive",
             "volume_archive",
+            "tarball",
         ],
     ),
     (
@@ -215,6 +215,50 @@ fn crates_have_only_allowed_dependencies() {
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
+}
+
+/// The crates that need Linux, or that only daemons need.
+const LINUX_CRATES: &[&str] = &[
+    "host",
+    "agent",
+    "server",
+    "runtime",
+    "network",
+    "proxy",
+    "names",
+    "image",
+    "volumes",
+    "supervision",
+    "metrics",
+];
+
+/// Paths that exist only on Linux compile everywhere, so `tests/macos` does not find them.
+#[test]
+fn the_command_line_needs_no_linux() {
+    let (mut waiting, mut needed) = (vec!["cli".to_owned()], BTreeSet::new());
+    while let Some(name) = waiting.pop() {
+        let Ok(manifest) = fs::read_to_string(crates().join(&name).join("Cargo.toml")) else { continue };
+        let dependencies = section_names(&manifest, "[dependencies]");
+        for linux in LINUX_CRATES {
+            assert!(!dependencies.contains(*linux), "{name} is in the command line, but depends on {linux}");
+        }
+        if needed.insert(format!("{name}/src")) {
+            waiting.extend(dependencies);
+        }
+    }
+    // Pure crates name only the paths of nodes and containers.
+    needed.retain(|sources| !PURE.contains(&sources.as_str()));
+    for file in needed.iter().flat_map(|sources| rust_files(&crates().join(sources))) {
+        for item in
+            code(&file).split("\n}\n").filter(|item| item.contains("\"/proc") || item.contains("\"/sys"))
+        {
+            assert!(
+                item.contains("#[cfg(target_os = \"linux\")]"),
+                "{} needs Linux:\n{item}",
+                file.display()
+            );
+        }
+    }
 }
 
 /// Returns the first segment of each path after `crate::`, also of those in a group such as `crate::{a::{b, c}, d}`.

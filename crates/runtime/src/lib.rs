@@ -61,7 +61,6 @@ pub mod seccomp;
 mod start;
 mod stop;
 mod sys;
-mod unpack;
 
 pub use cgroup::{LimitCounts, LimitMeter, Pressure, Statistics, Usage, UsageMeter};
 pub use doctor::{Check, CheckStatus, doctor};
@@ -80,4 +79,3 @@ pub use runtime::{
 };
 pub use start::prepare::open_beneath;
 pub use stop::{Stop, StopLook};
-pub use unpack::unpack_entry;

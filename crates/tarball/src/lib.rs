@@ -7,6 +7,8 @@
 //!
 //! It reads only; what a member may do to a file system is decided by the crates `image` and `volumes`. Start at
 //! [`Members::next_member`].
+//!
+//! [`unpack_entry`] is independent of the reader: both ends of `wharf cp` use it with the `tar` crate.
 
 #![forbid(unsafe_code)]
 
@@ -17,12 +19,15 @@ mod sparse;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod unpack;
 
 use std::io::{self, Read};
 
 use header::Header;
 use records::Records;
 use stream::Stream;
+
+pub use unpack::unpack_entry;
 
 /// The checks and limits for a kind of archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -75,7 +75,8 @@ fn ports(service: &Service, wanted: &[ForwardedPort]) -> Result<Vec<(u16, u16)>,
 
 async fn listen(address: IpAddr, local: u16, port: u16) -> Result<TcpListener, Failure> {
     let mut address = SocketAddr::from((address, local));
-    if local != 0 && is_published(address).await {
+    // Only Linux can be a node. The probe would time out on macOS, which does not refuse it.
+    if cfg!(target_os = "linux") && local != 0 && is_published(address).await {
         address.set_port(0);
     }
     TcpListener::bind(address).await.map_err(|error| {

@@ -19,11 +19,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use rustix::fs::Mode;
 use rustix::thread::CapabilitySet;
 use tar::{Archive, Builder, Entry, EntryType, Header};
+use tarball::unpack_entry;
 
+use crate::FileOperation;
 use crate::failure::{At, Failure, Step};
 use crate::plan::ProcessPlan;
 use crate::start::{process, sync};
-use crate::{FileOperation, sys, unpack_entry};
+use crate::sys;
 
 const BUFFER_BYTES: usize = 64 << 10;
 const FAILED: i32 = 2;

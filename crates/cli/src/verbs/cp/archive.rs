@@ -1,6 +1,6 @@
 //! The archives in which `wharf cp` transfers files: written to a container, and read from it.
 //!
-//! This module uses the crate `tar`, because `tarball` only parses archives: it neither writes them nor creates files.
+//! This module uses the crate `tar`, because the reader of `tarball` neither writes archives nor creates files.
 
 use std::{
     io::{Read, Write},
@@ -51,7 +51,7 @@ fn merge(mut archive: tar::Archive<impl Read>, folder: &Path) -> std::io::Result
         if entry.header().entry_type().is_dir() {
             folders.push(entry);
         } else {
-            runtime::unpack_entry(&mut entry, folder)?;
+            tarball::unpack_entry(&mut entry, folder)?;
         }
     }
     // Folders come last, the innermost first, because their modes may forbid writing.

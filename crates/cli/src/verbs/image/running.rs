@@ -5,12 +5,12 @@
 //! none, or if it continues.
 
 use std::{
-    fs, io,
+    io,
     process::ExitStatus,
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, getpid, kill_process};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
 /// How long a builder may clean up, after each attempt to stop it.
@@ -45,7 +45,11 @@ impl Drop for Running {
     fn drop(&mut self) {
         // A process that has ended has no id.
         let Some(pid) = self.0.id().and_then(|id| Pid::from_raw(id as i32)) else { return };
-        let containers = containers_below(pid, namespace_depth(getpid()));
+        #[cfg(target_os = "linux")]
+        let containers = containers_below(pid, namespace_depth(rustix::process::getpid()));
+        // On other systems, builders run their containers in a virtual machine.
+        #[cfg(not(target_os = "linux"))]
+        let containers = Vec::new();
         // Errors mean that the processes have ended.
         for container in &containers {
             let _ = kill_process(*container, Signal::KILL);
@@ -60,10 +64,12 @@ impl Drop for Running {
 }
 
 /// Returns the topmost descendants of a process that are in more PID namespaces than `depth`.
+#[cfg(target_os = "linux")]
 fn containers_below(parent: Pid, depth: usize) -> Vec<Pid> {
-    let threads = fs::read_dir(format!("/proc/{}/task", parent.as_raw_pid())).into_iter().flatten().flatten();
+    let threads =
+        std::fs::read_dir(format!("/proc/{}/task", parent.as_raw_pid())).into_iter().flatten().flatten();
     let children: String =
-        threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("children")).ok()).collect();
     let children = children.split_whitespace().filter_map(|pid| Pid::from_raw(pid.parse().ok()?));
     let below =
         |child| if namespace_depth(child) > depth { vec![child] } else { containers_below(child, depth) };
@@ -71,8 +77,9 @@ fn containers_below(parent: Pid, depth: usize) -> Vec<Pid> {
 }
 
 /// Returns the number of PID namespaces that contain a process (proc_pid_status(5)).
+#[cfg(target_os = "linux")]
 fn namespace_depth(pid: Pid) -> usize {
-    let status = fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).unwrap_or_default();
+    let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).unwrap_or_default();
     status
         .lines()
         .find_map(|line| line.strip_prefix("NSpid:"))

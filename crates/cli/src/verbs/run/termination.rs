@@ -1,6 +1,6 @@
 //! Signals other than Ctrl-C that end `wharf run` after its cleanup.
 
-use std::{fs, process::ExitCode};
+use std::process::{Command, ExitCode};
 
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -19,9 +19,9 @@ pub(super) fn listen() -> Result<impl Future<Output = ExitCode>, Failure> {
     })
 }
 
-/// Whether SIGHUP is ignored, as under `nohup`. It is the lowest bit of the mask; see proc_pid_status(5).
+/// Whether SIGHUP is ignored, as under `nohup`. A child inherits that, and then survives the signal. Asking the system
+/// directly needs unsafe code.
 fn ignores_hangup() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 != 0)
+    let child = Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();
+    child.is_ok_and(|child| child.status.success())
 }

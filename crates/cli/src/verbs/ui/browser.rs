@@ -17,7 +17,10 @@ impl Browser {
     /// Returns the program in `BROWSER`, or that of the desktop. `None` if there is neither.
     pub fn of_user() -> Option<Browser> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-        let desktop = variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
+        let desktop = match cfg!(target_os = "macos") {
+            true => variable("SSH_CONNECTION").is_none().then(|| "open".into()),
+            false => variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into()),
+        };
         let program = variable("BROWSER").or(desktop)?;
         let invoker = match env::var("SUDO_UID").ok().filter(|_| Uid::effective().is_root()) {
             Some(id) => Some(User::from_uid(Uid::from_raw(id.parse().ok()?)).ok()??),
