@@ -67,7 +67,9 @@ fn size(root: OwnedFd, left_out: &BTreeSet<u64>) -> Result<u64, Errno> {
             }
         }
         next = None;
-        while let (None, Some((parent, name))) = (&next, pending.pop()) {
+        while next.is_none()
+            && let Some((parent, name)) = pending.pop()
+        {
             next = volumes::directory(&parent, &*name)?;
         }
     }
@@ -80,6 +82,17 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn counts_all_sibling_directories() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["a", "b", "c", "d"] {
+            fs::create_dir(dir.path().join(name)).unwrap();
+            fs::write(dir.path().join(name).join("file"), vec![7; 1 << 20]).unwrap();
+        }
+        let bytes = size(File::open(dir.path()).unwrap().into(), &BTreeSet::new()).unwrap();
+        assert_eq!(bytes >> 20, 4);
+    }
 
     #[test]
     fn counts_only_files_outside_volumes() {
