@@ -1,6 +1,6 @@
 //! Copies a directory of an image, for a volume that is mounted there.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -10,13 +10,9 @@ use std::rc::Rc;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use crate::durable::names_in;
 use crate::merged::{self, Found, MergedDir};
 use crate::prepare::Prepared;
 use crate::unpack::is_kept_xattr;
-
-/// The kernel's limit for a value, and for the list of names (xattr(7)).
-const MAX_XATTR_BYTES: usize = 64 << 10;
 
 /// The owner and permissions of a directory of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,9 +132,7 @@ fn topmost(directory: &MergedDir, name: &[u8]) -> Result<Stat, Errno> {
 fn names(directory: &MergedDir) -> io::Result<BTreeSet<Vec<u8>>> {
     let mut names = BTreeSet::new();
     for layer in directory.iter() {
-        // The descriptors of roots are only for lookups.
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        names.extend(names_in(&rustix::fs::openat(layer, ".", flags, Mode::empty())?)?);
+        names.extend(file_tree::names(layer)?);
     }
     Ok(names)
 }
@@ -154,15 +148,25 @@ fn copy_attributes(from: &OwnedFd, to: &File) -> Result<(), Errno> {
     rustix::fs::futimens(to, &times)
 }
 
-fn copy_xattrs(from: &OwnedFd, to: &File) -> Result<(), Errno> {
-    let mut names = vec![0; MAX_XATTR_BYTES];
-    let length = rustix::fs::flistxattr(from, &mut names[..])?;
-    for name in names[..length].split(|byte: &u8| *byte == 0).filter(|name| is_kept_xattr(name)) {
-        let mut value = vec![0; MAX_XATTR_BYTES];
-        let length = rustix::fs::fgetxattr(from, name, &mut value[..])?;
-        rustix::fs::fsetxattr(to, name, &value[..length], XattrFlags::empty())?;
+pub(crate) fn copy_xattrs(from: &OwnedFd, to: impl AsFd) -> Result<(), Errno> {
+    for (name, value) in xattrs(from)? {
+        rustix::fs::fsetxattr(&to, name.as_slice(), &value, XattrFlags::empty())?;
     }
     Ok(())
+}
+
+/// Returns the extended attributes that belong to the layer, without those of overlayfs.
+pub(crate) fn xattrs(file: &OwnedFd) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Errno> {
+    // The kernel's limit for the list of names and for a value (XATTR_LIST_MAX, XATTR_SIZE_MAX).
+    let mut buffer = vec![0; 64 << 10];
+    let length = rustix::fs::flistxattr(file, &mut buffer)?;
+    let names: Vec<Vec<u8>> = buffer[..length].split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
+    let kept = names.into_iter().filter(|name| is_kept_xattr(name));
+    kept.map(|name| {
+        let length = rustix::fs::fgetxattr(file, name.as_slice(), &mut buffer)?;
+        Ok((name, buffer[..length].to_vec()))
+    })
+    .collect()
 }
 
 /// For links and fifos, which cannot be opened.

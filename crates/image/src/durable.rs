@@ -6,15 +6,13 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Sender};
 use std::thread;
 
 use image_archive::{At, IoError};
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, RenameFlags};
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags};
 
 /// Replaces `path` by `bytes`, atomically and durably. `tmp` must not be used by another writer.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8], tmp: &Path) -> Result<(), IoError> {
@@ -90,78 +88,10 @@ impl Trash {
 }
 
 /// Deletes everything in `dir`, with constant use of stack and descriptors.
-///
-/// Images and containers created these trees, so one may be too deep for a recursive walk. A directory inside another
-/// is therefore first moved up into `dir`, and deleted there later.
 fn empty(dir: &Path) -> Result<(), IoError> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let top = rustix::fs::open(dir, flags, Mode::empty()).at("open", dir)?;
-    let mut waiting = names_in(&top).at("list", dir)?;
-    let mut moved = 0_u64;
-    while let Some(name) = waiting.pop() {
-        if unlink(&top, &name).at("remove", dir)? {
-            continue;
-        }
-        let inner = match rustix::fs::openat(&top, name.as_slice(), flags, Mode::empty()) {
-            Ok(inner) => inner,
-            Err(Errno::NOENT) => continue,
-            Err(error) => return Err(error).at("open", dir),
-        };
-        for child in names_in(&inner).at("list", dir)? {
-            if unlink(&inner, &child).at("remove", dir)? {
-                continue;
-            }
-            waiting.extend(move_up(&inner, &child, &top, &mut moved).at("remove", dir)?);
-        }
-        match rustix::fs::unlinkat(&top, name.as_slice(), AtFlags::REMOVEDIR) {
-            Ok(()) | Err(Errno::NOENT) => {}
-            Err(error) => return Err(error).at("remove", dir),
-        }
-    }
-    Ok(())
-}
-
-/// Moves a directory out of `inner` into `top` and returns its new name; `None` if it does not exist.
-fn move_up(inner: &OwnedFd, child: &[u8], top: &OwnedFd, moved: &mut u64) -> Result<Option<Vec<u8>>, Errno> {
-    loop {
-        // This name is not a number, so it cannot collide with those of `discard`. It may collide with one of an
-        // interrupted deletion.
-        let up = format!("up-{moved}").into_bytes();
-        *moved += 1;
-        match rustix::fs::renameat_with(inner, child, top, up.as_slice(), RenameFlags::NOREPLACE) {
-            Ok(()) => return Ok(Some(up)),
-            Err(Errno::NOENT) => return Ok(None),
-            Err(Errno::EXIST) => {}
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// Removes a file or an empty directory; `false` for a directory with content.
-fn unlink(dir: &impl std::os::fd::AsFd, name: &[u8]) -> Result<bool, Errno> {
-    match rustix::fs::unlinkat(dir, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => return Ok(true),
-        Err(Errno::ISDIR) => {}
-        Err(error) => return Err(error),
-    }
-    match rustix::fs::unlinkat(dir, name, AtFlags::REMOVEDIR) {
-        Ok(()) | Err(Errno::NOENT) => Ok(true),
-        Err(Errno::NOTEMPTY | Errno::EXIST) => Ok(false),
-        Err(error) => Err(error),
-    }
-}
-
-/// Returns the names of the entries of an open directory, without `.` and `..`.
-pub(crate) fn names_in(dir: &impl std::os::fd::AsFd) -> Result<Vec<Vec<u8>>, Errno> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(dir)? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if name != b"." && name != b".." {
-            names.push(name.to_vec());
-        }
-    }
-    Ok(names)
+    file_tree::removal::empty(top).at("remove", dir)
 }
 
 #[cfg(test)]

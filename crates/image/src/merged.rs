@@ -120,9 +120,7 @@ pub(crate) fn look_up(dir: &MergedDir, name: &[u8]) -> Result<Found, Errno> {
         }
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let opened = rustix::fs::openat(layer, name, flags, Mode::empty())?;
-        let mut value = [0_u8; 8];
-        let opaque =
-            matches!(rustix::fs::fgetxattr(&opened, OPAQUE_XATTR, &mut value), Ok(1) if value[0] == b'y');
+        let opaque = is_opaque(&opened);
         directories.push(opened);
         if opaque {
             break;
@@ -141,6 +139,11 @@ fn non_directory(layer: &OwnedFd, name: &[u8], kind: FileType) -> Result<Found, 
         // Opening a fifo would wait, and opening a device can have side effects.
         _ => Ok(Found::Nothing),
     }
+}
+
+pub(crate) fn is_opaque(dir: &OwnedFd) -> bool {
+    let mut value = [0_u8; 8];
+    matches!(rustix::fs::fgetxattr(dir, OPAQUE_XATTR, &mut value), Ok(1) if value[0] == b'y')
 }
 
 #[cfg(test)]

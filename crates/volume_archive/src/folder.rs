@@ -11,7 +11,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
+use file_tree::names;
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use crate::entry::{Attributes, Device, Entry, Kind, Time, Version, Xattr};
@@ -39,22 +40,6 @@ pub fn write_folder(root: &Path, output: impl Write) -> Result<(), WriteError> {
         }
         Ok(())
     })
-}
-
-/// Returns the names in a directory, sorted. A name is returned once, even if its file was replaced meanwhile.
-pub fn names(directory: impl AsFd) -> Result<Vec<Vec<u8>>, Errno> {
-    let opened = rustix::fs::openat(directory, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    let mut names = Vec::new();
-    for entry in Dir::new(opened)? {
-        let entry = entry?;
-        let name = entry.file_name().to_bytes();
-        if name != b"." && name != b".." {
-            names.push(name.to_vec());
-        }
-    }
-    names.sort_unstable();
-    names.dedup();
-    Ok(names)
 }
 
 /// Describes an entry, and opens it if it is a file or a directory. Returns `None` for a socket.

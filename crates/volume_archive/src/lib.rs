@@ -21,5 +21,5 @@ pub mod read;
 #[cfg(target_os = "linux")]
 pub mod xattrs;
 
-pub use folder::{names, write_folder};
+pub use folder::write_folder;
 pub use write::{Archive, Compression, Holes, WriteError, write};

@@ -26,7 +26,6 @@ mod attributes;
 mod checks;
 mod error;
 mod ownership;
-mod removal;
 mod space;
 mod target;
 mod tree;

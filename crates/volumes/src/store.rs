@@ -30,15 +30,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use file_tree::removal;
 use parking_lot::Mutex;
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::error::{At, Error};
-use crate::removal;
+use marks::{Mark, Marks};
+
 pub use deletion::Temporary;
 pub use filling::Claim;
 pub use limit::Limit;
-use marks::{Mark, Marks};
 pub use name::CopyName;
 pub use stage::Stage;
 pub use supply::{Skipped, Supply};

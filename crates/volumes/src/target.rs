@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use file_tree::removal;
 use rustix::fs::{AtFlags, FallocateFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use volume_archive::blocks;
@@ -12,7 +13,6 @@ use volume_archive::entry::{Device, Entry, Kind};
 
 use crate::attributes;
 use crate::error::{At, Error};
-use crate::removal;
 use crate::space::Space;
 use crate::tree::{self, Handle, Tree};
 

@@ -145,7 +145,7 @@ impl Handle {
     }
 
     pub(crate) fn names(&self) -> Result<Vec<Vec<u8>>, Errno> {
-        volume_archive::names(self)
+        file_tree::names(self)
     }
 }
 

@@ -14,8 +14,8 @@ use rustix::fs::{AtFlags, Dir, FileType, OFlags, StatxFlags, StatxTimestamp};
 use rustix::io::Errno;
 
 use super::Paths;
-use super::stack::is_opaque;
 use crate::durable::{make_directory, sync_directory};
+use crate::merged::is_opaque;
 use crate::unpack::open_in_root;
 
 /// The record of a layer whose implied directories are unknown. No path in a record starts with a slash.

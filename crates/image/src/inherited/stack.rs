@@ -3,17 +3,18 @@
 //!
 //! Uses one descriptor per layer and none per directory, since images can nest thousands of directories.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use image_archive::{At, IoError};
-use rustix::fs::{Mode, OFlags, Timestamps, XattrFlags};
+use rustix::fs::{Mode, OFlags, Timestamps};
 use rustix::io::Errno;
 
 use super::Paths;
-use crate::content::copy_owner_and_mode;
-use crate::unpack::{OPAQUE_XATTR, is_kept_xattr, open_in_root};
+use crate::content::{copy_owner_and_mode, copy_xattrs, xattrs};
+use crate::merged::is_opaque;
+use crate::unpack::open_in_root;
 
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW);
 
@@ -158,28 +159,7 @@ impl<'a> Stack<'a> {
         let source = open_in_root(&self.layers[directory.attribute_layer].root, path, DIRECTORY)?;
         let copy = open_in_root(target, path, DIRECTORY)?;
         let times = copy_owner_and_mode(&source, &copy)?;
-        for (name, value) in xattrs(&source)? {
-            rustix::fs::fsetxattr(&copy, name.as_slice(), &value, XattrFlags::empty())?;
-        }
+        copy_xattrs(&source, &copy)?;
         Ok(Some(times))
     }
-}
-
-pub(super) fn is_opaque(dir: &OwnedFd) -> bool {
-    let mut value = [0_u8; 8];
-    matches!(rustix::fs::fgetxattr(dir, OPAQUE_XATTR, &mut value), Ok(1) if value[0] == b'y')
-}
-
-/// Returns the extended attributes that belong to the layer, without those of overlayfs.
-fn xattrs(dir: &OwnedFd) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Errno> {
-    // The kernel's limit for the list of names and for a value (XATTR_LIST_MAX, XATTR_SIZE_MAX).
-    let mut buffer = vec![0; 64 << 10];
-    let length = rustix::fs::flistxattr(dir, &mut buffer)?;
-    let names: Vec<Vec<u8>> = buffer[..length].split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
-    let kept = names.into_iter().filter(|name| is_kept_xattr(name));
-    kept.map(|name| {
-        let length = rustix::fs::fgetxattr(dir, name.as_slice(), &mut buffer)?;
-        Ok((name, buffer[..length].to_vec()))
-    })
-    .collect()
 }

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
 
+use file_tree::removal;
+
 use super::marks::Mark;
 use super::{CopyName, VolumeStore, is_there};
 use crate::error::{At, Error};
-use crate::removal;
 
 const TEMPORARY: &str = ".temporary-";
 /// The directory to which earlier versions of wharf moved copies before they deleted them.

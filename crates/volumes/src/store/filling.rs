@@ -10,12 +10,12 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use file_tree::removal;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, XattrFlags};
 use rustix::io::Errno;
 
 use super::folders::{DRAFT, existing, give, with_draft};
 use super::{CopyName, Owner, VolumeStore};
-use crate::removal;
 
 /// The name of a complete draft.
 const READY: &str = ".wharf-ready";

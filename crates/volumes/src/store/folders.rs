@@ -9,12 +9,12 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use file_tree::removal;
 use parking_lot::MutexGuard;
 use rustix::fs::{Mode, OFlags, RenameFlags, ResolveFlags};
 use rustix::io::Errno;
 
 use super::{CopyName, Owner, VolumeStore};
-use crate::removal;
 
 /// The name of a folder that is being filled.
 pub(super) const DRAFT: &str = ".wharf-new";

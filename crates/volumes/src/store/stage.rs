@@ -6,10 +6,11 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use file_tree::removal;
+
 use super::marks::Mark;
 use super::{CopyName, Owner, VolumeStore};
 use crate::error::{At, Error};
-use crate::removal;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {

@@ -9,7 +9,7 @@ use rustix::fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 /// Removes a file, or a directory with its content. Succeeds if it does not exist.
-pub(crate) fn remove(directory: impl AsFd, name: &[u8]) -> Result<(), Errno> {
+pub fn remove(directory: impl AsFd, name: &[u8]) -> Result<(), Errno> {
     if unlink(&directory, name)? {
         return Ok(());
     }
@@ -27,7 +27,7 @@ struct Level {
 }
 
 /// Removes the content of a directory. After an interruption, the next call removes the rest.
-pub(crate) fn empty(top: impl AsFd) -> Result<(), Errno> {
+pub fn empty(top: impl AsFd) -> Result<(), Errno> {
     let mut at = rustix::io::fcntl_dupfd_cloexec(top, 0)?;
     let mut levels = vec![remove_files(&at)?];
     while let Some(level) = levels.last_mut() {
