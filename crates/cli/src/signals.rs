@@ -1,6 +1,9 @@
 //! Signals that interrupt a command.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    process::{Command, ExitCode},
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use futures_util::future::select_all;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -59,4 +62,24 @@ pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>,
         }
     });
     Ok(result)
+}
+
+/// Starts to listen for SIGTERM and SIGHUP. The future returns the exit code that a shell would report.
+pub fn termination() -> Result<impl Future<Output = ExitCode>, Failure> {
+    let heeds_hangup = !ignores_hangup();
+    let listen = |kind| signal(kind).or_fail("signals cannot be received");
+    let (mut terminate, mut hangup) = (listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => ExitCode::from(128 + 15),
+            _ = hangup.recv(), if heeds_hangup => ExitCode::from(128 + 1),
+        }
+    })
+}
+
+/// Whether SIGHUP is ignored, as under `nohup`. A child inherits that, and then survives the signal. Asking the system
+/// directly needs unsafe code.
+fn ignores_hangup() -> bool {
+    let child = Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).output();
+    child.is_ok_and(|child| child.status.success())
 }

@@ -3,7 +3,7 @@
 mod format;
 mod lines;
 
-use std::{io, os::unix::fs::MetadataExt};
+use std::{io, os::unix::fs::MetadataExt, sync::Arc};
 
 use cli::LogFormat;
 use tracing_subscriber::{filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
@@ -20,8 +20,10 @@ pub fn start(format: LogFormat) {
     let colours = anstream::AutoStream::choice(&io::stderr()) != anstream::ColorChoice::Never;
     // By default, the subscriber reports failed writes with `eprintln!`, which panics if standard error cannot be
     // written.
-    let log =
-        tracing_subscriber::fmt::layer().with_writer(lines).with_ansi(colours).log_internal_errors(false);
+    let log = tracing_subscriber::fmt::layer()
+        .with_writer(Arc::new(lines))
+        .with_ansi(colours)
+        .log_internal_errors(false);
     let log = log.event_format(OneLine { format, to_journal: is_journal() });
     let problem = chosen.as_ref().err().map(ToString::to_string);
     let filter = chosen.unwrap_or_else(|_| Targets::new().with_default(tracing::Level::INFO));

@@ -14,7 +14,11 @@ use client::{
     query,
 };
 use model::ServiceKey;
-use proto::v1::{self, Reason, exec_input::Input, exec_output::Output, exec_output::exited::How};
+use proto::v1::{
+    self, Reason,
+    exec_input::Input,
+    exec_output::{Output, exited::How},
+};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -24,6 +28,7 @@ use crate::{
     exit::{Code, Failure},
     lookup,
     output::write_raw,
+    signals,
 };
 
 pub async fn run(global: &Global, args: args::Exec) -> Result<ExitCode, Failure> {
@@ -95,7 +100,7 @@ pub(super) async fn connect_streams(
     let ended = tokio::select! {
         ended = receive_output(&mut output, std::io::stdout()) => ended.map(ExitCode::from),
         // In raw mode, Ctrl-C is an ordinary key. Other signals must restore the terminal before the program ends.
-        code = termination_signal(), if raw.is_some() => Ok(code),
+        code = async { Ok(signals::termination()?.await) }, if raw.is_some() => code,
     };
     drop(raw);
     drop(input);
@@ -125,18 +130,6 @@ fn local_value(name: &str) -> Result<Option<String>, Failure> {
                 Failure::new(format!("the value of {name} is not UTF-8 and cannot be passed to the command"));
             Err(failure.help(format!("set another value with --env {name}=VALUE")))
         }
-    }
-}
-
-/// Completes at SIGTERM or the loss of the terminal, with the exit code of a shell.
-async fn termination_signal() -> ExitCode {
-    let signals = (signal(SignalKind::terminate()), signal(SignalKind::hangup()));
-    let (Ok(mut terminate), Ok(mut hangup)) = signals else {
-        return std::future::pending().await;
-    };
-    tokio::select! {
-        _ = terminate.recv() => ExitCode::from(128 + 15),
-        _ = hangup.recv() => ExitCode::from(128 + 1),
     }
 }
 

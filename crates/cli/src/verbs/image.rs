@@ -101,7 +101,7 @@ async fn load(client: &mut Client, path: PathBuf, name: Option<String>) -> Resul
     // The new channel has room, so this cannot fail.
     let _ = send.try_send(first);
     let (source, sent) = (path.clone(), Arc::new(AtomicU64::new(0)));
-    let writer = ChunkWriter { send, sent: Arc::clone(&sent), chunk: Vec::with_capacity(CHUNK_BYTES) };
+    let writer = ChunkWriter { send, sent: Arc::clone(&sent) };
     let reader = tokio::task::spawn_blocking(move || send_archive(&source, writer));
     let loading = client.load_image(ReceiverStream::new(receive));
     let total = std::fs::metadata(&path).ok().filter(std::fs::Metadata::is_file).map(|file| file.len());
@@ -114,7 +114,8 @@ async fn load(client: &mut Client, path: PathBuf, name: Option<String>) -> Resul
     Ok(Code::Done)
 }
 
-fn send_archive(path: &Path, mut to: ChunkWriter) -> std::io::Result<()> {
+fn send_archive(path: &Path, to: ChunkWriter) -> std::io::Result<()> {
+    let mut to = std::io::BufWriter::with_capacity(CHUNK_BYTES, to);
     if path == Path::new("-") {
         std::io::copy(&mut std::io::stdin().lock(), &mut to)?;
     } else if path.is_dir() {
@@ -129,30 +130,22 @@ fn send_archive(path: &Path, mut to: ChunkWriter) -> std::io::Result<()> {
     to.flush()
 }
 
-/// Splits an archive into messages of [`CHUNK_BYTES`], and counts the bytes that were sent.
+/// Sends each write as a message, and counts the bytes that were sent.
 struct ChunkWriter {
     send: mpsc::Sender<v1::LoadImageRequest>,
     sent: Arc<AtomicU64>,
-    chunk: Vec<u8>,
 }
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.chunk.extend_from_slice(bytes);
-        if self.chunk.len() >= CHUNK_BYTES {
-            self.flush()?;
-        }
+        self.sent.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        let message = v1::LoadImageRequest { part: Some(Part::Chunk(bytes.to_vec().into())) };
+        // Fails if the server has refused the image. The reason is in its answer.
+        let _ = self.send.blocking_send(message);
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        if !self.chunk.is_empty() {
-            let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
-            self.sent.fetch_add(chunk.len() as u64, Ordering::Relaxed);
-            let message = v1::LoadImageRequest { part: Some(Part::Chunk(chunk.into())) };
-            // Fails if the server has refused the image. The reason is in its answer.
-            let _ = self.send.blocking_send(message);
-        }
         Ok(())
     }
 }

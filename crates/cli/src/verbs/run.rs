@@ -5,7 +5,6 @@
 //! connection. The cluster also ends a run to which nobody attaches, so nothing stays behind if this program is killed.
 
 mod start;
-mod termination;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -29,7 +28,7 @@ use crate::{
     exit::{Code, Failure, OrFail as _},
     lookup,
     output::report,
-    signals::Signals,
+    signals::{self, Signals},
 };
 
 /// How long the removal of a run may delay the exit.
@@ -76,7 +75,7 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
 
 pub(super) async fn attach(client: &mut Client, wanted: Attached<'_>) -> Result<ExitCode, Failure> {
     let mut interrupt = Signals::ctrl_c()?;
-    let terminated = termination::listen()?;
+    let terminated = signals::termination()?;
     let mut created = Created::Nothing;
     let ended = tokio::select! {
         ended = run_attached(client, wanted, &mut created) => ended.map_err(exec::not_run),

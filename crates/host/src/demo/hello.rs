@@ -53,19 +53,12 @@ struct Hello {
 }
 
 pub fn run() -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return failed(&format!("cannot start: {error}")),
-    };
-    match runtime.block_on(serve()) {
-        Ok(code) => code,
-        Err(reason) => failed(&reason),
-    }
-}
-
-fn failed(reason: &str) -> ExitCode {
-    eprint(&format!("hello: {reason}\n"));
-    ExitCode::FAILURE
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start: {error}"));
+    runtime.and_then(|runtime| runtime.block_on(serve())).unwrap_or_else(|reason| {
+        eprint(&format!("hello: {reason}\n"));
+        ExitCode::FAILURE
+    })
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -17,7 +17,6 @@ use rustix::{
     fs::{Mode, OFlags},
     net::SendFlags,
 };
-use tracing_subscriber::fmt::MakeWriter;
 
 const STDERR: &str = "/proc/self/fd/2";
 
@@ -83,26 +82,15 @@ impl Out {
     }
 }
 
-/// A writer for one line. The formatter writes each line in a single call.
-#[derive(Debug)]
-pub struct Line<'a>(&'a LogLines);
-
-impl Write for Line<'_> {
+/// The formatter writes each line in a single call.
+impl Write for &LogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.0.lock().write(line);
+        self.0.lock().write(line);
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for LogLines {
-    type Writer = Line<'a>;
-
-    fn make_writer(&'a self) -> Line<'a> {
-        Line(self)
     }
 }
 

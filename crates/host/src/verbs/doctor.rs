@@ -26,16 +26,6 @@ enum Status {
     Missing,
 }
 
-impl Status {
-    fn as_str(self) -> &'static str {
-        match self {
-            Status::Ok => "ok",
-            Status::Warning => "warning",
-            Status::Missing => "missing",
-        }
-    }
-}
-
 pub fn run(args: args::Doctor) -> Result<Code, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new("the checks must run as root").help("use sudo"));
@@ -93,11 +83,10 @@ fn findings(data: &Path) -> Vec<Finding> {
 }
 
 fn render(finding: &Finding) -> String {
-    let status = format!("{:<8}", finding.status.as_str());
     let status = match finding.status {
-        Status::Ok => status.green().to_string(),
-        Status::Warning => status.yellow().to_string(),
-        Status::Missing => status.red().to_string(),
+        Status::Ok => format!("{:<8}", "ok".green()),
+        Status::Warning => format!("{:<8}", "warning".yellow()),
+        Status::Missing => format!("{:<8}", "missing".red()),
     };
     let mut text = format!("{status} {:<22} {}\n", finding.name, finding.detail);
     if let Some(cost) = &finding.cost {

@@ -24,7 +24,7 @@ use crate::{
 };
 
 const PORT: u16 = model::reserved_ports::SERVERS;
-/// The lifetime of the join token that `cluster init` creates for the agent on the same host.
+/// The lifetime of the join tokens that `cluster init` and `dev` create and use immediately.
 const OWN_TOKEN_LIFETIME: Millis = Millis(600_000);
 
 pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failure> {
@@ -77,18 +77,23 @@ pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failu
 
 /// Joins the cluster as an agent, so that the host of the first server runs containers too.
 async fn join_itself(global: &args::Global, listen: SocketAddr) -> Result<(), Failure> {
-    let mut server = cli::at_socket(&global.socket).await?.cluster();
-    let request = v1::CreateJoinTokenRequest {
-        role: v1::HostRole::Agent.into(),
-        expires_after_ms: Some(OWN_TOKEN_LIFETIME.0),
-        uses: Some(1),
-        replaces_others: false,
-    };
-    let token = server.create_join_token(request).await?.into_inner().token;
+    let token = create_token(&global.socket, HostRole::Agent).await?;
     let ip = if listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen.ip() };
     let addresses = vec![SocketAddr::new(ip, listen.port()).to_string()];
     let address = args::ServerAddress { advertise: None, listen, name: None };
     join(args::Join { token, addresses, data: None, again: false, address }).await.map(drop)
+}
+
+/// Returns a token of the server at this socket, with which one host can join.
+pub(super) async fn create_token(socket: &Path, role: HostRole) -> Result<String, Failure> {
+    let mut server = cli::at_socket(socket).await?.cluster();
+    let request = v1::CreateJoinTokenRequest {
+        role: v1::HostRole::from(role).into(),
+        expires_after_ms: Some(OWN_TOKEN_LIFETIME.0),
+        uses: Some(1),
+        replaces_others: false,
+    };
+    Ok(server.create_join_token(request).await?.into_inner().token)
 }
 
 /// Whether systemd runs this daemon with this data folder.

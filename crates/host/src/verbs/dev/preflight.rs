@@ -7,7 +7,7 @@ use std::{
 };
 
 use cli::{
-    Failure, Progress, Step, answers,
+    Failure, OrFail as _, Progress, Step, answers,
     args::{Agent, Global},
 };
 use model::ServiceDeclaration;
@@ -90,12 +90,8 @@ pub async fn take_lock() -> Result<ProcessLock, Failure> {
 pub fn remove_state(data: &Path) -> Result<(), Failure> {
     for part in ["server", "agent", hosts::FOLDER] {
         match std::fs::remove_dir_all(data.join(part)) {
-            Ok(()) => {}
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
-            Err(error) => {
-                let message = format!("cannot remove {}", data.join(part).display());
-                return Err(Failure::new(message).caused_by(error));
-            }
+            removed => removed.or_cannot("remove", &data.join(part))?,
         }
     }
     Ok(())

@@ -31,7 +31,7 @@ impl Replacement {
             Failure::new("an agent is running on this host").help("stop it first: systemctl stop wharf-agent")
         };
         let replacement = Replacement { data: data.to_owned(), _lock: lock.ok_or_else(running)? };
-        remove(&replacement.trust_dir(), |path| fs::remove_dir_all(path))?;
+        remove_folder(&replacement.trust_dir())?;
         Ok(replacement)
     }
 
@@ -44,20 +44,18 @@ impl Replacement {
     pub(super) fn finish(self) -> Result<(), Failure> {
         let trust = trust_dir(&self.data);
         for file in agent::Config::node_files(&self.data) {
-            remove(&file, |path| fs::remove_file(path))?;
+            durable_file::remove_if_there(&file).or_cannot("remove", &file)?;
         }
-        remove(&trust, |path| fs::remove_dir_all(path))?;
+        remove_folder(&trust)?;
         let installed =
             fs::rename(self.trust_dir(), &trust).and_then(|()| fs::File::open(&self.data)?.sync_all());
         installed.or_cannot("write", &trust)
     }
 }
 
-fn remove(path: &Path, how: impl FnOnce(&Path) -> io::Result<()>) -> Result<(), Failure> {
-    match how(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Failure::new(format!("cannot remove {}", path.display())).caused_by(error))
-        }
-        Ok(()) | Err(_) => Ok(()),
+fn remove_folder(path: &Path) -> Result<(), Failure> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.or_cannot("remove", path),
     }
 }

@@ -19,17 +19,18 @@ use trust::folder::IdentityFolder;
 use super::{Host, Hosts};
 use crate::{
     membership::trust_dir,
-    verbs::dev::{
-        cluster::{Cluster, nodes_ready},
-        daemon,
-        program::Program,
+    verbs::{
+        dev::{
+            cluster::{Cluster, nodes_ready},
+            daemon,
+            program::Program,
+        },
+        join::create_token,
     },
 };
 
 /// The default port of `wharf cluster init`.
 const PORT: u16 = model::reserved_ports::SERVERS;
-/// The tokens are used immediately.
-const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the prefix of an agent's control groups, bridge and firewall table.
@@ -92,13 +93,7 @@ async fn token(socket: &Path, role: HostRole) -> Result<String, Failure> {
     while !cli::answers(socket).await {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let request = v1::CreateJoinTokenRequest {
-        role: v1::HostRole::from(role).into(),
-        expires_after_ms: Some(TOKEN_LIFETIME.as_millis() as u64),
-        uses: Some(1),
-        replaces_others: false,
-    };
-    Ok(cli::at_socket(socket).await?.cluster().create_join_token(request).await?.into_inner().token)
+    create_token(socket, role).await
 }
 
 /// Frees the name of a host whose agent has lost its data folder. Does nothing for a new host.
