@@ -282,17 +282,44 @@ fn imported_modules(code: &str) -> BTreeSet<String> {
     modules
 }
 
+/// Returns the module that `crate::name` leads to: that of this name, the one from which the root re-exports the name,
+/// or else the root itself.
+fn owner(sources: &Path, name: &str) -> String {
+    for statement in code(&sources.join("lib.rs")).split(';') {
+        let words = statement.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let words: Vec<&str> = words.filter(|word| !["", "crate", "self"].contains(word)).collect();
+        match words[..] {
+            [.., "mod", module] if module == name => return module.to_owned(),
+            ["pub", "use", module, ref names @ ..] if names.contains(&name) => return module.to_owned(),
+            _ => {}
+        }
+    }
+    "lib".to_owned()
+}
+
+#[test]
+fn imports_are_followed_through_re_exports() {
+    let owners = ["replica", "Action", "Core"].map(|name| owner(&crates().join("agent_core/src"), name));
+    assert_eq!(owners, ["replica", "action", "lib"]);
+}
+
 /// Unit tests at the end of a file may import any module.
 #[test]
 fn top_level_modules_of_cli_and_agent_have_no_import_cycle() {
     let mut cycles = BTreeMap::new();
-    for name in ["cli", "host", "agent"] {
+    for name in ["cli", "host", "agent", "agent_core"] {
         let sources = crates().join(name).join("src");
         let mut imports = BTreeSet::new();
         for file in rust_files(&sources) {
             let top = file.ancestors().find(|path| path.parent() == Some(&sources));
             let module = top.and_then(Path::file_stem).expect("a module").to_string_lossy();
-            let mut used = imported_modules(code(&file).split("mod tests {").next().unwrap_or_default());
+            let mut code = code(&file);
+            if file.parent() == Some(&sources) || file.ends_with(format!("src/{module}/mod.rs")) {
+                code = code.replace("super::", "crate::");
+            }
+            let names = imported_modules(code.split("mod tests {").next().unwrap_or_default());
+            let mut used: BTreeSet<String> =
+                names.iter().filter(|name| !name.is_empty()).map(|name| owner(&sources, name)).collect();
             used.remove(&*module);
             imports.extend(used.into_iter().map(|used| (module.to_string(), used)));
         }

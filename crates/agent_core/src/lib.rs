@@ -57,11 +57,13 @@ pub use observe::Overview;
 pub use published::Published;
 pub use record::{ContainerRecord, Record, Stage};
 
-use balancer::Balancer;
-use lease::Lease;
-use orphans::Orphans;
-use replica::{Effects, Registration, Replica};
-use wakes::Wakes;
+use crate::{
+    balancer::Balancer,
+    lease::Lease,
+    orphans::Orphans,
+    replica::{Effects, Registration, Replica},
+    wakes::Wakes,
+};
 
 #[derive(Debug, Default)]
 pub struct Core {
