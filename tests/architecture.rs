@@ -41,7 +41,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("registry", &["backoff", "error_chain", "reference", "subnet"]),
     ("network", &["error_chain", "subnet"]),
     ("names", &["supervision", "error_chain", "model"]),
-    ("proxy", &["error_chain", "model"]),
+    ("proxy", &["error_chain", "model", "supervision"]),
     ("runtime", &["tarball"]),
     ("agent_core", &["subnet", "backoff", "model"]),
     (

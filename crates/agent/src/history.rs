@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use model::NodeInfo;
 use proto::{history::INTERVAL_MS, v1::history_sample::Usage};
+use supervision::contain_call;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
@@ -39,7 +40,8 @@ pub(crate) async fn record_periodically(
         let status = crate::proxy::status(&events).await;
         let uptime_ms = BootTime::now().0.0;
         let services = Arc::clone(&balancer.borrow().services);
-        let traffic = counts.rates(&status, uptime_ms, |service| services.contains_key(service));
+        let rates = || counts.rates(&status, uptime_ms, |service| services.contains_key(service));
+        let traffic = contain_call(rates).unwrap_or_default();
         let used = meter.measure(&host.config.images_dir());
         // The first round only reads the counters.
         let Some(elapsed_ms) = previous.replace(uptime_ms).map(|previous| uptime_ms - previous) else {

@@ -63,6 +63,7 @@ use network::{Addresses, Network};
 use oci_spec::runtime::Spec;
 use parking_lot::Mutex;
 use runtime::Runtime;
+use supervision::Panicked;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -70,6 +71,7 @@ use crate::{
     config::Config,
     counters::Counters,
     state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
+    tasks::blocking,
 };
 
 pub(crate) use copy_locks::CopyLock;
@@ -252,6 +254,15 @@ impl Host {
             service_routes: Arc::default(),
             state,
         })
+    }
+
+    /// Runs operations of the host from an async task: see [`blocking`].
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Host) -> T + Send + 'static,
+    ) -> Result<T, Panicked> {
+        let host = self.clone();
+        blocking(move || work(&host)).await
     }
 
     pub(crate) fn sandbox(&self, replica: ReplicaId) -> Option<Arc<Sandbox>> {

@@ -7,6 +7,7 @@
 //! - No action that depends on a ledger change is executed before that change is on disk (`agent/journal.rs`).
 //! - The tasks (`session`, `relay`, `images`, `volumes`, `containers`, `connectivity`, `proxy`, `history`) use
 //!   `host`, never the reverse.
+//! - A panic ends the agent, except in the work for one replica, image, connection or stream (`tasks.rs`).
 //! - This crate never forks containers or creates a namespace. The runtime's launcher does, and exists before any
 //!   thread.
 //!
@@ -39,6 +40,7 @@ mod descriptor_limit;
 mod fault;
 pub mod listening;
 mod proxy_identity;
+mod tasks;
 mod tls;
 mod wanted_image;
 

@@ -5,7 +5,6 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use error_chain::chain;
 use model::HostRole;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -21,6 +20,7 @@ use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
     host::Host,
     images::copy,
+    tasks::{spawn_contained, spawn_restarting},
     tls::{HostTls, PEER_PORT},
     volumes,
 };
@@ -37,19 +37,17 @@ type Connection = io::Result<TlsStream<TcpStream>>;
 /// Starts the server. It ends with the load balancer, whose configuration has the directory of nodes.
 pub(crate) fn spawn(host: &Host, tls: Arc<HostTls>, configs: watch::Receiver<LoadBalancerConfig>) {
     let address = SocketAddr::new(host.config.address.into(), PEER_PORT);
-    let image_server = copy::serve::service(host.images.clone());
-    let volume_server = volumes::serve::service(host.clone());
-    tokio::spawn(async move {
+    let host = host.clone();
+    spawn_restarting("this node does not serve images and volumes to other nodes", move || {
         let mut until = configs.clone();
         let ended = async move { while until.changed().await.is_ok() {} };
         let (sender, connections) = mpsc::channel(MAX_CONCURRENT_HANDSHAKES);
-        tokio::spawn(accept(address, tls, configs, sender));
-        let mut server = Server::builder().max_connection_age(MAX_CONNECTION_AGE);
-        let server = server.add_service(image_server).add_service(volume_server);
-        let served = server.serve_with_incoming_shutdown(ReceiverStream::new(connections), ended).await;
-        if let Err(error) = served {
-            tracing::error!(error = chain(&error), "this node no longer serves images to other nodes");
-        }
+        tokio::spawn(accept(address, Arc::clone(&tls), configs.clone(), sender));
+        Server::builder()
+            .max_connection_age(MAX_CONNECTION_AGE)
+            .add_service(copy::serve::service(host.images.clone()))
+            .add_service(volumes::serve::service(host.clone()))
+            .serve_with_incoming_shutdown(ReceiverStream::new(connections), ended)
     });
 }
 
@@ -85,7 +83,7 @@ async fn accept(
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let (config, configs, connections) =
             (tls.from_agents.current(), configs.clone(), connections.clone());
-        tokio::spawn(async move {
+        spawn_contained(async move {
             let shaken = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
             drop(permit);
             match shaken {

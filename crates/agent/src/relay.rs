@@ -16,17 +16,29 @@ mod metrics;
 mod pushes;
 mod volumes;
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
+use error_chain::chain;
 use proto::v1::{self, agents_client::AgentsClient, open::Request, relay_frame::Frame};
-use tokio::{sync::mpsc, time::timeout};
+use supervision::{contain, contain_call};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Streaming, transport::Channel};
 
-use crate::{event::EventSender, host::Host};
+use crate::{
+    event::{EventSender, LoopEvent},
+    host::Host,
+    images::chunks::{self, Chunks},
+    tasks::spawn_contained,
+};
 
 /// The number of frames that may wait for a slow server.
 const QUEUED_FRAMES: usize = 64;
+/// The chunks of an archive that wait for their reader.
+const QUEUED_CHUNKS: usize = 16;
 
 /// Timeout for the server to close a completed stream.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,6 +63,12 @@ pub(crate) enum StreamError {
     Closed,
 }
 
+impl<E: std::error::Error> From<E> for StreamError {
+    fn from(error: E) -> StreamError {
+        StreamError::Failed(chain(&error))
+    }
+}
+
 impl From<StreamClosed> for StreamError {
     fn from(StreamClosed: StreamClosed) -> StreamError {
         StreamError::Closed
@@ -59,7 +77,7 @@ impl From<StreamClosed> for StreamError {
 
 /// Opens and serves a stream in a separate task.
 pub(crate) fn serve(host: Host, channel: Channel, open: v1::Open, events: EventSender) {
-    tokio::spawn(async move {
+    spawn_contained(async move {
         let stream = open.stream;
         if let Err(status) = dial_back(host, channel, open, events).await {
             tracing::info!(stream, %status, "cannot open a stream that the server requested");
@@ -79,52 +97,9 @@ async fn dial_back(
     let _ = outbound.try_send(v1::RelayFrame { frame: Some(first) });
     let answer = AgentsClient::new(channel).relay(ReceiverStream::new(frames)).await?;
     let mut stream = RelayStream { outbound, inbound: answer.into_inner() };
-    let restricted = match &open.request {
-        Some(Request::Exec(exec)) if exec.needs_restriction => {
-            host.await_restriction(model::ReplicaId(exec.replica)).await
-        }
-        _ => Ok(()),
-    };
-    let result = match open.request {
-        _ if restricted.is_err() => restricted.map_err(StreamError::Failed),
-        Some(Request::Logs(request)) => logs::serve(&host, request, &mut stream, &events).await,
-        Some(Request::Exec(v1::open::NodeExec { replica, connect: Some(to), .. })) => {
-            connect::serve(&host, model::ReplicaId(replica), to, &mut stream).await
-        }
-        Some(Request::Exec(request)) => exec::serve(&host, request, &mut stream, &events).await,
-        Some(Request::LoadImage(request)) => images::load(&host, request, &mut stream, &events).await,
-        Some(Request::ListImages(request)) => images::list(&host, request, &mut stream).await,
-        Some(Request::RemoveImage(request)) => images::remove(&host, request, &mut stream, &events).await,
-        Some(Request::ListListeners(request)) => listeners::list(&host, request, &stream).await,
-        Some(Request::ResolveImage(request)) => images::resolve(&host, request, &stream).await,
-        Some(Request::ListImageVolumes(request)) => images::list_volumes(&host, request, &stream).await,
-        Some(Request::SurveyFolders(request)) => volumes::survey(request, &stream).await,
-        Some(Request::TryLogin(request)) => images::try_login(&host, request).await,
-        Some(Request::FindPart(request)) => pushes::find(&host, request, &stream).await,
-        Some(Request::PushPart(request)) => pushes::push(&host, request, &mut stream).await,
-        Some(Request::AcceptImage(request)) => pushes::accept(&host, request, &mut stream, &events).await,
-        Some(Request::PullImage(request)) => images::pull(&host, request, &stream, &events).await,
-        Some(Request::CollectGarbage(request)) => images::release(&host, request, &events).await,
-        Some(Request::CopyImage(request)) => pushes::copy(request, &events).await,
-        Some(Request::ReadVolume(request)) => volumes::read(&host, request, &mut stream).await,
-        Some(Request::WriteVolume(request)) => volumes::write(&host, request, &mut stream).await,
-        Some(Request::ListLogs(request)) => kept::serve(&host, request, &stream).await,
-        Some(Request::Measure(v1::open::Measure {})) => measure::serve(&host, &stream).await,
-        Some(Request::GetMetrics(v1::open::GetMetrics {})) => metrics::serve(&host, &stream, &events).await,
-        Some(Request::GetProxyStatus(v1::open::GetProxyStatus {})) => stream
-            .send(Frame::ProxyStatus(crate::proxy::status(&events).await))
-            .await
-            .map_err(StreamError::from),
-        Some(Request::AccessLog(request)) => {
-            access_log::send(&host.config.access_log_dir(), request, &mut stream).await
-        }
-        Some(Request::ReadHistory(request)) => measure::serve_history(&host, request, &stream).await,
-        None => {
-            Err(StreamError::Failed("this version of the agent does not know this kind of stream".to_owned()))
-        }
-    };
+    let result = contain(Box::pin(answer_request(&host, open.request, &mut stream, &events))).await;
     // Fails if the server has closed the stream, which then needs no end.
-    let _ = match result {
+    let _ = match result.unwrap_or_else(|panic| Err(panic.into())) {
         Ok(()) => stream.send(Frame::End(v1::relay_frame::End {})).await,
         Err(StreamError::Failed(message)) => {
             stream.send(Frame::Error(v1::relay_frame::RelayError { message, ..Default::default() })).await
@@ -138,7 +113,103 @@ async fn dial_back(
     Ok(())
 }
 
+async fn answer_request(
+    host: &Host,
+    request: Option<Request>,
+    stream: &mut RelayStream,
+    events: &EventSender,
+) -> Result<(), StreamError> {
+    if let Some(Request::Exec(v1::open::NodeExec { replica, needs_restriction: true, .. })) = request {
+        host.await_restriction(model::ReplicaId(replica)).await.map_err(StreamError::Failed)?;
+    }
+    match request {
+        Some(Request::Logs(request)) => logs::serve(host, request, stream, events).await,
+        Some(Request::Exec(v1::open::NodeExec { replica, connect: Some(to), .. })) => {
+            connect::serve(host, model::ReplicaId(replica), to, stream).await
+        }
+        Some(Request::Exec(request)) => exec::serve(host, request, stream, events).await,
+        Some(Request::LoadImage(request)) => images::load(host, request, stream, events).await,
+        Some(Request::ListImages(request)) => images::list(host, request, stream).await,
+        Some(Request::RemoveImage(request)) => images::remove(host, request, stream, events).await,
+        Some(Request::ListListeners(request)) => listeners::list(host, request, stream).await,
+        Some(Request::ResolveImage(request)) => images::resolve(host, request, stream).await,
+        Some(Request::ListImageVolumes(request)) => images::list_volumes(host, request, stream).await,
+        Some(Request::SurveyFolders(request)) => volumes::survey(request, stream).await,
+        Some(Request::TryLogin(request)) => images::try_login(host, request).await,
+        Some(Request::FindPart(request)) => pushes::find(host, request, stream).await,
+        Some(Request::PushPart(request)) => pushes::push(host, request, stream).await,
+        Some(Request::AcceptImage(request)) => pushes::accept(host, request, stream, events).await,
+        Some(Request::PullImage(request)) => images::pull(host, request, stream, events).await,
+        Some(Request::CollectGarbage(request)) => images::release(host, request, events).await,
+        Some(Request::CopyImage(request)) => pushes::copy(request, events).await,
+        Some(Request::ReadVolume(request)) => volumes::read(host, request, stream).await,
+        Some(Request::WriteVolume(request)) => volumes::write(host, request, stream).await,
+        Some(Request::ListLogs(request)) => kept::serve(host, request, stream).await,
+        Some(Request::Measure(v1::open::Measure {})) => measure::serve(host, stream).await,
+        Some(Request::GetMetrics(v1::open::GetMetrics {})) => metrics::serve(host, stream, events).await,
+        Some(Request::GetProxyStatus(v1::open::GetProxyStatus {})) => {
+            Ok(stream.send(Frame::ProxyStatus(crate::proxy::status(events).await)).await?)
+        }
+        Some(Request::AccessLog(request)) => {
+            access_log::send(&host.config.access_log_dir(), request, stream).await
+        }
+        Some(Request::ReadHistory(request)) => measure::serve_history(host, request, stream).await,
+        None => {
+            Err(StreamError::Failed("this version of the agent does not know this kind of stream".to_owned()))
+        }
+    }
+}
+
+/// Runs work that waits for a client on a thread of its own, because the async runtime has few threads for blocking
+/// work.
+async fn on_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> Result<T, StreamError> + Send + 'static,
+) -> Result<T, StreamError> {
+    let (done, result) = oneshot::channel();
+    thread::Builder::new().name(name.to_owned()).spawn(move || drop(done.send(contain_call(work))))?;
+    result.await??
+}
+
+/// Sends a question to the event loop, which answers unless the agent ends.
+async fn ask<T>(
+    events: &EventSender,
+    question: impl FnOnce(oneshot::Sender<T>) -> LoopEvent,
+) -> Result<T, StreamClosed> {
+    let (answer, answered) = oneshot::channel();
+    events.send(question(answer)).map_err(|_| StreamClosed)?;
+    answered.await.map_err(|_| StreamClosed)
+}
+
 impl RelayStream {
+    /// Passes the archive that the server sends to `read`, on a thread with this name, and waits for its result.
+    async fn read_archive<T: Send + 'static>(
+        &mut self,
+        name: &str,
+        read: impl FnOnce(Chunks) -> Result<T, StreamError> + Send + 'static,
+    ) -> Result<T, StreamError> {
+        let (sender, received) = mpsc::channel(QUEUED_CHUNKS);
+        let feed = async move {
+            while let Ok(frame) = self.receive().await {
+                let chunk = match frame {
+                    Frame::LoadChunk(chunk) => chunk,
+                    // An empty chunk marks the end. Without it, the archive counts as incomplete.
+                    Frame::LoadEnd(_) => bytes::Bytes::new(),
+                    _ => continue,
+                };
+                if !chunks::send(&sender, Ok(chunk)).await {
+                    break;
+                }
+            }
+            drop(sender);
+            std::future::pending().await
+        };
+        tokio::select! {
+            result = on_thread(name, move || read(Chunks::new(received))) => result,
+            never = feed => never,
+        }
+    }
+
     pub(crate) async fn send(&self, frame: Frame) -> Result<(), StreamClosed> {
         self.outbound.send(v1::RelayFrame { frame: Some(frame) }).await.map_err(|_| StreamClosed)
     }

@@ -8,9 +8,9 @@ use proto::{
     v1::{GetValuesRequest, agents_client::AgentsClient},
     values_from_wire,
 };
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::time::timeout;
 
-use crate::{fault::node_error, host::Host};
+use crate::{fault::node_error, host::Host, tasks::blocking};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit of a set is 1 MiB with its keys, to which the encoding adds little.
@@ -32,7 +32,7 @@ pub(crate) async fn fetch_missing(host: &Host, assignment: &Assignment) -> Resul
         return Ok(());
     }
     let store = host.values.clone();
-    let missing = spawn_blocking(move || -> Vec<ContentId> {
+    let missing = blocking(move || -> Vec<ContentId> {
         used.into_iter().filter(|content| !store.keep(*content)).collect()
     });
     for content in missing.await.map_err(|panic| node_error(&panic))? {
@@ -45,7 +45,7 @@ pub(crate) async fn fetch_missing(host: &Host, assignment: &Assignment) -> Resul
             }
         })?;
         let store = host.values.clone();
-        let stored = spawn_blocking(move || store.put(content, &values)).await;
+        let stored = blocking(move || store.put(content, &values)).await;
         let stored = stored.map_err(|panic| node_error(&panic))?;
         stored.map_err(|error| node_error(&error))?;
     }

@@ -12,9 +12,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use error_chain::chain;
 use model::{CopyId, IncomingCopy, NodeId, VolumeInventory, VolumeOrders, VolumeReport};
+use supervision::contain_call;
 use tokio::{
     sync::{Notify, watch},
-    task::{JoinSet, spawn_blocking},
+    task::JoinSet,
     time::timeout,
 };
 
@@ -127,8 +128,7 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
 
 /// Returns the inventory of this node. Saves its history if that failed before.
 pub(crate) async fn list(host: &Host) -> Result<VolumeInventory, volumes::Error> {
-    let host = host.clone();
-    let listed = spawn_blocking(move || {
+    let listed = host.blocking(|host| {
         host.volume_inventory.learn(&BTreeMap::new());
         host.volume_inventory.list(host.list_copies())
     });
@@ -164,12 +164,13 @@ async fn follow(
 fn remove(host: &Host, unwanted: Vec<CopyId>) -> Vec<CopyId> {
     let (mut gone, mut problems) = (Vec::new(), BTreeMap::new());
     for id in unwanted {
-        match host.remove_copy(id) {
+        let removed = contain_call(|| host.remove_copy(id).map_err(|error| chain(&error)));
+        match removed.unwrap_or_else(|panic| Err(chain(&panic))) {
             Ok(true) => gone.push(id),
             Ok(false) => {}
             Err(error) => {
-                tracing::warn!(copy = %id, error = chain(&error), "cannot delete the copy of a volume yet");
-                problems.insert(id, chain(&error));
+                tracing::warn!(copy = %id, error, "cannot delete the copy of a volume yet");
+                problems.insert(id, error);
             }
         }
     }

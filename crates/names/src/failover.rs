@@ -22,6 +22,7 @@ use std::{
 
 use error_chain::chain;
 use parking_lot::Mutex;
+use supervision::contain;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -84,7 +85,10 @@ impl Failover {
             }
             let server = conf.servers[first.wrapping_add(turn) % count];
             let (sent_at, query) = (Instant::now(), query.clone());
-            asked.spawn(async move { (turn, server, exchange::ask(server, &query, transport).await) });
+            asked.spawn(async move {
+                let answer = contain(exchange::ask(server, &query, transport)).await;
+                (turn, server, answer.map_err(io::Error::other).flatten())
+            });
             let patience = if turn + 1 == turns {
                 conf.timeout
             } else if turn + 1 < count && is_silent(self.health.lock().get(&server)) {

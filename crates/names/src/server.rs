@@ -10,6 +10,7 @@ use std::{
 
 use error_chain::chain;
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
+use supervision::{contain, contain_call};
 use tokio::{
     net::{TcpListener, UdpSocket},
     sync::watch,
@@ -79,7 +80,7 @@ impl Resolver {
         let zone = Arc::clone(&self.zone.borrow());
         let random = fastrand::usize(..);
         let decide = || core::decide(&zone, client, message, transport, random);
-        supervision::contain_call(decide).unwrap_or_else(|_| {
+        contain_call(decide).unwrap_or_else(|_| {
             tracing::error!(%client, "a DNS query caused a panic");
             Decision::Ignore
         })
@@ -87,7 +88,9 @@ impl Resolver {
 
     pub async fn forward(&self, client: Ipv4Addr, query: &Query) -> Vec<u8> {
         let servers = self.zone.borrow().caller(client).map(|caller| caller.name_servers.clone());
-        self.forwarder.answer(client, &servers.unwrap_or_default(), query).await
+        let answer =
+            contain(Box::pin(self.forwarder.answer(client, &servers.unwrap_or_default(), query))).await;
+        answer.unwrap_or_else(|_| core::conclude(query, None))
     }
 }
 
@@ -141,13 +144,7 @@ async fn serve_udp(socket: UdpSocket, resolver: Arc<Resolver>) {
                     continue;
                 }
             },
-            Some(done) = forwarded.join_next() => match done {
-                Ok(done) => done,
-                Err(panic) => {
-                    tracing::warn!(%panic, "a forwarded DNS query got no answer");
-                    continue;
-                }
-            },
+            Some(Ok(done)) = forwarded.join_next() => done,
         };
         if let Err(error) = socket.send_to(&reply, client).await {
             tracing::debug!(%client, error = chain(&error), "cannot send a DNS reply");

@@ -9,6 +9,7 @@ use std::{
 };
 
 use error_chain::chain;
+use supervision::contain;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -39,13 +40,13 @@ pub async fn serve(listener: TcpListener, resolver: Arc<Resolver>) {
             // Connections that have ended must not count against the limit of a client.
             biased;
             Some(ended) = connections.join_next_with_id() => {
-                clients.remove(&ended.map_or_else(|panic| panic.id(), |(id, ())| id));
+                clients.remove(&ended.map_or_else(|panic| panic.id(), |(id, _)| id));
             }
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
                 Ok((stream, SocketAddr::V4(client))) => {
                     let client = *client.ip();
                     if clients.values().filter(|&&other| other == client).count() < MAX_CONNECTIONS_PER_CLIENT {
-                        let task = connections.spawn(serve_connection(stream, client, Arc::clone(&resolver)));
+                        let task = connections.spawn(contain(serve_connection(stream, client, Arc::clone(&resolver))));
                         clients.insert(task.id(), client);
                     }
                 }

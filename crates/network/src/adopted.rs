@@ -56,7 +56,8 @@ pub(crate) fn configure<'a>(
     };
     // One thread enters all namespaces; a thread for each would take many times as long.
     thread::scope(|scope| {
-        let visitor = thread::Builder::new().name("wharf-visit".to_string()).spawn_scoped(scope, visit);
+        let visitor =
+            thread::Builder::new().name("wharf-visit-scoped".to_string()).spawn_scoped(scope, visit);
         visitor.map_err(Error::Visit)?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         Ok(())
     })

@@ -37,10 +37,11 @@ pub fn run_in_namespace(command: &mut Command, netns: &Path, host_name: &str) ->
 pub fn call_in_namespace<T: Send>(netns: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     let namespace = File::open(netns)?;
     thread::scope(|scope| {
-        let visitor = thread::Builder::new().name("wharf-visit".to_string()).spawn_scoped(scope, || {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-            Ok(work())
-        })?;
+        let visitor =
+            thread::Builder::new().name("wharf-visit-scoped".to_string()).spawn_scoped(scope, || {
+                move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+                Ok(work())
+            })?;
         visitor.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }

@@ -99,7 +99,7 @@ pub(crate) fn in_new_namespace<T: Send>(
 ) -> Result<T, NamespaceError> {
     thread::scope(|scope| {
         let thread = thread::Builder::new()
-            .name(name.to_string())
+            .name(format!("{name}-scoped"))
             .stack_size(128 << 10)
             .spawn_scoped(scope, || {
                 // SAFETY: only this thread's network namespace changes; descriptors stay shared.

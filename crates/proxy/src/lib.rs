@@ -96,6 +96,7 @@ struct Shared {
     mailboxes: Vec<Mailbox>,
     /// The number of listening sockets, or 0 if one of them has failed.
     listeners: AtomicUsize,
+    failing_listeners: Arc<AtomicUsize>,
     /// The number of requests that wait for a replica to become ready.
     held: Arc<AtomicUsize>,
 }
@@ -122,6 +123,7 @@ impl Proxy {
             access_log: options.access_log,
             mailboxes,
             listeners: AtomicUsize::new(0),
+            failing_listeners: Arc::default(),
             held: Arc::default(),
         });
         let owner = Owner { shared, state: Mutex::default(), threads: Mutex::default() };
@@ -171,7 +173,8 @@ impl Proxy {
         let contents: BTreeSet<_> =
             entries().filter_map(|it| Some(it.users.as_ref()?.0)).chain(certificates).collect();
         Status {
-            is_listening: shared.listeners.load(Ordering::Relaxed) > 0,
+            is_listening: shared.listeners.load(Ordering::Relaxed) > 0
+                && shared.failing_listeners.load(Ordering::Relaxed) == 0,
             problem: (!table.problems.is_empty()).then(|| table.problems.join("; ")),
             routes: entries().map(|entry| format!("{}{}", entry.route.host, entry.route.path)).collect(),
             contents: contents.into_iter().collect(),

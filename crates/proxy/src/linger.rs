@@ -9,6 +9,7 @@ use hyper::{
     Version,
     body::{Body, Incoming},
 };
+use supervision::contain;
 use tokio::{runtime::Handle, time::timeout};
 
 /// The stream of a client that sends more, or takes longer, is reset.
@@ -42,7 +43,7 @@ impl Drop for Lingering {
             && let Some(body) = self.body.take().filter(|body| !body.is_end_stream())
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(async { timeout(MAX_TIME, discard(body)).await });
+            runtime.spawn(contain(async { timeout(MAX_TIME, discard(body)).await }));
         }
     }
 }

@@ -16,6 +16,7 @@ use std::{
 
 use error_chain::chain;
 use rustix::net::{SocketFlags, acceptfrom_with};
+use supervision::contain;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     runtime::{Builder, LocalOptions},
@@ -83,8 +84,14 @@ pub(crate) struct LocalExecutor;
 
 impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
     fn execute(&self, future: F) {
-        spawn_local(future);
+        spawn_contained(future);
     }
+}
+
+/// Starts the task of one connection or stream on this thread. A panic closes only that, and not the process.
+pub(crate) fn spawn_contained(task: impl Future + 'static) {
+    // Without the box, the task would have room for two copies of the future.
+    spawn_local(contain(Box::pin(task)));
 }
 
 pub(crate) fn spawn(shared: Arc<Shared>, events: UnboundedReceiver<Event>) -> io::Result<JoinHandle<()>> {
@@ -118,16 +125,11 @@ async fn run(shared: Arc<Shared>, mut events: UnboundedReceiver<Event>) {
             }
         };
         match event {
-            Event::Accepted(accepted) => drop(spawn_local(client::serve(worker.clone(), accepted))),
+            Event::Accepted(accepted) => spawn_contained(client::serve(worker.clone(), accepted)),
             Event::Listen(sockets, _done) => {
                 listeners.shutdown().await;
                 for (scheme, socket) in sockets {
-                    let shared = worker.shared.clone();
-                    listeners.spawn_local(async move {
-                        let Err(error) = accept(&shared, scheme, socket).await;
-                        tracing::error!("cannot accept connections: {}", chain(&error));
-                        shared.listeners.store(0, Relaxed);
-                    });
+                    listeners.spawn_local(keep_accepting(worker.shared.clone(), scheme, Arc::new(socket)));
                 }
             }
             Event::Configured => worker.pool.sweep(),
@@ -136,11 +138,21 @@ async fn run(shared: Arc<Shared>, mut events: UnboundedReceiver<Event>) {
     }
 }
 
+/// Retries a listener that cannot be set up. In the meantime, the status says that the proxy does not listen.
+async fn keep_accepting(shared: Arc<Shared>, scheme: Scheme, listener: Arc<TcpListener>) {
+    loop {
+        let Err(error) = accept(&shared, scheme, listener.clone()).await;
+        tracing::error!("cannot accept connections: {}", chain(&error));
+        let _failing = Counted::new(&shared.failing_listeners);
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
 /// Gives each new connection to the thread that has the fewest.
 async fn accept(
     shared: &Shared,
     scheme: Scheme,
-    listener: TcpListener,
+    listener: Arc<TcpListener>,
 ) -> io::Result<std::convert::Infallible> {
     listener.set_nonblocking(true)?;
     // tokio's listener would register each connection with this thread's runtime, although another may serve it.
@@ -152,7 +164,7 @@ async fn accept(
             sleep(ACCEPT_PAUSE).await;
             continue;
         }
-        match listener.async_io(Interest::READABLE, accept_now).await {
+        match listener.async_io(Interest::READABLE, |listener| accept_now(listener)).await {
             Ok((socket, peer)) => {
                 is_failing = false;
                 let emptiest =

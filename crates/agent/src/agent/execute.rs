@@ -5,12 +5,14 @@ use std::sync::Arc;
 use agent_core::Action;
 use model::Observed;
 use proto::session::ContainerExit;
-use tokio::task::spawn_blocking;
 
 use super::{Agent, journal::Deferred};
 use crate::{
-    connectivity::load_balancer::LoadBalancerConfig, images::garbage, proxy::used_by_routes,
+    connectivity::load_balancer::LoadBalancerConfig,
+    images::garbage,
+    proxy::used_by_routes,
     session::ToServer,
+    tasks::{blocking, spawn_contained},
 };
 
 impl Agent {
@@ -76,9 +78,9 @@ impl Agent {
         let (host, in_use, mut contents) = (self.host.clone(), self.core.images(), self.core.contents());
         contents.extend(used_by_routes(self.directory.services().values()));
         let to_server = self.to_server.clone();
-        tokio::spawn(async move {
+        spawn_contained(async move {
             let removable = garbage::find_removable(&host, in_use).await;
-            let collected = spawn_blocking(move || {
+            let collected = blocking(move || {
                 host.remove_old_files(&contents);
                 garbage::remove(&host, &removable)
             })

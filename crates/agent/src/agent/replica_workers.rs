@@ -4,19 +4,21 @@
 //! Discards continue in the background, so that a restart does not wait for the removal of its predecessor; only a
 //! clean waits for them.
 
-use std::{collections::HashMap, sync::Arc, time::Instant};
+use std::{collections::HashMap, net::Ipv4Addr, sync::Arc, time::Instant};
 
-use agent_core::{Action, ActionError, ContainerId, Event, Fault};
+use agent_core::{Action, ActionError, ContainerId, Event, Fault, Prepared};
 use error_chain::chain;
 use model::{Assignment, ContainerSpec, Name, ReplicaId};
+use supervision::{Panicked, contain};
 use tokio::{
     sync::{Semaphore, mpsc, oneshot},
-    task::{JoinSet, spawn_blocking},
+    task::JoinSet,
 };
 
 use crate::{
     containers::{ipv6, monitor, probe, stop},
     event::{EventSender, LoopEvent},
+    fault::node_error,
     host::Host,
     images::{copy::Copier, fetch::Fetcher},
     values,
@@ -91,7 +93,7 @@ impl ReplicaWorkers {
     pub(crate) fn fetch_image(&self, wanted: WantedImage, done: oneshot::Sender<Result<(), String>>) {
         let WorkerContext { host, events, fetcher, .. } = self.context.clone();
         tokio::spawn(async move {
-            let fetched = fetcher.fetch(&host, &wanted).await;
+            let fetched = contained(fetcher.fetch(&host, &wanted)).await;
             // An image can also become complete through the layers of another one, so it is reported in any case.
             let _ = events.send(if fetched.is_ok() {
                 LoopEvent::ImagesChanged
@@ -121,9 +123,8 @@ impl WorkerContext {
 
     /// After a failure, the next start of a container tries again, and the role `ci` cannot run commands until then.
     async fn restrict(&self, replica: ReplicaId, restriction: Option<Arc<model::Restriction>>) {
-        let host = self.host.clone();
-        let applied = tokio::task::spawn_blocking(move || host.restrict(replica, restriction.as_ref())).await;
-        if let Err(error) = applied.unwrap_or_else(|panic| Err(ActionError::of_node(panic.to_string()))) {
+        let applied = self.host.blocking(move |host| host.restrict(replica, restriction.as_ref())).await;
+        if let Err(error) = applied.unwrap_or_else(|panic| Err(node_error(&panic))) {
             tracing::error!(%replica, reason = error.reason, "cannot change the restriction of a replica");
         }
     }
@@ -132,56 +133,13 @@ impl WorkerContext {
         match action {
             Action::Prepare { assignment, address } => {
                 let replica = assignment.replica;
-                let started_at = Instant::now();
-                let has_nfs = assignment.template.containers().any(ContainerSpec::has_nfs);
-                let result = match self.fetch(&assignment).await {
-                    Ok(any_fetched) => {
-                        if any_fetched {
-                            let _ = self.events.send(LoopEvent::ImagesChanged);
-                        }
-                        let prepare = move |host: &Host| host.prepare(&assignment, address);
-                        let prepared = limited(&self.starts, &self.host, prepare).await;
-                        let prepared = prepared.unwrap_or_else(|panic| Err(ActionError::of_node(panic)));
-                        match prepared {
-                            Ok(prepared) if has_nfs => self.try_nfs(replica, None).await.map(|()| prepared),
-                            other => other,
-                        }
-                    }
-                    Err(error) => {
-                        // The disk may be full of unused images.
-                        let _ = self.events.send(LoopEvent::CollectGarbage);
-                        Err(error)
-                    }
-                };
-                if result.is_ok() {
-                    self.host.counters.prepared(started_at.elapsed());
-                }
+                let result = contained(self.prepare(assignment, address)).await;
                 self.report(Event::Prepared { replica, result });
             }
             Action::StartContainer { id, assignment, address } => {
-                // After a restart of the agent, a replica is started without being prepared again.
-                if self.host.sandbox(id.replica).is_none()
-                    && let Err(error) = values::fetch_missing(&self.host, &assignment).await
-                {
-                    return self.report(Event::Started { id, result: Err(error) });
-                }
-                if assignment.template.containers().any(ContainerSpec::has_nfs)
-                    && let Err(error) = self.try_nfs(id.replica, Some(id.container.clone())).await
-                {
-                    return self.report(Event::Started { id, result: Err(error) });
-                }
                 let main = &assignment.template.main;
                 let is_ready_at_once = id.container == main.name && main.health.readiness.is_none();
-                let (starting, is_attempt) = (id.clone(), assignment.attempt.is_some());
-                let start = move |host: &Host| {
-                    let started_at = Instant::now();
-                    let started = host.start(&starting, &assignment, address);
-                    started.inspect(|_| host.counters.container_started(started_at.elapsed()))
-                };
-                let started = limited(&self.starts, &self.host, start).await;
-                // An attempt may have run before a panic, so its start is not repeated.
-                let fault = if is_attempt { Fault::Replica } else { Fault::Node };
-                let result = started.unwrap_or_else(|reason| Err(ActionError { reason, fault }));
+                let result = contained(self.start(id.clone(), assignment, address)).await;
                 let runs = result.is_ok();
                 // A replica without probes is ready with the next event, and then needs its IPv6 address.
                 if runs && is_ready_at_once {
@@ -199,7 +157,7 @@ impl WorkerContext {
             Action::Probe { id, kind, target, timeout } => {
                 let (host, events) = (self.host.clone(), self.events.clone());
                 tokio::spawn(async move {
-                    let result = probe::run(&host, &id, &target, timeout).await;
+                    let result = contained(probe::run(&host, &id, &target, timeout)).await;
                     // Before the replica becomes ready: its published ports would otherwise close for IPv6.
                     if result.is_ok() && host.is_first_answer(&id) {
                         ipv6::observe(&host, &id, &events).await;
@@ -212,12 +170,8 @@ impl WorkerContext {
                 if !self.keep_volumes(id.clone()).await {
                     return;
                 }
-                let discarding = limited(&self.removals, &self.host, move |host| discard(host, &id));
-                discards.spawn(async move {
-                    if let Err(panic) = discarding.await {
-                        tracing::error!(error = panic, "cannot remove a container");
-                    }
-                });
+                let worker = self.clone();
+                discards.spawn(async move { worker.discard(id).await });
             }
             Action::Clean { replica, service, volumes, has_failed } => {
                 while discards.join_next().await.is_some() {}
@@ -226,7 +180,8 @@ impl WorkerContext {
                     service.iter().for_each(|service| host.end_log(service, replica, has_failed));
                     Ok(())
                 };
-                let result = limited(&self.removals, &self.host, clean).await.flatten();
+                let result =
+                    self.limited(&self.removals, clean).await.unwrap_or_else(|panic| Err(chain(&panic)));
                 if let Err(reason) = &result {
                     tracing::warn!(%replica, reason, "cannot clean up a replica yet");
                 }
@@ -243,21 +198,86 @@ impl WorkerContext {
         }
     }
 
+    async fn prepare(
+        &self,
+        assignment: Assignment,
+        address: Option<Ipv4Addr>,
+    ) -> Result<Prepared, ActionError> {
+        let started_at = Instant::now();
+        // After a failure, the disk may be full of unused images.
+        if self.fetch(&assignment).await.inspect_err(|_| drop(self.events.send(LoopEvent::CollectGarbage)))? {
+            let _ = self.events.send(LoopEvent::ImagesChanged);
+        }
+        let of = assignment.clone();
+        let prepared = self.limited(&self.starts, move |host| host.prepare(&of, address)).await;
+        let prepared = prepared.map_err(|panic| node_error(&panic))??;
+        self.try_nfs(&assignment, None).await?;
+        self.host.counters.prepared(started_at.elapsed());
+        Ok(prepared)
+    }
+
+    async fn start(
+        &self,
+        id: ContainerId,
+        assignment: Assignment,
+        address: Ipv4Addr,
+    ) -> Result<u32, ActionError> {
+        // After a restart of the agent, a replica is started without being prepared again.
+        if self.host.sandbox(id.replica).is_none() {
+            values::fetch_missing(&self.host, &assignment).await?;
+        }
+        self.try_nfs(&assignment, Some(id.container.clone())).await?;
+        // An attempt may have run before a panic, so its start is not repeated.
+        let fault = if assignment.attempt.is_some() { Fault::Replica } else { Fault::Node };
+        let started = self.limited(&self.starts, move |host| {
+            let started_at = Instant::now();
+            let started = host.start(&id, &assignment, address);
+            started.inspect(|_| host.counters.container_started(started_at.elapsed()))
+        });
+        started.await.map_err(|panic| ActionError { reason: chain(&panic), fault })?
+    }
+
+    async fn discard(&self, id: ContainerId) {
+        let of = id.clone();
+        let discarded = self.limited(&self.removals, move |host| host.discard(&of)).await;
+        if let Err(error) = discarded.map_err(Into::into).flatten() {
+            tracing::warn!(%id, error = chain(&*error), "cannot remove an ended container; it is removed with its replica");
+        }
+    }
+
+    /// Runs blocking work as soon as one of the permits is free.
+    async fn limited<T: Send + 'static>(
+        &self,
+        permits: &Arc<Semaphore>,
+        work: impl FnOnce(&Host) -> T + Send + 'static,
+    ) -> Result<T, Panicked> {
+        // The semaphore is never closed. If it were, the work could run without a permit.
+        let permit = Arc::clone(permits).acquire_owned().await;
+        let done = self.host.blocking(move |host| {
+            let _place = permit;
+            work(host)
+        });
+        done.await
+    }
+
     /// Gets missing values of configs and secrets, and missing images. Returns whether there were any images.
     async fn fetch(&self, assignment: &Assignment) -> Result<bool, ActionError> {
         values::fetch_missing(&self.host, assignment).await?;
         self.fetcher.fetch_missing(&self.host, assignment).await
     }
 
-    async fn try_nfs(&self, replica: ReplicaId, container: Option<Name>) -> Result<(), ActionError> {
-        let host = self.host.clone();
-        let tried = spawn_blocking(move || host.try_nfs(replica, container.as_ref())).await;
-        tried.unwrap_or_else(|panic| Err(ActionError::of_node(chain(&panic))))
+    async fn try_nfs(&self, assignment: &Assignment, container: Option<Name>) -> Result<(), ActionError> {
+        if !assignment.template.containers().any(ContainerSpec::has_nfs) {
+            return Ok(());
+        }
+        let replica = assignment.replica;
+        let tried = self.host.blocking(move |host| host.try_nfs(replica, container.as_ref())).await;
+        tried.map_err(|panic| node_error(&panic))?
     }
 
     async fn keep_volumes(&self, id: ContainerId) -> bool {
-        let (host, of) = (self.host.clone(), id.clone());
-        let result = spawn_blocking(move || host.keep_volumes(&of)).await;
+        let of = id.clone();
+        let result = self.host.blocking(move |host| host.keep_volumes(&of)).await;
         let result = result.map_err(Into::into).flatten();
         if let Err(error) = &result {
             let error = chain(&**error);
@@ -268,8 +288,8 @@ impl WorkerContext {
 
     /// Kills a container. The core sees the result as an exit, or repeats the action.
     async fn kill(&self, id: ContainerId) {
-        let (host, target) = (self.host.clone(), id.clone());
-        match spawn_blocking(move || host.kill(&target)).await {
+        let target = id.clone();
+        match self.host.blocking(move |host| host.kill(&target)).await {
             Ok(Ok(()) | Err(runtime::Error::NotRunning(_) | runtime::Error::Unknown(_))) => {}
             Ok(Err(error)) => tracing::warn!(%id, error = chain(&error), "cannot kill a container"),
             Err(error) => tracing::error!(%id, error = chain(&error), "cannot kill a container"),
@@ -282,26 +302,7 @@ impl WorkerContext {
     }
 }
 
-/// Runs blocking work under a concurrency limit. A panic becomes an error.
-fn limited<T: Send + 'static>(
-    permits: &Arc<Semaphore>,
-    host: &Host,
-    work: impl FnOnce(&Host) -> T + Send + 'static,
-) -> impl Future<Output = Result<T, String>> + Send + 'static {
-    let (permits, host) = (Arc::clone(permits), host.clone());
-    async move {
-        // The semaphore is never closed. If it were, the work could run without a permit.
-        let permit = permits.acquire_owned().await.ok();
-        let done = spawn_blocking(move || {
-            let _place = permit;
-            work(&host)
-        });
-        done.await.map_err(|error| chain(&error))
-    }
-}
-
-fn discard(host: &Host, id: &ContainerId) {
-    if let Err(error) = host.discard(id) {
-        tracing::warn!(%id, error = chain(&*error), "cannot remove an ended container; it is removed with its replica");
-    }
+/// Turns a panic into a failure of the node. The core shows it as the message of the replica, and retries.
+async fn contained<T>(action: impl Future<Output = Result<T, ActionError>>) -> Result<T, ActionError> {
+    contain(Box::pin(action)).await.map_err(|panic| node_error(&panic))?
 }

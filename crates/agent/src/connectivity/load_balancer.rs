@@ -15,7 +15,7 @@ use agent_core::{Event, Published, ServiceEndpoints};
 use error_chain::chain;
 use model::{Directory, ServiceKey};
 use network::Policies;
-use tokio::{sync::watch, task::spawn_blocking, time::timeout};
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     event::{EventSender, LoopEvent},
@@ -58,23 +58,19 @@ pub(crate) fn spawn(
             loop {
                 let LoadBalancerConfig { serial, ports, services, directory, policies } =
                     configs.borrow_and_update().clone();
-                let host = host.clone();
                 let new_directory =
                     Some(&directory).filter(|directory| connected.as_ref() != Some(directory)).cloned();
                 // Most new versions only contain changes of this node's own entry, which the directory leaves out.
                 let is_stored =
                     |new: &Arc<Directory>| stored.as_ref().is_some_and(|old| lists_the_same(old, new));
                 if let Some(new) = new_directory.clone().filter(|new| !is_stored(new)) {
-                    let host = host.clone();
-                    stored = spawn_blocking(move || host.store_directory(&new).then_some(new))
-                        .await
-                        .ok()
-                        .flatten();
+                    let is_written = host.blocking(move |host| host.store_directory(&new)).await == Ok(true);
+                    stored = is_written.then(|| Arc::clone(&directory));
                 }
                 let repairs = repaired_at.is_none_or(|at| at.elapsed() >= REPAIR_INTERVAL);
                 let for_proxy =
                     Order { serial, services: Arc::clone(&services), directory: Arc::clone(&directory) };
-                let publish = move || {
+                let publish = move |host: &Host| {
                     // A failed repair must not keep stopped replicas in the load balancer.
                     let repaired = if repairs { host.network.repair() } else { Ok(()) };
                     // Without other hosts, the replicas of this one still need their ports.
@@ -86,7 +82,7 @@ pub(crate) fn spawn(
                     host.publish(&ports, &services)?;
                     repaired.and(connected)
                 };
-                let published = spawn_blocking(publish).await;
+                let published = host.blocking(publish).await;
                 // After the network, which leads to new replicas, but also if that has failed.
                 proxy.apply(for_proxy).await;
                 match published {

@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-use error_chain::chain;
 use model::{Directory, NodeId};
 use network::Echo;
 use tokio::{
@@ -20,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{async_fd, connectivity::load_balancer::LoadBalancerConfig, host::Host};
+use crate::{async_fd, connectivity::load_balancer::LoadBalancerConfig, host::Host, tasks::spawn_restarting};
 
 /// The duration of a round, in which each host receives a small and a full-size ping.
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,14 +30,12 @@ const MAX_LOST_ROUNDS: u32 = 3;
 
 /// Starts the task. It ends with the load balancer.
 pub(crate) fn spawn(host: Host, configs: watch::Receiver<LoadBalancerConfig>) {
-    tokio::spawn(async move {
-        if let Err(error) = run(&host, &configs).await {
-            tracing::warn!(error = chain(&error), "cannot detect packet loss between hosts");
-        }
-    });
+    spawn_restarting("cannot detect packet loss between hosts", move || run(host.clone(), configs.clone()));
 }
 
-async fn run(host: &Host, configs: &watch::Receiver<LoadBalancerConfig>) -> io::Result<()> {
+async fn run(host: Host, configs: watch::Receiver<LoadBalancerConfig>) -> io::Result<()> {
+    // A restart forgets the earlier findings.
+    host.set_packet_loss(Vec::new());
     let echo = Echo::open()?;
     let readable = async_fd::watch(&echo, Interest::READABLE)?;
     let (mut hosts, mut reported) = (Hosts::default(), BTreeSet::new());

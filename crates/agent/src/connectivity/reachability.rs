@@ -15,12 +15,11 @@ mod peers;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::Instant,
 };
 
 use agent_core::Event;
-use error_chain::chain;
 use model::{Directory, NodeId, Subnet};
 use network::Echo;
 use tokio::{io::Interest, sync::watch, time::sleep_until};
@@ -30,6 +29,7 @@ use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
     event::{EventSender, LoopEvent},
     host::Host,
+    tasks::spawn_restarting,
 };
 
 use peers::{Peers, Step};
@@ -42,25 +42,24 @@ pub(crate) fn spawn(
     configs: watch::Receiver<LoadBalancerConfig>,
     events: EventSender,
 ) {
-    tokio::spawn(async move {
-        if let Err(error) = run(host, &answered_hosts, configs, events).await {
-            tracing::error!(
-                error = chain(&error),
-                "cannot check other hosts; lost hosts are avoided only when the leader declares them down"
-            );
-        }
+    let consequence =
+        "cannot check other hosts; lost hosts are avoided only when the leader declares them down";
+    spawn_restarting(consequence, move || {
+        run(host.clone(), answered_hosts.clone(), configs.clone(), events.clone())
     });
 }
 
 async fn run(
     host: Host,
-    answered_hosts: &Path,
+    answered_hosts: PathBuf,
     mut configs: watch::Receiver<LoadBalancerConfig>,
     events: EventSender,
 ) -> io::Result<()> {
+    // A restart forgets the earlier findings.
+    let _ = events.send(LoopEvent::Core(Event::NodesUnreachable(BTreeSet::new())));
     let echo = Echo::open()?;
     let readable = async_fd::watch(&echo, Interest::READABLE)?;
-    let mut answered = answered_file::read(answered_hosts);
+    let mut answered = answered_file::read(&answered_hosts);
     let (mut peers, mut unreachable) = (Peers::new(answered.clone()), BTreeSet::new());
     let connections = connections::spawn(host);
     loop {
@@ -90,7 +89,7 @@ async fn run(
         }
         let now_answered = peers.answered();
         if now_answered != answered {
-            answered_file::write(answered_hosts, &now_answered);
+            answered_file::write(&answered_hosts, &now_answered);
             answered = now_answered;
         }
         let now_unreachable = peers.unreachable();

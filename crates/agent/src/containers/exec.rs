@@ -67,8 +67,8 @@ pub(crate) async fn start(
     mut command: Command,
     stdio: ExecStdio,
 ) -> Result<Exec, NotStarted> {
-    let (host, id) = (host.clone(), id.clone());
-    let started = tokio::task::spawn_blocking(move || {
+    let id = id.clone();
+    let started = host.blocking(move |host| {
         let operation = file_operation(&command.settings);
         let sandbox = host.sandbox(id.replica).filter(|_| command.has_values);
         let values =
@@ -81,7 +81,7 @@ pub(crate) async fn start(
             command.argv =
                 values.insert(&written).map_err(|error| ActionError::of_replica(error.to_string()))?;
         }
-        let (id, process) = process::compile(&host, &id, command)?;
+        let (id, process) = process::compile(host, &id, command)?;
         let request = ExecRequest { id, process, stdio };
         let started = match operation {
             Some(operation) => host.runtime.operate_on_files(&request, operation),

@@ -3,13 +3,13 @@
 //! Many programs listen on IPv4 addresses only. The load balancer sends IPv6 clients directly to replicas that accept
 //! them; for others, the agent forwards the connections (`connectivity/ipv6_ports.rs`).
 
-use std::{collections::BTreeSet, convert::Infallible, net::Ipv4Addr};
+use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use agent_core::{ContainerId, Event};
 use backoff::Backoff;
 use error_chain::chain;
 use model::{ObservedIpv6, ipv6_address};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use crate::{
     event::{EventSender, LoopEvent},
@@ -20,13 +20,13 @@ use crate::{
 const PAUSES: Backoff = Backoff::from_millis(50, 60_000);
 
 /// Reports the state, and repeats that for a replica with published ports until the future is dropped.
-pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
+pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) {
     let mut pauses = PAUSES;
     loop {
         sleep(pauses.next_pause()).await;
         observe(host, id, events).await;
         if without_published_ports(host, id).is_some() {
-            return std::future::pending().await;
+            return;
         }
     }
 }
@@ -49,15 +49,15 @@ pub(crate) async fn observe(host: &Host, id: &ContainerId, events: &EventSender)
     if let Some(address) = without_published_ports(host, id) {
         return report_address(host, id, address, events);
     }
-    let (seen_host, replica) = (host.clone(), id.replica);
-    match spawn_blocking(move || seen_host.ipv6(replica)).await {
+    let replica = id.replica;
+    match host.blocking(move |host| host.ipv6(replica)).await {
         Ok(Ok(Some(ipv6))) => {
             let _ = events.send(LoopEvent::Core(Event::Ipv6Observed { id: id.clone(), ipv6 }));
         }
         Ok(Err(error)) => {
             tracing::debug!(%id, error = chain(&error), "cannot observe the IPv6 ports of a replica");
         }
-        // The host has no IPv6, or the agent ends.
+        // The host has no IPv6, or the log has the panic.
         Ok(Ok(None)) | Err(_) => {}
     }
 }

@@ -3,7 +3,7 @@
 //! The counters are polled, because the kernel can notify a reader only of some limits, and not in both versions of
 //! cgroups.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use agent_core::{ContainerId, Event};
 use error_chain::chain;
@@ -22,15 +22,14 @@ const SAMPLES_PER_MINUTE: u32 = 6;
 const MIN_THROTTLED_SHARE: u64 = 4;
 
 /// Reports changes until the future is dropped.
-pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
-    let meter = runtime_id(id).ok().map(|rid| host.runtime.limit_meter(&rid));
-    let meter = match meter {
-        Some(Ok(meter)) => meter,
-        Some(Err(error)) => {
+pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) {
+    let Ok(rid) = runtime_id(id) else { return };
+    let meter = match host.runtime.limit_meter(&rid) {
+        Ok(meter) => meter,
+        Err(error) => {
             tracing::warn!(%id, error = chain(&error), "cannot monitor the resource limits of a container");
-            return std::future::pending().await;
+            return;
         }
-        None => return std::future::pending().await,
     };
     let mut reported = LimitHits::default();
     let mut throttling = Throttling::default();

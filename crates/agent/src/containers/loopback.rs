@@ -2,24 +2,25 @@
 //!
 //! That is the default of many development servers. Such a replica runs and is ready, but refuses all callers.
 
-use std::{convert::Infallible, net::SocketAddr, path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, time::Duration};
 
 use agent_core::{ContainerId, Event};
 use model::Protocol;
 use network::Listener;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use crate::{
     event::{EventSender, LoopEvent},
     host::{Host, runtime_id},
+    tasks::blocking,
 };
 
 /// The first pause. Later ones grow by half, so that there are three observations within the default `minReady`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LAST_PAUSE: Duration = Duration::from_secs(60);
 
-/// Reports changes until all expected ports are open to callers, and then waits until the future is dropped.
-pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
+/// Reports changes until all expected ports are open to callers.
+pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) {
     let mut awaited = host.sandbox(id.replica).map(|sandbox| sandbox.ports.clone()).unwrap_or_default();
     let (mut pause, mut reported) = (FIRST_PAUSE, Vec::new());
     while !awaited.is_empty() {
@@ -27,7 +28,7 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
         pause = (pause * 3 / 2).min(LAST_PAUSE);
         let (runtime, of) = (host.runtime.clone(), id.clone());
         // After a failure, the container has ended, or the next observation succeeds.
-        let Ok(Some(found)) = spawn_blocking(move || listeners(&runtime, &of)).await else { continue };
+        let Ok(Some(found)) = blocking(move || listeners(&runtime, &of)).await else { continue };
         let addresses = remove_open_ports(&mut awaited, &found);
         if addresses != reported {
             reported.clone_from(&addresses);
@@ -35,7 +36,6 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
             let _ = events.send(LoopEvent::Core(Event::LoopbackObserved { id: id.clone(), addresses }));
         }
     }
-    std::future::pending().await
 }
 
 fn listeners(runtime: &runtime::Runtime, id: &ContainerId) -> Option<Vec<Listener>> {

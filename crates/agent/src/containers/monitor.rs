@@ -6,13 +6,15 @@ use std::time::Duration;
 use agent_core::{ContainerId, Event};
 use error_chain::chain;
 use model::Exit;
-use tokio::{io::Interest, task::spawn_blocking, time::sleep};
+use supervision::contain;
+use tokio::{io::Interest, time::sleep};
 
 use crate::{
     async_fd,
     containers::{ipv6, limits, loopback, storage},
     event::{EventSender, LoopEvent},
     host::{Host, exit_of, runtime_id, unknown_exit},
+    tasks::blocking,
 };
 
 /// The pause after a failed attempt to watch the container.
@@ -20,12 +22,19 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
     tokio::spawn(async move {
+        // The exit is reported even if one of these panics.
+        let observe = async {
+            let _ = tokio::join!(
+                contain(limits::report(&host, &id, &events)),
+                contain(loopback::report(&host, &id, &events)),
+                contain(storage::report(&host, &id, &events)),
+                contain(ipv6::report(&host, &id, &events)),
+            );
+            std::future::pending().await
+        };
         let exit = tokio::select! {
             exit = ended(&host, &id) => exit,
-            never = limits::report(&host, &id, &events) => match never {},
-            never = loopback::report(&host, &id, &events) => match never {},
-            never = storage::report(&host, &id, &events) => match never {},
-            never = ipv6::report(&host, &id, &events) => match never {},
+            never = observe => never,
         };
         host.forget_answers(&id);
         host.history.containers.remove(&host.runtime, &id, &exit.cause);
@@ -36,7 +45,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
 
 async fn ended(host: &Host, id: &ContainerId) -> Exit {
     loop {
-        match wait(host, id).await {
+        match contain(wait(host, id)).await.map_err(Into::into).flatten() {
             Ok(exit) => return exit,
             Err(error) if is_gone(&*error) => {
                 tracing::warn!(%id, error = chain(&*error), "the exit status of a container is lost");
@@ -62,7 +71,7 @@ async fn wait(host: &Host, id: &ContainerId) -> Result<Exit, Box<dyn std::error:
         let watched = async_fd::watch(&host.runtime.watch(&rid)?, Interest::READABLE)?;
         let _ready = watched.readable().await?;
         let (runtime, target) = (host.runtime.clone(), rid.clone());
-        if let Some(record) = spawn_blocking(move || runtime.exit_record(&target)).await?? {
+        if let Some(record) = blocking(move || runtime.exit_record(&target)).await?? {
             return Ok(exit_of(&record, &host.clock));
         }
     }

@@ -8,23 +8,27 @@ use std::{io, time::Duration};
 use agent_core::{ContainerId, StopSignal};
 use error_chain::chain;
 use runtime::{Error, Stop, StopLook};
-use tokio::{io::Interest, task::spawn_blocking, time::timeout};
+use tokio::{io::Interest, time::timeout};
 
-use crate::{async_fd, host::Host};
+use crate::{
+    async_fd,
+    host::Host,
+    tasks::{blocking, spawn_contained},
+};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Sends the stop signal. A separate task handles the rest of the stop.
 pub(crate) async fn request(host: &Host, id: ContainerId, signal: StopSignal) {
     let (at, target) = (host.clone(), id.clone());
-    let result = spawn_blocking(move || {
+    let result = blocking(move || {
         let stop = at.stop(&target, &signal)?;
         Ok::<_, BoxError>(check(stop)?)
     });
     match result.await.map_err(Into::into).flatten() {
         Ok((stop, first_check)) => {
             let host = host.clone();
-            tokio::spawn(async move {
+            spawn_contained(async move {
                 if let Err(error) = follow(&host, &id, stop, first_check).await {
                     warn(&id, &*error);
                 }
@@ -48,7 +52,7 @@ async fn follow(host: &Host, id: &ContainerId, mut stop: Stop, mut found: StopLo
             StopLook::Ended => return Ok(()),
             StopLook::Stuck => {
                 let (host, id) = (host.clone(), id.clone());
-                return Ok(spawn_blocking(move || host.kill(&id)).await??);
+                return Ok(blocking(move || host.kill(&id)).await??);
             }
             StopLook::Going { again_in } => {
                 let readable = async_fd::watch(&stop, Interest::READABLE)?;
@@ -57,7 +61,7 @@ async fn follow(host: &Host, id: &ContainerId, mut stop: Stop, mut found: StopLo
                 }
             }
         }
-        (stop, found) = spawn_blocking(move || check(stop)).await??;
+        (stop, found) = blocking(move || check(stop)).await??;
     }
 }
 

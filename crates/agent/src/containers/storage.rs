@@ -1,19 +1,17 @@
 //! Measures the size of a running container's writable layer.
 
-use std::{
-    convert::Infallible,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use agent_core::{ContainerId, Event};
 use backoff::Backoff;
 use error_chain::chain;
 use model::Bytes;
-use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
+use tokio::{sync::Semaphore, time::sleep};
 
 use crate::{
     event::{EventSender, LoopEvent},
     host::Host,
+    tasks::blocking,
 };
 
 /// The pause before the first measurement. It doubles after each one, so that a container that soon writes too much
@@ -32,7 +30,7 @@ const MIN_CHANGE_BYTES: u64 = 1 << 20;
 static MEASUREMENTS: Semaphore = Semaphore::const_new(2);
 
 /// Reports changes until the future is dropped.
-pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) -> Infallible {
+pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) {
     let mut reported = None;
     let mut pauses = Backoff::new(FIRST_PAUSE, INTERVAL_WITHOUT_LIMIT);
     let mut pause = pauses.next_pause();
@@ -41,7 +39,7 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
         let permit = MEASUREMENTS.acquire().await;
         let started_at = Instant::now();
         let (images, name) = (host.images.clone(), id.to_string());
-        let measured = spawn_blocking(move || images.written(&name)).await;
+        let measured = blocking(move || images.written(&name)).await;
         drop(permit);
         let limit = host.sandbox(id.replica).and_then(|sandbox| {
             sandbox.containers.get(&id.container).and_then(|container| container.ephemeral_storage)

@@ -9,7 +9,7 @@ use std::{
 use error_chain::chain;
 use network::BlockingChain;
 use parking_lot::Mutex;
-use tokio::{sync::Notify, task::spawn_blocking, time::timeout};
+use tokio::{sync::Notify, time::timeout};
 
 use super::Host;
 
@@ -22,8 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Checks the firewalls periodically, until the network is torn down.
 pub(crate) async fn keep_open(host: Host) {
     loop {
-        let here = host.clone();
-        match spawn_blocking(move || here.open_firewalls()).await {
+        match host.blocking(Host::open_firewalls).await {
             Ok(Ok(())) => {}
             Ok(Err(network::Error::TornDown)) => return,
             Ok(Err(error)) => {
@@ -32,8 +31,7 @@ pub(crate) async fn keep_open(host: Host) {
                     "cannot read the rules of other firewalls on this host"
                 );
             }
-            // The agent ends.
-            Err(_) => return,
+            Err(error) => tracing::error!(%error, "cannot check the other firewalls of this host"),
         }
         let _ = timeout(CHECK_INTERVAL, host.firewalls.new_ports.notified()).await;
     }

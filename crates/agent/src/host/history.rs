@@ -27,10 +27,8 @@ use proto::{
         history_sample::{Traffic, Usage},
     },
 };
-use tokio::{
-    sync::Mutex,
-    task::{JoinError, spawn_blocking},
-};
+use supervision::Panicked;
+use tokio::sync::Mutex;
 
 pub(crate) use self::record::{HOST, Key, hash, key_of};
 use self::{
@@ -39,7 +37,10 @@ use self::{
     store::Store,
 };
 use super::Host;
-use crate::state::clock::{self, BOOT_ID, BootTime};
+use crate::{
+    state::clock::{self, BOOT_ID, BootTime},
+    tasks::blocking,
+};
 
 /// The most services in one record, which limits the size of the newest file.
 const MAX_SERVICES: usize = 5_000;
@@ -60,7 +61,7 @@ impl History {
     }
 
     /// Answers the request of a server.
-    pub(crate) async fn read(&self, request: v1::ReadHistory) -> Result<v1::NodeHistory, JoinError> {
+    pub(crate) async fn read(&self, request: v1::ReadHistory) -> Result<v1::NodeHistory, Panicked> {
         let asked_at = BootTime::now();
         self.with_store(move |store| query::answer(store, &request, store.time_at(asked_at.0.0))).await
     }
@@ -68,13 +69,13 @@ impl History {
     async fn with_store<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Store) -> T + Send + 'static,
-    ) -> Result<T, JoinError> {
+    ) -> Result<T, Panicked> {
         let (mut store, folder) = (Arc::clone(&self.store).lock_owned().await, self.folder.clone());
         let open = move || {
             let boot = hash(&fs::read_to_string(BOOT_ID).unwrap_or_default());
             Store::open(folder, now(boot), store::MAX_BYTES)
         };
-        spawn_blocking(move || work(store.get_or_insert_with(open))).await
+        blocking(move || work(store.get_or_insert_with(open))).await
     }
 }
 
@@ -87,7 +88,7 @@ impl Host {
         elapsed_ms: u64,
         usage: Option<Usage>,
         traffic: BTreeMap<Key, Traffic>,
-    ) -> Result<(), JoinError> {
+    ) -> Result<(), Panicked> {
         let measured = self.clone();
         let recorded = self.history.with_store(move |store| {
             let mut samples = measured.history.containers.measure(&measured.runtime, elapsed_ms);

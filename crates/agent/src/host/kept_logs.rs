@@ -21,7 +21,7 @@ use agent_core::ContainerId;
 use error_chain::chain;
 use model::{Assignment, Name, ReplicaId, ServiceKey};
 use tokio::{
-    task::{JoinSet, spawn_blocking},
+    task::JoinSet,
     time::{MissedTickBehavior, interval},
 };
 
@@ -185,8 +185,7 @@ pub(crate) fn spawn_sweeper(host: Host) -> JoinSet<()> {
         due.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             due.tick().await;
-            let host = host.clone();
-            if let Err(error) = spawn_blocking(move || host.remove_old_logs()).await {
+            if let Err(error) = host.blocking(Host::remove_old_logs).await {
                 tracing::error!(%error, "the removal of old logs panicked");
             }
         }

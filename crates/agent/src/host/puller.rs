@@ -61,7 +61,7 @@ pub(crate) enum PullFailure {
     #[error(transparent)]
     Store(#[from] PullError),
     #[error("the pull panicked; see the log of the agent")]
-    Panicked(#[from] tokio::task::JoinError),
+    Panicked(#[from] supervision::Panicked),
 }
 
 impl PullFailure {

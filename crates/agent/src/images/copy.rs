@@ -25,10 +25,10 @@ use image::{Keep, Origin, Store};
 use model::{Digest, HostRole, NodeId};
 use parking_lot::Mutex;
 use proto::v1::{self, agents_client::AgentsClient, copies_client::CopiesClient};
+use supervision::contain;
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, mpsc},
-    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tonic::{Code, Streaming, transport::Channel};
@@ -38,6 +38,7 @@ use crate::{
     fault::classify,
     host::Host,
     images::chunks::{self, Chunks},
+    tasks::blocking,
     tls::{HostTls, PEER_PORT, PEER_TIMEOUTS},
 };
 
@@ -178,7 +179,7 @@ async fn copy_from(
             ActionError { fault: Fault::Replica, reason } => Ok(Err(Refusal { kind: parts.kind(), reason })),
         }
     };
-    spawn_blocking(copy).await.map_err(|panic| ActionError::of_node(chain(&panic)))?
+    blocking(copy).await.map_err(|panic| ActionError::of_node(chain(&panic)))?
 }
 
 /// The blobs of another node, as an [`Origin`] for the image store.
@@ -215,7 +216,7 @@ impl RemoteParts {
                 self.refused(kind, status.message())
             })?;
         let (sender, received) = mpsc::channel(QUEUED_CHUNKS);
-        self.runtime.spawn(forward(parts.into_inner(), sender));
+        self.runtime.spawn(contain(forward(parts.into_inner(), sender)));
         Ok(Chunks::new(received))
     }
 }

@@ -13,7 +13,6 @@ use error_chain::chain;
 use image::{Keep, Store};
 use model::{Assignment, Digest};
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 
 use crate::{
     host::{Host, puller::PullFailure},
@@ -21,6 +20,7 @@ use crate::{
         copy::{Copier, Extent, Patience},
         pull,
     },
+    tasks::blocking,
     wanted_image::{InRegistry, Login, Purpose, WantedImage},
 };
 
@@ -136,7 +136,7 @@ async fn is_present(host: &Host, wanted: &WantedImage) -> Result<bool, ActionErr
         Purpose::Provide => store.is_copyable(&digest),
         Purpose::ProvideAllPlatforms => store.has_all_platforms(&digest),
     };
-    spawn_blocking(look).await.map_err(|panic| ActionError::of_node(chain(&panic)))
+    blocking(look).await.map_err(|panic| ActionError::of_node(chain(&panic)))
 }
 
 /// Whether an image can be used without fetching anything. Other errors occur again when the image is used.

@@ -10,14 +10,12 @@ use std::{collections::BTreeSet, time::Duration};
 use error_chain::chain;
 use model::Digest;
 use proto::v1::{self, agents_client::AgentsClient};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     event::{EventSender, LoopEvent},
     host::Host,
+    tasks::blocking,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,7 +39,7 @@ pub(crate) async fn find_removable(host: &Host, in_use: BTreeSet<Digest>) -> Rem
     let store = host.images.clone();
     let given_for = if host.is_disk_low() { Duration::ZERO } else { KEEP_COPYABLE_FOR };
     let look = move || (store.unused(&in_use), store.unnamed(), store.stored_twice(given_for));
-    let (mut images, complete, mut unpacked_only) = spawn_blocking(look).await.unwrap_or_default();
+    let (mut images, complete, mut unpacked_only) = blocking(look).await.unwrap_or_default();
     // Revisions refer to an image from a registry by the digest of its multi-platform list.
     let with_lists =
         |image: Digest| (host.images.lists_of(&image).into_iter().chain([image.clone()]).collect(), image);

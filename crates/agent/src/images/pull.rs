@@ -17,7 +17,8 @@ use model::{Digest, Name};
 use proto::v1::{self, agents_client::AgentsClient};
 use reference::Reference;
 use registry::{Blob, Client, Credentials};
-use tokio::{runtime::Handle, sync::mpsc, task::spawn_blocking, time::timeout};
+use supervision::contain;
+use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 
 use crate::{
     host::{
@@ -25,6 +26,7 @@ use crate::{
         puller::{PullFailure, RESOLVE_TIMEOUT},
     },
     images::chunks::{self, Chunks},
+    tasks::blocking,
     wanted_image::{InRegistry, Login},
 };
 
@@ -53,7 +55,7 @@ pub(crate) async fn pull(
         let remote =
             RegistryImage { client: client.clone(), repository, credentials, runtime: Handle::current() };
         let (store, digest) = (host.images.clone(), digest.clone());
-        async move { Ok(spawn_blocking(move || store.pull(&digest, &remote, keep).map(drop)).await??) }
+        async move { Ok(blocking(move || store.pull(&digest, &remote, keep).map(drop)).await??) }
     };
     let pulled = host.puller.with_logins(&parsed, login, pull).await;
     host.counters.pull(pulled.is_ok(), started_at.elapsed());
@@ -74,7 +76,7 @@ pub(crate) async fn inspect<T: Send + 'static>(
         let remote =
             RegistryImage { client: client.clone(), repository, credentials, runtime: Handle::current() };
         let (store, digest) = (host.images.clone(), digest.clone());
-        async move { Ok(spawn_blocking(move || read(&store, &digest, &remote)).await??) }
+        async move { Ok(blocking(move || read(&store, &digest, &remote)).await??) }
     };
     let silent = |_| PullFailure::Silent { domain: parsed.registry().unwrap_or_default().to_owned() };
     timeout(RESOLVE_TIMEOUT, host.puller.with_logins(&parsed, login, look)).await.map_err(silent)?
@@ -127,7 +129,7 @@ impl Origin for RegistryImage {
         let blob = self.client.blob(&self.repository, digest, size_bytes, self.credentials.as_ref());
         let blob = self.runtime.block_on(blob).map_err(io::Error::other)?;
         let (sender, received) = mpsc::channel(QUEUED_CHUNKS);
-        self.runtime.spawn(download(blob, digest.clone(), sender));
+        self.runtime.spawn(contain(download(blob, digest.clone(), sender)));
         Ok(Box::new(Chunks::new(received)))
     }
 }

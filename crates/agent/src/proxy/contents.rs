@@ -14,11 +14,11 @@ use error_chain::chain;
 use model::{ContentId, ListedRoute, ListedService, ProxyConfig, Values};
 use tokio::{
     sync::{Semaphore, mpsc},
-    task::{JoinHandle, spawn_blocking},
+    task::JoinHandle,
     time::sleep,
 };
 
-use crate::{host::Host, values};
+use crate::{host::Host, tasks::blocking, values};
 
 const RETRY: Backoff = Backoff::from_millis(100, 5_000);
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,7 +72,7 @@ impl Contents {
                 continue;
             }
             let store = Arc::clone(&self.host.values);
-            let values = spawn_blocking(move || store.get(content).ok()).await.ok().flatten();
+            let values = blocking(move || store.get(content).ok()).await.ok().flatten();
             let task = values.is_none().then(|| {
                 tokio::spawn(fetch(
                     self.host.clone(),
@@ -131,7 +131,7 @@ async fn fetch(
     let _ = results.send((content, Ok(values.clone())));
     for attempt in 0_u64.. {
         let (store, values) = (Arc::clone(&host.values), values.clone());
-        let Ok(Err(error)) = spawn_blocking(move || store.put(content, &values)).await else { return };
+        let Ok(Err(error)) = blocking(move || store.put(content, &values)).await else { return };
         if attempt == 0 {
             tracing::warn!(
                 error = chain(&error),

@@ -20,13 +20,13 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::{net::UnixStream, process::Command, task::spawn_blocking, time::timeout};
+use tokio::{net::UnixStream, process::Command, time::timeout};
 
 use super::{
     confine::prepare,
     protocol::{self, Reply, Request, VERSION},
 };
-use crate::host::Host;
+use crate::{host::Host, tasks::blocking};
 
 /// The program of this agent, even if its file has been replaced.
 const OWN_PROGRAM: &str = "/proc/self/exe";
@@ -126,7 +126,7 @@ impl Process {
         let root = format!("/proc/{}/root", self.pid);
         let check =
             move || inode(root).is_some_and(|root| Some(root) != inode(&dir)) && prepare(&dir).is_ok();
-        spawn_blocking(check).await.unwrap_or(false)
+        blocking(check).await.unwrap_or(false)
     }
 
     /// Sends a request and returns the reply. After an error or a cancellation, only [`Process::kill`] may follow.

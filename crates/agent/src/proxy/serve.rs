@@ -23,6 +23,7 @@ use model::{ProxyConfig, ProxyReport};
 use prost::Message as _;
 use proto::v1;
 use rustix::net::sockopt::{socket_acceptconn, socket_peercred};
+use supervision::contain_call;
 use tokio::{net::UnixStream, runtime::Runtime};
 
 use super::{
@@ -139,10 +140,12 @@ impl Server {
     }
 
     fn configure(&mut self, encoded: Bytes) {
-        let problems = match decode_config(encoded.clone()) {
-            Ok(config) => {
+        let configured =
+            contain_call(|| decode_config(encoded.clone()).map(|config| self.proxy.configure(config)));
+        let problems = match configured.map_err(io::Error::other).flatten() {
+            Ok(problems) => {
                 self.config = Some(encoded);
-                self.proxy.configure(config)
+                problems
             }
             Err(error) => vec![format!("the previous configuration stays in effect: {}", chain(&error))],
         };

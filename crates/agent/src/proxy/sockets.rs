@@ -19,10 +19,12 @@ use rustix::{
         sockopt::{set_ipv6_v6only, set_socket_reuseaddr},
     },
 };
-use tokio::task::spawn_blocking;
 
 use super::protocol::Listen;
-use crate::listening::{self, Program};
+use crate::{
+    listening::{self, Program},
+    tasks::blocking,
+};
 
 /// The number of connections that may wait, for example for a restarted proxy. `net.core.somaxconn` limits it further.
 const BACKLOG: i32 = 65_535;
@@ -86,7 +88,7 @@ impl Sockets {
             return;
         }
         let problem = if error == Errno::ADDRINUSE {
-            let holder = match spawn_blocking(move || holder_of(port)).await {
+            let holder = match blocking(move || holder_of(port)).await {
                 Ok(Some(Program { name, pid, .. })) => format!("{name} (process {pid})"),
                 Ok(None) | Err(_) => "another program".to_owned(),
             };

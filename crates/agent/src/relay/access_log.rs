@@ -5,14 +5,13 @@ use std::{
     time::Duration,
 };
 
-use error_chain::chain;
 use model::ServiceKey;
 use proto::v1::{self, relay_frame::Frame};
-use runtime::logs::{self, LogError, LogFollower, LogLine, Stream};
-use tokio::{io::Interest, task::spawn_blocking, time::sleep};
+use runtime::logs::{self, LogFollower, LogLine};
+use tokio::{io::Interest, time::sleep};
 
-use super::{RelayStream, StreamError};
-use crate::{async_fd, proxy::access_log::current_file};
+use super::{RelayStream, StreamError, logs::line_to_wire};
+use crate::{async_fd, proxy::access_log::current_file, tasks::blocking};
 
 /// The pause between two checks for the directory, which is created when the proxy starts for the first time.
 const DIRECTORY_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,13 +25,12 @@ pub(super) async fn send(
     request: v1::open::AccessLog,
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
-    let service =
-        ServiceKey::try_from(request.service.unwrap_or_default()).map_err(|error| failed(&error))?;
+    let service = ServiceKey::try_from(request.service.unwrap_or_default())?;
     let v1::LogsRequest { follow: follows, tail, since_unix_ms, .. } = request.request.unwrap_or_default();
     let tail = tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
     let path = current_file(dir, &service);
     if !follows {
-        let lines = blocking(move || logs::read(&path, tail, since_unix_ms)).await?;
+        let lines = blocking(move || logs::read(&path, tail, since_unix_ms)).await??;
         return send_lines(lines, stream).await;
     }
     while !dir.exists() {
@@ -51,11 +49,11 @@ async fn follow(
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
     // Start at the beginning, so that no line is lost between reading and following.
-    let mut follower = blocking(move || LogFollower::open(&path, logs::From::Beginning)).await?;
-    let watched = async_fd::watch(&follower, Interest::READABLE).map_err(|error| failed(&error))?;
+    let mut follower = blocking(move || LogFollower::open(&path, logs::From::Beginning)).await??;
+    let watched = async_fd::watch(&follower, Interest::READABLE)?;
     loop {
         let mut lines;
-        (lines, follower) = blocking(move || Ok((follower.poll_lines()?, follower))).await?;
+        (lines, follower) = blocking(move || follower.poll_lines().map(|lines| (lines, follower))).await??;
         // The limits apply to existing lines only.
         if let Some(since) = since_unix_ms.take() {
             lines.retain(|line| line.unix_ns / 1_000_000 >= since);
@@ -64,32 +62,17 @@ async fn follow(
         tokio::select! {
             // The server sends no frames in this stream. It can only close it.
             frame = stream.receive() => { frame?; }
-            ready = watched.readable() => ready.map_err(|error| failed(&error))?.clear_ready(),
+            ready = watched.readable() => ready?.clear_ready(),
         }
     }
 }
 
 async fn send_lines(lines: Vec<LogLine>, relay: &RelayStream) -> Result<(), StreamError> {
-    for LogLine { unix_ns, stream, complete: _, mut text } in lines {
+    for mut line in lines {
         // The proxy escapes its lines, but it is exposed to the internet and not trusted.
-        text.truncate(MAX_LINE_BYTES);
-        text.iter_mut().filter(|byte| !(b' '..=b'~').contains(byte)).for_each(|byte| *byte = b'?');
-        let stream = match stream {
-            Stream::Stdout => v1::OutputStream::Stdout,
-            Stream::Stderr => v1::OutputStream::Stderr,
-        };
-        let line = v1::LogLine { stream: stream.into(), unix_ns, text: text.into(), ..Default::default() };
-        relay.send(Frame::LogLine(line)).await?;
+        line.text.truncate(MAX_LINE_BYTES);
+        line.text.iter_mut().filter(|byte| !(b' '..=b'~').contains(byte)).for_each(|byte| *byte = b'?');
+        relay.send(Frame::LogLine(v1::LogLine { partial: false, ..line_to_wire(line) })).await?;
     }
     Ok(())
-}
-
-async fn blocking<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, LogError> + Send + 'static,
-) -> Result<T, StreamError> {
-    spawn_blocking(read).await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
-}
-
-fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(chain(error))
 }

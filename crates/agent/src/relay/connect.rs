@@ -22,7 +22,10 @@ use tokio::{
 };
 
 use super::{RelayStream, StreamError, exec};
-use crate::host::{Host, runtime_id};
+use crate::{
+    host::{Host, runtime_id},
+    tasks::{blocking, spawn_contained},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -46,10 +49,7 @@ pub(super) async fn serve(
             network::call_in_namespace(Path::new(&namespace), dial).map_err(|error| chain(&error))?;
         dialled.map_err(|error| format!("port {port} of the replica cannot be reached: {error}"))
     };
-    let socket =
-        tokio::task::spawn_blocking(connect).await.map_err(|error| StreamError::Failed(chain(&error)))?;
-    let socket = tokio::net::TcpStream::from_std(socket.map_err(StreamError::Failed)?);
-    let socket = socket.map_err(|error| StreamError::Failed(chain(&error)))?;
+    let socket = tokio::net::TcpStream::from_std(blocking(connect).await?.map_err(StreamError::Failed)?)?;
     stream.send(exec::output(Output::Started(exec::started(host, replica, &container)))).await?;
     forward(socket, stream).await
 }
@@ -67,7 +67,7 @@ fn dial(port: u16, address: Option<Ipv4Addr>) -> std::io::Result<TcpStream> {
 /// Copies both directions until the program has closed the connection, or the user has disconnected.
 async fn forward(socket: tokio::net::TcpStream, stream: &mut RelayStream) -> Result<(), StreamError> {
     let (from_program, mut to_program) = socket.into_split();
-    let outward = tokio::spawn(send_output(from_program, stream.sender()));
+    let outward = spawn_contained(send_output(from_program, stream.sender()));
     tokio::pin!(outward);
     let mut is_open = true;
     loop {

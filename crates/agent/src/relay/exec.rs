@@ -7,7 +7,6 @@ use std::{
 };
 
 use agent_core::{ActionError, ContainerId};
-use error_chain::chain;
 use model::{ExitCause, Name, ReplicaId};
 use proto::v1::{
     self,
@@ -16,6 +15,7 @@ use proto::v1::{
     relay_frame::Frame,
 };
 use runtime::{Exec, ExecStatus, ExecStdio, TerminalSize};
+use supervision::contain;
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::mpsc,
@@ -29,6 +29,7 @@ use crate::{
     containers::exec::{self, Command, NotStarted},
     event::EventSender,
     host::Host,
+    tasks::spawn_contained,
 };
 
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
@@ -77,10 +78,10 @@ pub(super) async fn serve(
     stream.send(output(Output::Started(started))).await?;
     let mut outputs = JoinSet::new();
     for (pipe, is_error) in pipes.outputs {
-        outputs.spawn(pump_out(pipe, is_error, stream.sender()));
+        outputs.spawn(contain(pump_out(pipe, is_error, stream.sender())));
     }
     let (input, waiting) = mpsc::channel(16);
-    let feeding = tokio::spawn(pump_in(pipes.stdin, waiting));
+    let feeding = spawn_contained(pump_in(pipes.stdin, waiting));
     let ended = forward_input(&mut command, stream, Some(input)).await;
     feeding.abort();
     let status = ended?;
@@ -107,9 +108,7 @@ pub(super) async fn running(
     replica: ReplicaId,
     container: Name,
 ) -> Result<ContainerId, StreamError> {
-    let host = host.clone();
-    let found = tokio::task::spawn_blocking(move || host.running(replica, &container)).await;
-    found.map_err(|error| StreamError::Failed(chain(&error)))?.map_err(StreamError::Failed)
+    host.blocking(move |host| host.running(replica, &container)).await?.map_err(StreamError::Failed)
 }
 
 /// Reports a failed start like a shell: with the reason on standard error and an exit code.

@@ -1,6 +1,6 @@
 //! Relay streams for images: load, list, pull, resolve and remove, and for trying logins.
 
-use std::{collections::BTreeSet, thread};
+use std::collections::BTreeSet;
 
 use error_chain::chain;
 use image::{Image, Store};
@@ -10,24 +10,15 @@ use proto::v1::{
     relay_frame::{Frame, relay_error::Kind},
 };
 use reference::{Reference, normal_name};
-use tokio::{
-    sync::{mpsc, oneshot},
-    task::spawn_blocking,
-};
 
-use super::{RelayStream, StreamError};
+use super::{RelayStream, StreamError, ask};
 use crate::{
     event::{EventSender, LoopEvent},
     host::{Host, puller::PullFailure},
-    images::{
-        chunks::Chunks,
-        pull::{self, credentials},
-    },
+    images::pull::{self, credentials},
+    tasks::blocking,
     wanted_image::{InRegistry, Login, Purpose, WantedImage},
 };
-
-/// The number of chunks that may wait for the image store.
-const CHUNKS: usize = 16;
 
 /// Returns all images on the node. The name is empty for images without a name, and for the multi-platform lists that
 /// images belong to.
@@ -56,13 +47,11 @@ pub(super) async fn list(
     request: v1::open::ListImages,
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
-    let store = host.images.clone();
-    let list = move || {
-        let unnamed = if request.all { store.list_unnamed() } else { Vec::new() };
-        Ok::<_, image::Error>([store.list()?, unnamed].concat())
-    };
-    let images = spawn_blocking(list).await.map_err(|error| failed(&error))?;
-    answer(host, stream, &images.map_err(|error| failed(&error))?).await
+    let list = host.blocking(move |host| {
+        let unnamed = if request.all { host.images.list_unnamed() } else { Vec::new() };
+        host.images.list().map(|named| [named, unnamed].concat())
+    });
+    answer(host, stream, &list.await??).await
 }
 
 pub(super) async fn remove(
@@ -72,7 +61,7 @@ pub(super) async fn remove(
     events: &EventSender,
 ) -> Result<(), StreamError> {
     let store = host.images.clone();
-    let removed = spawn_blocking(move || {
+    let removed = blocking(move || {
         let before = store.list()?;
         store.remove(&request.reference)?;
         let after = store.list()?;
@@ -94,7 +83,7 @@ pub(super) async fn remove(
         }
         Ok::<_, image::Error>(removed)
     });
-    let removed = removed.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+    let removed = removed.await??;
     let _ = events.send(LoopEvent::ImagesChanged);
     answer(host, stream, &removed).await
 }
@@ -107,44 +96,20 @@ pub(super) async fn load(
     stream: &mut RelayStream,
     events: &EventSender,
 ) -> Result<(), StreamError> {
-    let (chunks, received) = mpsc::channel(CHUNKS);
     let store = host.images.clone();
-    let work = move || {
-        let images = store.load_archive(Chunks::new(received), request.name.as_deref());
+    let work = move |archive| {
+        let images = store.load_archive(archive, request.name.as_deref());
         let images = images.map_err(|error| match error {
             // The server continues with the other nodes.
             image::LoadError::WrongPlatform { .. } => StreamError::Refused(Kind::NotFound, chain(&error)),
-            _ => failed(&error),
+            _ => error.into(),
         })?;
         for image in &images {
-            store.prepare(&image.digest).map_err(|error| failed(&error))?;
+            store.prepare(&image.digest)?;
         }
         Ok(images)
     };
-    // A dedicated thread, because loading waits for the client and the async runtime has few threads for blocking work.
-    let (done, mut loading) = oneshot::channel();
-    let thread = thread::Builder::new().name("image-load".to_owned());
-    thread.spawn(move || done.send(work())).map_err(|error| failed(&error))?;
-    let mut chunks = Some(chunks);
-    let loaded: Result<Vec<Image>, StreamError> = loop {
-        tokio::select! {
-            loaded = &mut loading => break loaded.unwrap_or_else(|_| {
-                Err(StreamError::Failed("loading the image panicked; see the log of the agent".to_owned()))
-            }),
-            frame = stream.receive(), if chunks.is_some() => match (frame?, &chunks) {
-                // The store stopped reading. Its result has the reason.
-                (Frame::LoadChunk(chunk), Some(open)) => if open.send(Ok(chunk)).await.is_err() { chunks = None },
-                (Frame::LoadEnd(_), _) => {
-                    if let Some(open) = chunks.take() {
-                        // An empty chunk marks the end. Without it, the store would treat the archive as incomplete.
-                        let _ = open.send(Ok(bytes::Bytes::new())).await;
-                    }
-                }
-                (_, _) => {}
-            },
-        }
-    };
-    let images = loaded?;
+    let images = stream.read_archive("image-load", work).await?;
     let _ = events.send(LoopEvent::ImagesChanged);
     answer(host, stream, &images).await
 }
@@ -156,15 +121,11 @@ pub(super) async fn pull(
     stream: &RelayStream,
     events: &EventSender,
 ) -> Result<(), StreamError> {
-    let digest: Digest = request.digest.parse().map_err(|error| failed(&error))?;
+    let digest: Digest = request.digest.parse()?;
     // The hold must exist before the image, or the garbage collection could remove it.
-    let (store, held, called) = (
-        host.images.clone(),
-        digest.clone(),
-        format!("{} {}", request.namespace, normal_name(&request.reference)),
-    );
-    let held = spawn_blocking(move || store.hold(&held, &called)).await.map_err(|error| failed(&error))?;
-    held.map_err(|error| failed(&error))?;
+    let (held, called) =
+        (digest.clone(), format!("{} {}", request.namespace, normal_name(&request.reference)));
+    host.blocking(move |host| host.images.hold(&held, &called)).await??;
     let registry = request.from_registry.then(|| in_registry(request.reference.clone(), request.login));
     fetch(WantedImage { digest: digest.clone(), purpose: Purpose::Run, registry }, events).await?;
     let image = v1::Image { reference: request.reference, ..nameless(&digest, 0) };
@@ -177,11 +138,8 @@ pub(super) async fn release(
     request: v1::open::CollectGarbage,
     events: &EventSender,
 ) -> Result<(), StreamError> {
-    let digest: Digest = request.released.parse().map_err(|error| failed(&error))?;
-    let store = host.images.clone();
-    let released =
-        spawn_blocking(move || store.release(&digest, None)).await.map_err(|error| failed(&error))?;
-    released.map_err(|error| failed(&error))?;
+    let digest: Digest = request.released.parse()?;
+    host.blocking(move |host| host.images.release(&digest, None)).await??;
     let _ = events.send(LoopEvent::CollectGarbage);
     Ok(())
 }
@@ -192,10 +150,7 @@ pub(super) fn in_registry(reference: String, login: Option<v1::RegistryLogin>) -
 
 /// Fetches an image, and waits for the result.
 pub(super) async fn fetch(wanted: WantedImage, events: &EventSender) -> Result<(), StreamError> {
-    let (done, fetched) = oneshot::channel();
-    let _ = events.send(LoopEvent::FetchImage { wanted, done });
-    // The agent ends if there is no answer.
-    fetched.await.map_err(|_| StreamError::Closed)?.map_err(StreamError::Failed)
+    ask(events, |done| LoopEvent::FetchImage { wanted, done }).await?.map_err(StreamError::Failed)
 }
 
 pub(super) async fn try_login(host: &Host, request: v1::open::TryLogin) -> Result<(), StreamError> {
@@ -203,7 +158,7 @@ pub(super) async fn try_login(host: &Host, request: v1::open::TryLogin) -> Resul
     let tried = host.puller.try_login(login.registry.clone(), &credentials(login)).await;
     tried.map_err(|failure| match failure {
         PullFailure::Rejected { .. } => StreamError::Refused(Kind::Denied, chain(&failure)),
-        _ => failed(&failure),
+        _ => failure.into(),
     })
 }
 
@@ -216,13 +171,10 @@ pub(super) async fn resolve(
     let login = request.login.map(credentials);
     let (digest, platforms) = match request.reference.parse() {
         Ok(Reference::Exact { digest, .. }) if request.with_platforms => {
-            let platforms = pull::inspect(host, &request.reference, &digest, login, Store::platforms).await;
-            (Some(digest), platforms.map_err(|error| failed(&error))?)
+            let platforms = pull::inspect(host, &request.reference, &digest, login, Store::platforms).await?;
+            (Some(digest), platforms)
         }
-        _ => {
-            let digest = host.puller.resolve(&request.reference, login).await;
-            (digest.map_err(|error| failed(&error))?, BTreeSet::new())
-        }
+        _ => (host.puller.resolve(&request.reference, login).await?, BTreeSet::new()),
     };
     let resolved = v1::relay_frame::ResolvedImage {
         digest: digest.as_ref().map(Digest::to_string),
@@ -238,23 +190,16 @@ pub(super) async fn list_volumes(
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
     let v1::ImageRef { reference, digest, from_registry, .. } = request.image.unwrap_or_default();
-    let digest: Digest = digest.unwrap_or_default().parse().map_err(|error| failed(&error))?;
+    let digest: Digest = digest.unwrap_or_default().parse()?;
     let (store, wanted) = (host.images.clone(), digest.clone());
-    let paths =
-        match spawn_blocking(move || store.stored_volumes(&wanted)).await.map_err(|error| failed(&error))? {
-            Some(paths) => paths,
-            None if from_registry => {
-                let fetched = pull::inspect(
-                    host,
-                    &reference,
-                    &digest,
-                    request.login.map(credentials),
-                    Store::fetch_volumes,
-                );
-                fetched.await.map_err(|error| failed(&error))?
-            }
-            None => return Err(StreamError::Failed("no ready node has the image".to_owned())),
-        };
+    let paths = match blocking(move || store.stored_volumes(&wanted)).await? {
+        Some(paths) => paths,
+        None if from_registry => {
+            let login = request.login.map(credentials);
+            pull::inspect(host, &reference, &digest, login, Store::fetch_volumes).await?
+        }
+        None => return Err(StreamError::Failed("no ready node has the image".to_owned())),
+    };
     let paths = paths.into_iter().map(|path| (path, String::new())).collect();
     Ok(stream.send(Frame::Paths(v1::relay_frame::Paths { paths })).await?)
 }
@@ -290,10 +235,6 @@ pub(super) fn listed(host: &Host, images: Vec<v1::Image>) -> Frame {
 fn unix_ms(rfc3339: &str) -> Option<u64> {
     let at: jiff::Timestamp = rfc3339.parse().ok()?;
     at.as_millisecond().try_into().ok()
-}
-
-fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(chain(error))
 }
 
 #[cfg(test)]

@@ -2,10 +2,8 @@
 
 use std::time::SystemTime;
 
-use error_chain::chain;
 use model::ServiceKey;
 use proto::v1::{self, relay_frame::Frame};
-use tokio::task::spawn_blocking;
 
 use super::{RelayStream, StreamError};
 use crate::host::{Host, kept_logs::KeptLog};
@@ -15,17 +13,11 @@ pub(super) async fn serve(
     request: v1::open::ListLogs,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
-    let services = request.services.into_iter().map(ServiceKey::try_from).collect::<Result<Vec<_>, _>>();
-    let services = services.map_err(|error| failed(&error))?;
-    let host = host.clone();
-    let list = spawn_blocking(move || {
-        let mut logs = Vec::new();
-        for service in &services {
-            logs.extend(host.kept_logs(service)?);
-        }
-        Ok::<_, std::io::Error>(logs)
-    });
-    let logs = list.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
+    let mut logs = Vec::new();
+    for service in request.services {
+        let service = ServiceKey::try_from(service)?;
+        logs.extend(host.blocking(move |host| host.kept_logs(&service)).await??);
+    }
     let now = SystemTime::now();
     let logs = logs.iter().map(|log| on_the_wire(log, now)).collect();
     Ok(stream.send(Frame::KeptLogs(v1::relay_frame::KeptLogs { logs })).await?)
@@ -39,8 +31,4 @@ fn on_the_wire(log: &KeptLog, now: SystemTime) -> v1::relay_frame::KeptLog {
         revision: log.label.revision,
         ended_ms_ago: now.duration_since(log.ended).unwrap_or_default().as_millis() as u64,
     }
-}
-
-fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(chain(error))
 }

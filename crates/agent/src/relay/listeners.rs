@@ -3,18 +3,17 @@
 //! Servers request the list in a dry run, and before the proxy moves. Reports in advance would be outdated when they
 //! are needed.
 
-use error_chain::chain;
 use network::Protocol;
 use proto::v1::{
     self,
     relay_frame::{BlockingChain, Frame, Listener, ListenerList},
 };
-use tokio::task::spawn_blocking;
 
 use super::{RelayStream, StreamError};
 use crate::{
     host::Host,
     listening::{self, Listening, Program},
+    tasks::blocking,
 };
 
 pub(super) async fn list(
@@ -31,10 +30,8 @@ pub(super) async fn list(
         Some((protocol, port.port.try_into().ok()?))
     });
     let ports = ports.collect();
-    let host = host.clone();
-    let found = spawn_blocking(move || (listening::on(&ports), host.blocking_chains())).await;
-    let (found, chains) = found.map_err(|error| StreamError::Failed(chain(&error)))?;
-    let found = found.map_err(|error| StreamError::Failed(chain(&error)))?;
+    let found = blocking(move || listening::on(&ports)).await??;
+    let chains = host.blocking_chains();
     // This process listens for the proxy, and for IPv6 clients of published ports.
     let is_other = |found: &Listening| !found.program.as_ref().is_some_and(Program::is_of_this_agent);
     let mut others: Vec<Listening> = found.into_iter().filter(is_other).collect();

@@ -11,26 +11,27 @@ use std::{
     time::Duration,
 };
 
-use error_chain::chain;
 use model::{ContainerObserved, ContainerState, Name, Observed, Phase, ReplicaId, ServiceKey};
 use proto::{
     search::LogSearch,
     v1::{self, relay_frame::Frame},
 };
 use runtime::logs::{self, From, LogFollower, LogLine, Stream};
+use supervision::contain;
 use tokio::{
     io::Interest,
-    sync::{mpsc, oneshot},
-    task::{JoinSet, spawn_blocking},
+    sync::mpsc,
+    task::JoinSet,
     time::{MissedTickBehavior, interval},
 };
 
 use self::search::LineFilter;
-use super::{RelayStream, StreamClosed, StreamError};
+use super::{RelayStream, StreamClosed, StreamError, ask};
 use crate::{
     async_fd,
     event::{EventSender, LoopEvent},
     host::Host,
+    tasks::blocking,
 };
 
 /// The interval at which a following stream checks whether its replica can still write logs.
@@ -80,9 +81,7 @@ pub(super) async fn serve(
             }
             Ok(lines)
         };
-        let lines =
-            spawn_blocking(read).await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
-        Ok(origin.send_all(lines, stream).await?)
+        Ok(origin.send_all(blocking(read).await??, stream).await?)
     }
 }
 
@@ -195,13 +194,13 @@ async fn follow(
         }
         Ok((followers, lines))
     };
-    let opened = spawn_blocking(open).await.map_err(|error| failed(&error))?;
-    let (followers, lines) = opened.map_err(|error| failed(&error))?;
+    let (followers, lines) = blocking(open).await??;
     origin.send_all(lines, stream).await?;
     let mut following = JoinSet::new();
     let (stop, stopped) = tokio::sync::watch::channel(false);
     for (container, follower, filter) in followers {
-        following.spawn(follow_one(container, follower, filter, origin, stream.sender(), stopped.clone()));
+        let follow = follow_one(container, follower, filter, origin, stream.sender(), stopped.clone());
+        following.spawn(async move { contain(follow).await? });
     }
     let mut look = interval(STATUS_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -209,12 +208,13 @@ async fn follow(
         tokio::select! {
             // The server sends no frames in this stream. It can only close it.
             frame = stream.receive() => { frame?; }
+            Some(failed) = following.join_next() => failed??,
             _ = look.tick() => if is_over(observed(events, origin.replica).await?.as_ref()) { break },
         }
     }
     stop.send_replace(true);
     while let Some(followed) = following.join_next().await {
-        followed.map_err(|error| failed(&error))??;
+        followed??;
     }
     Ok(())
 }
@@ -234,17 +234,17 @@ async fn follow_one(
     frames: mpsc::Sender<v1::RelayFrame>,
     mut stopped: tokio::sync::watch::Receiver<bool>,
 ) -> Result<(), StreamError> {
-    let watched = async_fd::watch(&follower, Interest::READABLE).map_err(|error| failed(&error))?;
+    let watched = async_fd::watch(&follower, Interest::READABLE)?;
     loop {
         let last = tokio::select! {
             ready = watched.readable() => {
-                ready.map_err(|error| failed(&error))?.clear_ready();
+                ready?.clear_ready();
                 false
             }
             // Lines that were written until now are still sent.
             _ = stopped.wait_for(|stopped| *stopped) => true,
         };
-        let mut lines = filter.apply(follower.poll_lines().map_err(|error| failed(&error))?);
+        let mut lines = filter.apply(follower.poll_lines()?);
         if last {
             lines.extend(filter.rest());
         }
@@ -273,35 +273,28 @@ impl LineOrigin {
     }
 
     fn frame(self, container: &Name, line: LogLine) -> Frame {
-        let stream = match line.stream {
-            Stream::Stdout => v1::OutputStream::Stdout,
-            Stream::Stderr => v1::OutputStream::Stderr,
-        };
-        Frame::LogLine(v1::LogLine {
-            replica: self.replica.0,
-            slot: self.slot,
-            container: container.to_string(),
-            stream: stream.into(),
-            unix_ns: line.unix_ns,
-            is_gap: Some(line.is_gap()),
-            text: line.text.into(),
-            partial: !line.complete,
-            // Set by the server.
-            service: None,
-            revision: 0,
-            silent: None,
-        })
+        let (replica, container, is_gap) = (self.replica.0, container.to_string(), Some(line.is_gap()));
+        Frame::LogLine(v1::LogLine { replica, slot: self.slot, container, is_gap, ..line_to_wire(line) })
+    }
+}
+
+/// Converts a line without its origin. The server adds the service and the revision.
+pub(super) fn line_to_wire(LogLine { unix_ns, stream, complete, text }: LogLine) -> v1::LogLine {
+    let stream = match stream {
+        Stream::Stdout => v1::OutputStream::Stdout,
+        Stream::Stderr => v1::OutputStream::Stderr,
+    };
+    v1::LogLine {
+        stream: stream.into(),
+        unix_ns,
+        text: text.into(),
+        partial: !complete,
+        ..Default::default()
     }
 }
 
 async fn observed(events: &EventSender, replica: ReplicaId) -> Result<Option<Observed>, StreamError> {
-    let (answer, request) = oneshot::channel();
-    events.send(LoopEvent::GetObserved { replica, answer }).map_err(|_| StreamError::Closed)?;
-    request.await.map_err(|_| StreamError::Closed)
-}
-
-fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(chain(error))
+    Ok(ask(events, |answer| LoopEvent::GetObserved { replica, answer }).await?)
 }
 
 #[cfg(test)]

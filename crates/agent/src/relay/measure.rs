@@ -5,11 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use error_chain::chain;
 use model::ReplicaId;
 use proto::v1::{self, relay_frame::Frame};
 use runtime::Runtime;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use super::{RelayStream, StreamError};
 use crate::host::Host;
@@ -48,7 +47,7 @@ pub(super) async fn serve_history(
     request: v1::ReadHistory,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
-    let history = host.history.read(request).await.map_err(|error| StreamError::Failed(chain(&error)))?;
+    let history = host.history.read(request).await?;
     Ok(stream.send(Frame::History(history)).await?)
 }
 
@@ -58,19 +57,14 @@ fn millicores(cpu_ns: u64, over: Duration) -> u64 {
 }
 
 async fn measure(host: &Host) -> Result<BTreeMap<ReplicaId, Counts>, StreamError> {
-    let host = host.clone();
-    let found = spawn_blocking(move || {
-        let mut all: BTreeMap<ReplicaId, Counts> = BTreeMap::new();
-        for (id, used) in host.measure_containers(Runtime::usage)? {
-            let counts = all.entry(id.replica).or_default();
-            counts.cpu_ns += used.cpu_ns.unwrap_or_default();
-            counts.memory_bytes += used.memory_bytes.unwrap_or_default();
-            counts.processes += used.pids.unwrap_or_default();
-        }
-        Ok::<_, runtime::Error>(all)
-    });
-    let found = found.await.map_err(|error| StreamError::Failed(chain(&error)))?;
-    found.map_err(|error| StreamError::Failed(chain(&error)))
+    let mut all: BTreeMap<ReplicaId, Counts> = BTreeMap::new();
+    for (id, used) in host.blocking(|host| host.measure_containers(Runtime::usage)).await?? {
+        let counts = all.entry(id.replica).or_default();
+        counts.cpu_ns += used.cpu_ns.unwrap_or_default();
+        counts.memory_bytes += used.memory_bytes.unwrap_or_default();
+        counts.processes += used.pids.unwrap_or_default();
+    }
+    Ok(all)
 }
 
 #[cfg(test)]

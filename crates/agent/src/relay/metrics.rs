@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use ::metrics::{Labels, Page};
 use agent_core::Overview;
-use error_chain::chain;
 use model::{Bytes, ContainerState, Name, ReplicaId};
 use proto::v1::{ProxyStatus, relay_frame::Frame};
 use runtime::{Pressure, Statistics};
-use tokio::{sync::oneshot, task::spawn_blocking};
 
-use super::{RelayStream, StreamError};
+use super::{RelayStream, StreamError, ask};
 use crate::{
     counters::of_service,
     event::{EventSender, LoopEvent},
@@ -25,18 +23,14 @@ pub(super) async fn serve(
     stream: &RelayStream,
     events: &EventSender,
 ) -> Result<(), StreamError> {
-    let (answer, replicas) = oneshot::channel();
-    events.send(LoopEvent::ListReplicas { answer }).map_err(|_| StreamError::Closed)?;
-    let replicas = replicas.await.map_err(|_| StreamError::Closed)?;
-    let host = host.clone();
+    let replicas = ask(events, |answer| LoopEvent::ListReplicas { answer }).await?;
     let proxy = crate::proxy::status(events).await;
-    let text = spawn_blocking(move || text(&host, &replicas, &proxy));
-    let text = text.await.map_err(|error| StreamError::Failed(chain(&error)))??;
+    let text = host.blocking(move |host| text(host, &replicas, &proxy)).await??;
     Ok(stream.send(Frame::Metrics(text)).await?)
 }
 
 fn text(host: &Host, replicas: &[Overview], proxy: &ProxyStatus) -> Result<String, StreamError> {
-    let measured = measure(host).map_err(|error| StreamError::Failed(chain(&error)))?;
+    let measured = measure(host)?;
     host.counters.remove_expired();
     let mut page = Page::default();
     page.process("wharf_agent", env!("CARGO_PKG_VERSION"), host.counters.started);
@@ -44,7 +38,7 @@ fn text(host: &Host, replicas: &[Overview], proxy: &ProxyStatus) -> Result<Strin
     describe_replicas(&mut page, replicas);
     describe_containers(&mut page, replicas, &measured);
     crate::proxy::metrics::add(&mut page, proxy);
-    page.text(&host.counters.registry).map_err(|error| StreamError::Failed(chain(&error)))
+    Ok(page.text(&host.counters.registry)?)
 }
 
 fn measure(host: &Host) -> Result<Measured, runtime::Error> {

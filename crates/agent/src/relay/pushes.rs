@@ -2,17 +2,17 @@
 //! image from there.
 
 use error_chain::chain;
-use image::{Platforms, PushError, Store, Upload};
+use image::{Platforms, PushError};
 use proto::v1::{
     self,
     relay_frame::{Frame, relay_error::Kind},
 };
-use tokio::task::spawn_blocking;
 
 use super::{RelayStream, StreamError, images};
 use crate::{
     event::{EventSender, LoopEvent},
     host::Host,
+    tasks::blocking,
     wanted_image::{Purpose, WantedImage},
 };
 
@@ -25,8 +25,8 @@ pub(super) async fn find(
     request: v1::open::FindPart,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
-    let digest = request.digest.parse().map_err(|error| failed(&error))?;
-    let size_bytes = blocking(host, move |store| store.find_part(&digest)).await?;
+    let digest = request.digest.parse()?;
+    let size_bytes = host.blocking(move |host| host.images.find_part(&digest)).await??;
     Ok(stream.send(Frame::Part(v1::relay_frame::Part { size_bytes })).await?)
 }
 
@@ -37,38 +37,33 @@ pub(super) async fn push(
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
     let v1::open::PushPart { upload, offset, digest, must_exist, cancel, budget } = request;
-    let id = upload.parse().map_err(|error: PushError| failed(&error))?;
-    let digest = digest.map(|digest| digest.parse().map_err(|error| failed(&error))).transpose()?;
+    let id = upload.parse()?;
+    let digest = digest.map(|digest| digest.parse()).transpose()?;
     let store = host.images.clone();
     let open = move || {
         let upload = if must_exist { store.continue_upload(&id, offset) } else { store.upload(&id, offset) };
         upload?.within(budget.map(budget_of))
     };
-    let opened = spawn_blocking(open).await.map_err(|error| failed(&error))?;
-    let mut upload = opened.map_err(|error| match error {
+    let mut upload = blocking(open).await?.map_err(|error| match error {
         PushError::Unknown => StreamError::Refused(Kind::NotFound, chain(&error)),
         PushError::Offset { .. } => StreamError::Refused(Kind::OutOfRange, chain(&error)),
-        _ => failed(&error),
+        _ => error.into(),
     })?;
     loop {
         match stream.receive().await? {
             Frame::LoadChunk(chunk) => {
-                let write = move |_: &Store| {
-                    let written: Result<Upload, PushError> = upload.write(&chunk).map(|()| upload);
-                    written
-                };
-                upload = blocking(host, write).await?;
+                upload = blocking(move || upload.write(&chunk).map(|()| upload)).await??
             }
             Frame::LoadEnd(_) => break,
             _ => {}
         }
     }
-    let finish = move |_: &Store| match digest {
+    let finish = move || match digest {
         _ if cancel => upload.cancel().map(|()| 0),
         Some(digest) => upload.finish(&digest),
         None => Ok(upload.size_bytes()),
     };
-    let size_bytes = Some(blocking(host, finish).await?);
+    let size_bytes = Some(blocking(finish).await??);
     Ok(stream.send(Frame::Part(v1::relay_frame::Part { size_bytes })).await?)
 }
 
@@ -96,14 +91,15 @@ pub(super) async fn accept(
     if let Some(budget) = request.budget.map(budget_of) {
         // The manifest stays as a part if it has no tag, or if its image is incomplete.
         let manifest = manifest.clone();
-        blocking(host, move |store| store.charge_part(&budget, &store.put_part(&manifest)?)).await?;
+        host.blocking(move |host| host.images.charge_part(&budget, &host.images.put_part(&manifest)?))
+            .await??;
     }
     if !request.is_tagged {
-        let digest = blocking(host, move |store| store.put_part(&manifest)).await?;
+        let digest = host.blocking(move |host| host.images.put_part(&manifest)).await??;
         return Ok(stream.send(images::listed(host, vec![images::nameless(&digest, 0)])).await?);
     }
     let platforms = if request.all_platforms { Platforms::All } else { Platforms::Host };
-    let pushed = blocking(host, move |store| store.accept(&manifest, platforms)).await?;
+    let pushed = host.blocking(move |host| host.images.accept(&manifest, platforms)).await??;
     let _ = events.send(LoopEvent::ImagesChanged);
     let layers = pushed.layers.iter().map(|(digest, bytes)| (digest.to_string(), *bytes)).collect();
     let mut platforms: Vec<String> = pushed.platforms.values().map(ToString::to_string).collect();
@@ -119,7 +115,7 @@ pub(super) async fn accept(
 
 /// Fetches an image, because too few nodes have a copy.
 pub(super) async fn copy(request: v1::open::CopyImage, events: &EventSender) -> Result<(), StreamError> {
-    let digest = request.digest.parse().map_err(|error| failed(&error))?;
+    let digest = request.digest.parse()?;
     let registry =
         (!request.reference.is_empty()).then(|| images::in_registry(request.reference, request.login));
     let purpose = if request.all_platforms { Purpose::ProvideAllPlatforms } else { Purpose::Provide };
@@ -128,17 +124,4 @@ pub(super) async fn copy(request: v1::open::CopyImage, events: &EventSender) -> 
 
 fn budget_of(wire: v1::open::UploadBudget) -> image::Budget {
     image::Budget { owner: wire.namespace, bytes: wire.bytes }
-}
-
-async fn blocking<T: Send + 'static, E: std::error::Error + Send + 'static>(
-    host: &Host,
-    work: impl FnOnce(&Store) -> Result<T, E> + Send + 'static,
-) -> Result<T, StreamError> {
-    let store = host.images.clone();
-    let done = spawn_blocking(move || work(&store)).await.map_err(|error| failed(&error))?;
-    done.map_err(|error| failed(&error))
-}
-
-fn failed(error: &dyn std::error::Error) -> StreamError {
-    StreamError::Failed(chain(error))
 }

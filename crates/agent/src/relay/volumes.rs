@@ -2,10 +2,7 @@
 
 mod backup;
 
-use std::{
-    io::{self, Write},
-    thread,
-};
+use std::io::{self, Write};
 
 use bytes::Bytes;
 use error_chain::chain;
@@ -13,12 +10,11 @@ use model::{CopyId, VolumeKey};
 use proto::v1::{self, relay_frame::Frame};
 use tokio::{
     runtime::Handle,
-    sync::{mpsc, oneshot, watch},
-    task::spawn_blocking,
+    sync::{mpsc, watch},
 };
 use volumes::{Compression, Entry, Error, Kind, Stage, Writers};
 
-use super::{RelayStream, StreamError};
+use super::{RelayStream, StreamError, on_thread};
 use crate::{
     host::{Host, host_folders},
     images::chunks::Chunks,
@@ -26,26 +22,8 @@ use crate::{
 
 use backup::Backup;
 
-/// The number of chunks that may wait for the disk.
-const CHUNKS: usize = 16;
-
 fn key(wire: Option<v1::VolumeKey>) -> Result<VolumeKey, StreamError> {
-    let failed = |reason: String| StreamError::Failed(reason);
-    let wire = wire.ok_or_else(|| failed("the request names no volume".to_owned()))?;
-    wire.try_into().map_err(|error: proto::DecodeError| failed(error.to_string()))
-}
-
-/// Runs work that waits for a client on a thread of its own, because the async runtime has few threads for blocking
-/// work.
-fn spawn(
-    name: &str,
-    work: impl FnOnce() -> Result<(), String> + Send + 'static,
-) -> Result<impl Future<Output = Result<(), StreamError>>, StreamError> {
-    let (done, result) = oneshot::channel();
-    let thread = thread::Builder::new().name(name.to_owned());
-    thread.spawn(move || done.send(work())).map_err(|error| StreamError::Failed(chain(&error)))?;
-    let panicked = |_| Err("the node failed unexpectedly; see the log of its agent".to_owned());
-    Ok(async move { result.await.unwrap_or_else(panicked).map_err(StreamError::Failed) })
+    Ok(wire.ok_or_else(|| StreamError::Failed("the request names no volume".to_owned()))?.try_into()?)
 }
 
 /// Sends a copy as an archive. The backup ends as soon as the server closes the stream.
@@ -57,13 +35,13 @@ pub(super) async fn read(
     let (host, key, id) = (host.clone(), key(request.volume)?, CopyId(request.copy));
     let (_is_wanted, wanted) = watch::channel(());
     let output = FrameWriter { frames: stream.sender(), wanted: wanted.clone(), runtime: Handle::current() };
-    let written = spawn("volume-backup", move || {
+    let written = on_thread("volume-backup", move || {
         let backup = Backup { host: &host, key: &key, id, is_cancelled: &|| wanted.has_changed().is_err() };
         match &request.part {
-            Some(part) => write_part(&backup, part, output).map_err(|error| chain(&*error)),
-            None => backup.write(output).map_err(|error| chain(&error)),
+            Some(part) => write_part(&backup, part, output).map_err(|error| StreamError::from(&*error)),
+            None => Ok(backup.write(output)?),
         }
-    })?;
+    });
     tokio::select! {
         written = written => written,
         () = async { while stream.receive().await.is_ok() {} } => Err(StreamError::Closed),
@@ -98,20 +76,17 @@ pub(super) async fn survey(
     request: v1::open::SurveyFolders,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
-    let frames = stream.sender();
     // A path on an NFS server can block for ever.
-    spawn("folder-survey", move || {
+    let found = on_thread("folder-survey", move || {
         let mut found = v1::relay_frame::Paths::default();
         for path in request.paths {
-            let content =
-                host_folders::content_at(path.as_ref()).map_err(|error| format!("{path}: {error}"))?;
+            let content = host_folders::content_at(path.as_ref())
+                .map_err(|error| StreamError::Failed(format!("{path}: {error}")))?;
             found.paths.extend(content.map(|content| (path, content)));
         }
-        frames
-            .blocking_send(v1::RelayFrame { frame: Some(Frame::Paths(found)) })
-            .map_err(|error| error.to_string())
-    })?
-    .await
+        Ok(found)
+    });
+    Ok(stream.send(Frame::Paths(found.await?)).await?)
 }
 
 /// Sends everything that is written as frames.
@@ -147,42 +122,20 @@ pub(super) async fn write(
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
     let (key, id) = (key(request.volume)?, CopyId(request.copy));
-    let (chunks, received) = mpsc::channel(CHUNKS);
     let restoring = host.clone();
-    let restored = spawn("volume-restore", move || {
-        restore(&restoring, &key, id, Chunks::new(received)).map_err(|error| match error {
-            Error::NoSpace(_) => format!("{error}; free space there, or choose another node with --node"),
-            _ => chain(&error),
+    let restored = stream.read_archive("volume-restore", move |archive| {
+        restore(&restoring, &key, id, archive).map_err(|error| match error {
+            Error::NoSpace(_) => {
+                StreamError::Failed(format!("{error}; free space there, or choose another node with --node"))
+            }
+            _ => error.into(),
         })
-    })?;
-    tokio::pin!(restored);
-    let mut chunks = Some(chunks);
-    let result = loop {
-        tokio::select! {
-            result = &mut restored => break result,
-            frame = stream.receive(), if chunks.is_some() => match frame {
-                // The thread stopped reading. Its result has the reason.
-                Ok(Frame::LoadChunk(chunk)) => {
-                    if let Some(open) = &chunks && open.send(Ok(chunk)).await.is_err() { chunks = None }
-                }
-                Ok(Frame::LoadEnd(_)) => {
-                    if let Some(open) = chunks.take() {
-                        // An empty chunk marks the end. Without it, the archive would count as incomplete.
-                        let _ = open.send(Ok(Bytes::new())).await;
-                    }
-                }
-                Ok(_) => {}
-                // The thread fails, because the archive is incomplete.
-                Err(_) => chunks = None,
-            },
-        }
-    };
-    if result.is_err() {
-        let host = host.clone();
-        let removed = spawn_blocking(move || host.remove_copy(id)).await;
-        if let Ok(Err(error)) = removed {
-            tracing::warn!(error = chain(&error), "cannot remove an incomplete restore");
-        }
+    });
+    let result = restored.await;
+    if result.is_err()
+        && let Ok(Err(error)) = host.blocking(move |host| host.remove_copy(id)).await
+    {
+        tracing::warn!(error = chain(&error), "cannot remove an incomplete restore");
     }
     result
 }

@@ -19,6 +19,7 @@ use std::{
 use error_chain::chain;
 use model::{CopyProgress, CopyState, IncomingCopy};
 use parking_lot::Mutex;
+use supervision::contain_call;
 use tokio::{
     runtime::Handle,
     sync::{Notify, watch},
@@ -128,10 +129,11 @@ impl Copy {
             let writers = if order.is_final { Writers::Stopped } else { Writers::Running };
             let begun = Instant::now();
             let progressed = Mutex::new(begun);
-            let next = match self.pass(&mut copying, &order, writers, &progressed) {
-                Ok(duration) => pace.succeeded(writers, duration),
-                Err(Error::Cancelled) => continue,
-                Err(error) => {
+            let next = match contain_call(|| self.pass(&mut copying, &order, writers, &progressed)) {
+                Err(panic) => Next::Fail { problem: chain(&panic) },
+                Ok(Ok(duration)) => pace.succeeded(writers, duration),
+                Ok(Err(Error::Cancelled)) => continue,
+                Ok(Err(error)) => {
                     tracing::warn!(volume = %order.volume, error = chain(&error), "cannot copy a volume");
                     let progressed = progressed.into_inner();
                     pace.failed(writers, &error, Attempt { begun, progressed, ended: Instant::now() })
@@ -146,8 +148,10 @@ impl Copy {
                     RESTART_AFTER
                 }
             };
-            // The condition of the loop notices an order that was withdrawn.
-            let _ = Handle::current().block_on(async { timeout(wait, self.order.changed()).await });
+            // The condition of the loop notices an order that was withdrawn. The timer panics if the agent ends.
+            let _ = contain_call(|| {
+                Handle::current().block_on(async { timeout(wait, self.order.changed()).await })
+            });
         }
     }
 

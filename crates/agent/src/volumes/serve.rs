@@ -6,6 +6,7 @@ use proto::v1::{
     self,
     volume_copies_server::{VolumeCopies, VolumeCopiesServer},
 };
+use supervision::contain_call;
 use tokio::{sync::mpsc, task::spawn_blocking};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -77,8 +78,11 @@ impl VolumeServer {
             let send = |message| {
                 messages.blocking_send(Ok(message)).map_err(|_| Error::source("the other node went away"))
             };
-            let opened = host.open_source(&volume, id, writers);
-            if let Err(error) = opened.and_then(|(directory, _lock)| read(&directory, &send)) {
+            let answer = || {
+                host.open_source(&volume, id, writers).and_then(|(directory, _lock)| read(&directory, &send))
+            };
+            // Without an error, the other node would take a part of the answer for all of it.
+            if let Err(error) = contain_call(answer).map_err(Error::source).flatten() {
                 // Fails if the other node went away.
                 let _ = messages.blocking_send(Err(Status::failed_precondition(chain(&error))));
             }

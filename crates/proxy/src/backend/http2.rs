@@ -24,7 +24,7 @@ use crate::{
     download::Polled,
     limits::{BUFFER_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES},
     upload::{UploadBody, was_reset},
-    worker::LocalExecutor,
+    worker::{LocalExecutor, spawn_contained},
 };
 
 /// How often a request looks at its deadline, which the progress of its body can shorten without waking it.
@@ -56,7 +56,7 @@ impl Http2 {
             .max_send_buf_size(BUFFER_BYTES)
             .handshake(TokioIo::new(stream))
             .await?;
-        tokio::task::spawn_local(connection);
+        spawn_contained(connection);
         Ok(Http2 { sender, handles: Rc::default() })
     }
 

@@ -3,7 +3,7 @@
 use std::{future::poll_fn, rc::Rc, task::Poll};
 
 use super::Client;
-use crate::alarm::Alarm;
+use crate::{alarm::Alarm, worker::spawn_contained};
 
 /// Runs each stream until its own response misses its deadline. The body cannot enforce that, because hyper does not
 /// poll it while the client gives the stream no window.
@@ -14,7 +14,7 @@ impl<F: Future<Output = ()> + 'static> hyper::rt::Executor<F> for Streams {
     fn execute(&self, stream: F) {
         let (client, mut stream) = (self.0.clone(), Box::pin(stream));
         let (mut alarm, mut deadline) = (Alarm::default(), None);
-        tokio::task::spawn_local(poll_fn(move |cx| {
+        spawn_contained(poll_fn(move |cx| {
             client.activity.latest_deadline.set(deadline);
             if stream.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());

@@ -23,6 +23,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use crate::tasks::spawn_contained;
+
 /// The number of connections that may wait to be accepted.
 const BACKLOG: i32 = 1_024;
 /// The pause after a connection could not be accepted, usually for lack of file descriptors.
@@ -73,7 +75,7 @@ async fn forward_tcp(listener: TcpListener, to: SocketAddr) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        tokio::spawn(async move {
+        spawn_contained(async move {
             // A client whose connection is refused here sees that it ends.
             let Ok(mut replica) = connect(source(address), to).await else { return };
             let _ = (client.set_nodelay(true), replica.set_nodelay(true));
@@ -108,7 +110,7 @@ async fn forward_udp(socket: Arc<UdpSocket>, to: SocketAddr) {
                 continue;
             }
             let (queue, packets) = mpsc::channel(UDP_QUEUE);
-            tokio::spawn(serve_udp_client(Arc::clone(&socket), client, to, packets));
+            spawn_contained(serve_udp_client(Arc::clone(&socket), client, to, packets));
             clients.insert(client, queue);
         }
         if let Some(queue) = clients.get(&client) {

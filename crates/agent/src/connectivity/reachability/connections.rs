@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use error_chain::chain;
 use model::Subnet;
 use network::Abandon;
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::sync::mpsc;
 
 use crate::host::Host;
 
@@ -37,9 +37,9 @@ pub(super) fn spawn(host: Host) -> mpsc::UnboundedSender<ConnectionStep> {
     tokio::spawn(async move {
         let mut steps = Vec::new();
         while receiver.recv_many(&mut steps, MAX_STEPS).await > 0 {
-            let (due, host) = (Due::combine(steps.drain(..)), host.clone());
-            // It fails only while the agent ends.
-            let _ = spawn_blocking(move || due.execute(&host)).await;
+            let due = Due::combine(steps.drain(..));
+            // After a panic, these connections end by their timeouts.
+            let _ = host.blocking(move |host| due.execute(host)).await;
         }
     });
     sender

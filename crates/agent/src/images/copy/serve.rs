@@ -13,11 +13,12 @@ use tokio::{
     fs::File,
     io::AsyncReadExt as _,
     sync::{Semaphore, mpsc},
-    task::spawn_blocking,
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
+
+use crate::tasks::{blocking, spawn_contained};
 
 /// Limit of concurrent transfers: enough for two nodes that copy at full speed. Other clients retry, here or at another
 /// node.
@@ -52,12 +53,12 @@ impl Copies for PartServer {
         let busy = |_| Status::resource_exhausted("all transfer slots are in use");
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(busy)?;
         let store = self.store.clone();
-        let part = spawn_blocking(move || store.part(&digest)).await;
+        let part = blocking(move || store.part(&digest)).await;
         let part = part.map_err(|error| Status::internal(error.to_string()))?;
         let part = part.map_err(|error| Status::internal(chain(&error)))?;
         let part = part.ok_or_else(|| Status::not_found("this part of the image is missing"))?;
         let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
-        tokio::spawn(async move {
+        spawn_contained(async move {
             send(File::from_std(part), sender).await;
             drop(permit);
         });

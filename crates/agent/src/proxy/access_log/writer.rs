@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc, thread, time::Durati
 use ::proxy::AccessRecord;
 use model::ServiceKey;
 use parking_lot::Mutex;
+use supervision::contain_call;
 
 use super::{
     files::{Batch, Files, Limits},
@@ -85,7 +86,8 @@ impl Shared {
         let mut files = self.files.lock();
         let batches = std::mem::take(&mut self.pending.lock().batches);
         for (service, batch) in batches {
-            files.append(&service, &batch);
+            // A panic loses these lines, but no connection.
+            let _ = contain_call(|| files.append(&service, &batch));
         }
     }
 }
