@@ -17,6 +17,7 @@ use agent_core::{
 };
 use error_chain::chain;
 use model::{Assignment, Directory, Dispatch};
+use proto::session::AgentMessage;
 use supervision::{KeptSockets, Watchdog};
 use tokio::{
     io::Interest,
@@ -61,23 +62,14 @@ const MAX_END_DELAY: Duration = Duration::from_secs(2);
 
 const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The reason why the agent ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shutdown {
-    /// Only the agent ends. Containers keep running, and the next agent adopts them, unless [`Config::stop_on_exit`].
-    Agent,
-    /// The host shuts down. Containers are stopped while its network still works, and start again after the boot.
-    Host,
-    /// Wharf is removed from the host. Containers are stopped, and start again if it is installed again.
-    Program,
-}
-
 /// Runs the agent until `shutdown` completes. The runtime must have been forked before this process had threads.
+///
+/// After [`ShutdownReason::Agent`], containers keep running for the next agent, unless [`Config::stop_on_exit`].
 pub async fn run(
     config: Config,
     runtime: runtime::Runtime,
     kept_sockets: KeptSockets,
-    shutdown: impl Future<Output = Shutdown>,
+    shutdown: impl Future<Output = ShutdownReason>,
 ) -> Result<(), Error> {
     let stop_on_exit = config.stop_on_exit;
     let seed = random().map_err(Error::Random)?;
@@ -174,17 +166,17 @@ pub async fn run(
     supervision::stopping();
     agent.ledger.end();
     match reason {
-        Shutdown::Host => agent.stop_all(ShutdownReason::Host).await,
-        Shutdown::Program => agent.stop_all(ShutdownReason::Program).await,
-        Shutdown::Agent if stop_on_exit => agent.stop_all(ShutdownReason::Agent).await,
-        Shutdown::Agent => agent.finish_commits().await,
+        ShutdownReason::Agent if !stop_on_exit => agent.finish_commits().await,
+        ShutdownReason::Agent | ShutdownReason::Host | ShutdownReason::Program => {
+            agent.stop_all(reason).await
+        }
     }
 }
 
 /// Runs a step of the startup, and repeats it while the disk is full: a supervisor gives up on a daemon that ends too
 /// often. Returns `None` if the agent is shut down first.
 async fn retry_on_full_disk<T: Send + 'static>(
-    mut shutdown: Pin<&mut impl Future<Output = Shutdown>>,
+    mut shutdown: Pin<&mut impl Future<Output = ShutdownReason>>,
     step: impl Fn() -> Result<T, Error> + Clone + Send + 'static,
 ) -> Result<Option<T>, Error> {
     let mut is_logged = false;
@@ -268,7 +260,10 @@ impl Agent {
         Ok(())
     }
 
-    async fn serve(&mut self, shutdown: impl Future<Output = Shutdown>) -> Result<Shutdown, Error> {
+    async fn serve(
+        &mut self,
+        shutdown: impl Future<Output = ShutdownReason>,
+    ) -> Result<ShutdownReason, Error> {
         tokio::pin!(shutdown);
         let launcher = async_fd::watch(&self.launcher, Interest::READABLE).map_err(Error::Launcher)?;
         loop {
@@ -402,7 +397,9 @@ impl Agent {
                 }
             }
             LoopEvent::FetchImage { wanted, done } => self.workers.fetch_image(wanted, done),
-            LoopEvent::VolumesReported(report) => self.send_to_server(ToServer::Volumes(report)),
+            LoopEvent::VolumesReported(report) => {
+                self.send_to_server(ToServer::Message(AgentMessage::Volumes(report)))
+            }
             LoopEvent::ProxyReported(report) => self.send_to_server(ToServer::Proxy(report)),
             LoopEvent::GetProxyStatus { answer } => {
                 // A batch may hold an order back.

@@ -50,15 +50,13 @@ use std::{
     net::Ipv4Addr,
     path::PathBuf,
     sync::Arc,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use ::volumes::VolumeStore;
 use agent_core::ContainerId;
 use image::{Prepared, Store};
-use model::{
-    Bytes, ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, Usage, VolumeOrders,
-};
+use model::{ContentId, CopyId, Name, NodeId, ReplicaId, ServiceKey, Slot, Subnet, Usage, VolumeOrders};
 use network::{Addresses, Network};
 use oci_spec::runtime::Spec;
 use parking_lot::Mutex;
@@ -114,7 +112,8 @@ pub(crate) struct Host {
     pub(crate) network: Arc<Network>,
     pub(crate) tunnel_keys: Arc<TunnelKeys>,
     firewalls: Arc<firewalls::Firewalls>,
-    packet_loss: Arc<network_problems::PacketLoss>,
+    /// The names of the hosts that receive only small packets.
+    packet_loss: Arc<Mutex<Vec<String>>>,
     pub(crate) names: Arc<Names>,
     users: Arc<users::MappingPolicy>,
     restrictions: Arc<restriction::InEffect>,
@@ -149,20 +148,14 @@ pub(crate) struct Sandbox {
     pub(crate) address: Ipv4Addr,
     /// Boxed, because the map has room for at least four, and most replicas have one.
     pub(crate) containers: HashMap<Name, Box<Startable>>,
-    pub(crate) stop_grace: Duration,
-    pub(crate) publishes_ports: bool,
-    /// Whether the containers are in the network namespace of the host.
-    pub(crate) has_host_network: bool,
     users: users::UserMapping,
-    template: Arc<model::ReplicaTemplate>,
+    pub(crate) template: Arc<model::ReplicaTemplate>,
     /// The copies of the replica's volumes.
     copies: BTreeSet<CopyId>,
     /// Notes for users about volumes and limits.
     notes: Vec<String>,
     /// Set when the volumes have their content: further notes about them.
     volume_notes: std::sync::OnceLock<Vec<String>>,
-    /// The ports at which callers and probes expect a program.
-    pub(crate) ports: Vec<(model::Protocol, u16)>,
 }
 
 pub(crate) struct Startable {
@@ -174,8 +167,6 @@ pub(crate) struct Startable {
     pub(crate) home: String,
     /// The groups of the manifest and of devices, which all users of the container have.
     pub(crate) groups: Vec<u32>,
-    /// The size limit of the writable layer.
-    pub(crate) ephemeral_storage: Option<Bytes>,
     /// Protects the image from garbage collection.
     image: Prepared,
     _mounted_images: Vec<Prepared>,

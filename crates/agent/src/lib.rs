@@ -44,7 +44,8 @@ mod tasks;
 mod tls;
 mod wanted_image;
 
-pub use agent::{Shutdown, run};
+pub use agent::run;
+pub use agent_core::ShutdownReason as Shutdown;
 pub use config::{Config, Registries, ServerAddress};
 pub use error::Error;
 pub use host::HostError;

@@ -22,13 +22,10 @@ pub struct Program {
 }
 
 impl Program {
-    fn is_this_process(&self) -> bool {
-        self.pid == std::process::id()
-    }
-
     /// Whether it is this process or a proxy. Both hold the sockets of the proxy.
     pub(crate) fn is_of_this_agent(&self) -> bool {
-        self.is_this_process() || (self.uid == USER_ID && self.name.as_bytes() == PROCESS_NAME.to_bytes())
+        self.pid == std::process::id()
+            || (self.uid == USER_ID && self.name.as_bytes() == PROCESS_NAME.to_bytes())
     }
 
     /// Whether it is `wharf server`, run by root. Agents and commands such as `port-forward` have the same name.

@@ -16,15 +16,15 @@ mod leaving;
 mod pending;
 mod renewal;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use agent_core::Event;
 use backoff::Backoff;
 use dial::{DialError, Timeouts, dial};
 use error_chain::chain;
 use model::{
-    DirectoryUpdate, Dispatch, FeatureLevel, HeartbeatReply, HostTrust, IdSource, NodeInfo, Observed,
-    ProxyReport, Timestamp, Usage, VolumeOrders, VolumeReport,
+    DirectoryUpdate, FeatureLevel, HeartbeatReply, HostTrust, IdSource, NodeInfo, Observed, ProxyReport,
+    Timestamp, Usage, VolumeOrders,
 };
 use proto::{
     CLUSTER_HEADER, LEADER_HEADER, PROTOCOL_VERSION,
@@ -77,8 +77,6 @@ const DIAL_TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(5), sile
 
 /// The number of messages that may wait for a slow server.
 const QUEUED_MESSAGES: usize = 64;
-/// The directory of a large cluster has several MiB.
-const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// Messages from the event loop to the server, in order.
 #[derive(Debug)]
@@ -87,13 +85,10 @@ pub(crate) enum ToServer {
     Hello(Vec<Observed>),
     Report(Vec<Observed>),
     Exits(Vec<ContainerExit>),
-    Acknowledged(u64),
-    /// The directory of this version is in effect.
-    DirectoryInForce(u64),
+    /// A message that is sent at once, and dropped while there is no session.
+    Message(AgentMessage),
     /// The set of images changed and has to be sent again.
     Images,
-    /// The state of the work for volumes.
-    Volumes(VolumeReport),
     Proxy(ProxyReport),
     /// An increment is missing, so a new session is needed.
     Reopen,
@@ -125,13 +120,28 @@ enum SessionEnd {
     AgentEnds,
 }
 
-impl ServerEndpoints {
-    fn refused(&mut self, status: tonic::Status) -> SessionEnd {
+/// Begins a session with these messages, and checks the cluster of the server. A refusal may name the leader.
+async fn call(
+    channel: Channel,
+    first: impl IntoIterator<Item = AgentMessage>,
+    endpoints: &mut ServerEndpoints,
+    identity: &Identity,
+) -> Result<(mpsc::Sender<v1::AgentMessage>, Streaming<v1::ServerMessage>), SessionEnd> {
+    let (outbound, messages) = mpsc::channel(QUEUED_MESSAGES);
+    for message in first {
+        // The queue has room, so this cannot fail.
+        let _ = outbound.try_send((&message).into());
+    }
+    let mut client = AgentsClient::new(channel).max_decoding_message_size(proto::MAX_MESSAGE_BYTES);
+    let answer = client.session(ReceiverStream::new(messages)).await.map_err(|status| {
         if let Some(leader) = status.metadata().get(LEADER_HEADER).and_then(|address| address.to_str().ok()) {
-            self.set_leader(leader);
+            endpoints.set_leader(leader);
         }
         SessionEnd::Status(status)
-    }
+    })?;
+    let cluster = answer.metadata().get(CLUSTER_HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
+    identity.accept_cluster(cluster.ok_or(SessionEnd::NoCluster)?)?;
+    Ok((outbound, answer.into_inner()))
 }
 
 #[derive(Debug)]
@@ -266,17 +276,9 @@ impl Session {
             tunnel_key,
             volumes,
         };
-        let (outbound, messages) = mpsc::channel(QUEUED_MESSAGES);
-        for message in [AgentMessage::Hello(hello)].into_iter().chain(self.pending.proxy_state()) {
-            // The queue has room, so this cannot fail.
-            let _ = outbound.try_send((&message).into());
-        }
-        let mut client = AgentsClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let answer = client.session(ReceiverStream::new(messages)).await;
-        let answer = answer.map_err(|refused| self.endpoints.refused(refused))?;
-        let cluster = answer.metadata().get(CLUSTER_HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
-        self.identity.accept_cluster(cluster.ok_or(SessionEnd::NoCluster)?)?;
-        Ok((channel, outbound, answer.into_inner()))
+        let first = [AgentMessage::Hello(hello)].into_iter().chain(self.pending.proxy_state());
+        let (outbound, inbound) = call(channel.clone(), first, &mut self.endpoints, &self.identity).await?;
+        Ok((channel, outbound, inbound))
     }
 
     /// Requests the state of all replicas from the event loop. Earlier reports are dropped, because the answer includes
@@ -291,12 +293,7 @@ impl Session {
                 }
                 ToServer::Exits(exits) => self.pending.add_exits(exits),
                 ToServer::Proxy(report) => self.pending.note_proxy(&report),
-                ToServer::Report(_)
-                | ToServer::Acknowledged(_)
-                | ToServer::DirectoryInForce(_)
-                | ToServer::Images
-                | ToServer::Volumes(_)
-                | ToServer::Reopen => {}
+                ToServer::Report(_) | ToServer::Message(_) | ToServer::Images | ToServer::Reopen => {}
             }
         }
     }
@@ -310,15 +307,11 @@ impl Session {
         let mut heartbeats = Heartbeats::new();
         // `None` until the server has sent its trust bundle. Older servers do not send one.
         let mut trust_changes = None;
-        let channel = Arc::new(channel);
-        let mut flush_at = None;
+        let mut flush_at = (!self.pending.is_empty()).then(Instant::now);
         let mut not_before = Instant::now();
         // During an election, a server may accept a hello and then end the session. Queued exits would be lost with it.
         self.has_leader = false;
         self.leaving.begin_session();
-        if !self.pending.is_empty() {
-            flush_at = Some(Instant::now());
-        }
         loop {
             let message = tokio::select! {
                 message = inbound.message() => {
@@ -388,14 +381,10 @@ impl Session {
         match message {
             ToServer::Report(observed) => self.pending.add_reports(observed),
             ToServer::Exits(exits) => self.pending.add_exits(exits),
-            ToServer::Acknowledged(sequence) => return Ok(Some(AgentMessage::Acknowledged { sequence })),
-            ToServer::DirectoryInForce(version) => {
-                return Ok(Some(AgentMessage::DirectoryApplied { version }));
-            }
+            ToServer::Message(message) => return Ok(Some(message)),
             ToServer::Images => {
                 return Ok(Some(AgentMessage::Images(relay::images::all(&self.host.images)?)));
             }
-            ToServer::Volumes(report) => return Ok(Some(AgentMessage::Volumes(report))),
             ToServer::Proxy(report) => {
                 self.pending.note_proxy(&report);
                 return Ok(Some(AgentMessage::Proxy(report)));
@@ -410,17 +399,12 @@ impl Session {
     fn handle(
         &mut self,
         message: v1::ServerMessage,
-        channel: &Arc<Channel>,
+        channel: &Channel,
         heartbeats: &mut Heartbeats,
         trust_changes: &mut Option<watch::Receiver<HostTrust>>,
     ) -> Result<(), SessionEnd> {
         match message.message {
-            Some(Message::Dispatch(dispatch)) => {
-                let dispatch = Dispatch::try_from(dispatch)?;
-                self.events
-                    .send(LoopEvent::Core(Event::Assigned(dispatch)))
-                    .map_err(|_| SessionEnd::AgentEnds)
-            }
+            Some(Message::Dispatch(dispatch)) => self.tell_core(Event::Assigned(dispatch.try_into()?)),
             Some(Message::Directory(update)) => {
                 let mut update = DirectoryUpdate::try_from(update)?;
                 let leaving = update.take_entry(self.node.id).and_then(|own| {
@@ -428,14 +412,11 @@ impl Session {
                     self.leaving.update(&own)
                 });
                 // In this order, because the directory says whether clients wait for a successor.
-                let mut events =
-                    [Event::DirectoryUpdated(update)].into_iter().chain(leaving.map(Event::Leaving));
-                events
-                    .try_for_each(|event| self.events.send(LoopEvent::Core(event)).map_err(drop))
-                    .map_err(|_| SessionEnd::AgentEnds)
+                self.tell_core(Event::DirectoryUpdated(update))?;
+                leaving.map_or(Ok(()), |leaving| self.tell_core(Event::Leaving(leaving)))
             }
             Some(Message::Open(open)) => {
-                relay::serve(self.host.clone(), Channel::clone(channel), open, self.events.clone());
+                relay::serve(self.host.clone(), channel.clone(), open, self.events.clone());
                 Ok(())
             }
             Some(Message::Servers(servers)) => {
@@ -467,6 +448,10 @@ impl Session {
         }
     }
 
+    fn tell_core(&self, event: Event) -> Result<(), SessionEnd> {
+        self.events.send(LoopEvent::Core(event)).map_err(|_| SessionEnd::AgentEnds)
+    }
+
     fn usage(&mut self) -> Option<Usage> {
         let used = self.meter.measure(&self.host.config.images_dir())?;
         let now = crate::state::clock::wall();
@@ -478,10 +463,7 @@ impl Session {
     /// Stores the lease for the keepers, then reports it to the core. A lease that cannot be stored is not used.
     fn store_lease(&self, until: Timestamp) -> Result<(), SessionEnd> {
         match self.lease.renew(until) {
-            Ok(()) => self
-                .events
-                .send(LoopEvent::Core(Event::LeaseRenewed { until }))
-                .map_err(|_| SessionEnd::AgentEnds),
+            Ok(()) => self.tell_core(Event::LeaseRenewed { until }),
             Err(error) => {
                 tracing::warn!(error = chain(&error), "cannot store the lease, so it is not used");
                 Ok(())

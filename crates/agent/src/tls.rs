@@ -1,10 +1,12 @@
 //! The TLS configurations of this host. New connections use the latest one, without a restart.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use dial::Timeouts;
+use dial::{DialError, ServerEndpoint, Timeouts, dial};
+use model::{HostRole, NodeId};
 use rustls::{ClientConfig, ServerConfig, time_provider::DefaultTimeProvider};
 use tokio::sync::watch;
+use tonic::transport::Channel;
 use trust::{
     folder::StoredIdentity,
     identity::Identity,
@@ -17,8 +19,7 @@ use trust::{
 /// over UDP.
 pub(crate) const PEER_PORT: u16 = model::reserved_ports::OVERLAY;
 /// The timeouts of connections to that port.
-pub(crate) const PEER_TIMEOUTS: Timeouts =
-    Timeouts { connect: Duration::from_secs(2), silence: Duration::from_secs(5) };
+const PEER_TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(2), silence: Duration::from_secs(5) };
 
 #[derive(Debug)]
 pub(crate) struct HostTls {
@@ -59,6 +60,13 @@ impl HostTls {
             has_changed
         });
         Ok(())
+    }
+
+    /// Connects to the agent of another node.
+    pub(crate) async fn dial(&self, node: NodeId, address: SocketAddr) -> Result<Channel, DialError> {
+        let name = Identity { cluster: self.identity.cluster, role: HostRole::Agent, node }.server_name();
+        let config = self.to_agents.current();
+        dial(ServerEndpoint::Tls { address: address.to_string(), name, config }, PEER_TIMEOUTS).await
     }
 }
 

@@ -1,11 +1,6 @@
 //! The accounting of one request. It ends when the value is dropped, so it also covers clients that leave.
 
-use std::{
-    net::IpAddr,
-    rc::Rc,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{net::IpAddr, rc::Rc, sync::Arc, time::Duration};
 
 use hyper::{
     Version,
@@ -74,7 +69,6 @@ impl Exchange {
         self.record = Some(Box::new(AccessRecord {
             service: entry.service.clone(),
             host: host.to_owned(),
-            route_path: entry.route.path.clone(),
             method: head.method.to_string(),
             target: head.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
             version: match head.version {
@@ -91,7 +85,6 @@ impl Exchange {
             error: None,
             user_agent: text(USER_AGENT),
             referer: text(REFERER),
-            at: SystemTime::now(),
         }));
     }
 

@@ -2,7 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddrV4},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use model::{ContentId, HostName, RevisionNumber, ServiceKey};
@@ -51,7 +51,6 @@ pub struct AccessRecord {
     pub service: ServiceKey,
     /// The host that the client requested, without a port.
     pub host: String,
-    pub route_path: String,
     pub method: String,
     /// The path and the query, as the client sent them.
     pub target: String,
@@ -71,6 +70,4 @@ pub struct AccessRecord {
     pub error: Option<String>,
     pub user_agent: Option<String>,
     pub referer: Option<String>,
-    /// When the request arrived.
-    pub at: SystemTime,
 }

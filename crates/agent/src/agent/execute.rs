@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use agent_core::Action;
 use model::Observed;
-use proto::session::ContainerExit;
+use proto::session::{AgentMessage, ContainerExit};
 
 use super::{Agent, journal::Deferred};
 use crate::{
@@ -19,7 +19,9 @@ impl Agent {
     pub(super) fn release(&mut self, deferred: Deferred) {
         match deferred {
             Deferred::Hello(observed) => self.send_to_server(ToServer::Hello(self.add_notes(observed))),
-            Deferred::Acknowledge(sequence) => self.send_to_server(ToServer::Acknowledged(sequence)),
+            Deferred::Acknowledge(sequence) => {
+                self.send_to_server(ToServer::Message(AgentMessage::Acknowledged { sequence }))
+            }
             Deferred::Actions(actions) => actions.into_iter().for_each(|action| self.execute(action)),
         }
     }
@@ -40,7 +42,9 @@ impl Agent {
                 let config = LoadBalancerConfig { serial, ports, services, directory, policies };
                 self.balancer.send_replace(config);
             }
-            Action::ConfirmDirectory { version } => self.send_to_server(ToServer::DirectoryInForce(version)),
+            Action::ConfirmDirectory { version } => {
+                self.send_to_server(ToServer::Message(AgentMessage::DirectoryApplied { version }))
+            }
             Action::Report(observed) => self.send_to_server(ToServer::Report(self.add_notes(observed))),
             Action::Exits(exits) => {
                 self.send_to_server(ToServer::Exits(exits.into_iter().map(to_wire).collect()));

@@ -176,7 +176,7 @@ impl WorkerContext {
             Action::Clean { replica, service, volumes, has_failed } => {
                 while discards.join_next().await.is_some() {}
                 let clean = move |host: &Host| {
-                    host.clean(replica, volumes)?;
+                    host.clean(replica, volumes).map_err(|error| chain(&*error))?;
                     service.iter().for_each(|service| host.end_log(service, replica, has_failed));
                     Ok(())
                 };

@@ -47,6 +47,7 @@ pub(super) fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecEr
     // A mount inside another one must come after it, regardless of the order in the manifest.
     asked.sort_by_key(|mount| mount.target().split('/').filter(|part| !part.is_empty()).count());
     for mount in asked {
+        let prepared = asked_by.values.mounts.get(mount.target());
         mounts.push(match mount {
             Mount::Tmpfs { target, size } => {
                 filesystem(target, "tmpfs", &["nosuid", "nodev", "mode=1777", &format!("size={}", size.0)])?
@@ -54,35 +55,29 @@ pub(super) fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecEr
             Mount::HostPath { source, target, read_only, .. } => {
                 bind(target, Path::new(source), &writable(asked_by, *read_only))?
             }
-            Mount::Volume { target, read_only, sub_path, .. } => match asked_by.values.mounts.get(target) {
-                Some(source) => {
-                    // The source stays the whole volume, by which the runtime finds the containers that use it.
-                    let beneath = sub_path.as_ref().map(|path| format!("x-beneath={path}"));
-                    let mut options: Vec<&str> = writable(asked_by, *read_only);
-                    options.extend(beneath.as_deref());
-                    // Unlike a host path, a volume may get mount points. Files of other containers then stay visible.
-                    options.extend(read_only.then_some("x-mount-points"));
-                    bind(target, source, &options)?
-                }
-                None => continue,
-            },
+            Mount::Volume { target, read_only, sub_path, .. } => {
+                let Some(source) = prepared else { continue };
+                // The source stays the whole volume, by which the runtime finds the containers that use it.
+                let beneath = sub_path.as_ref().map(|path| format!("x-beneath={path}"));
+                let mut options: Vec<&str> = writable(asked_by, *read_only);
+                options.extend(beneath.as_deref());
+                // Unlike a host path, a volume may get mount points. Files of other containers then stay visible.
+                options.extend(read_only.then_some("x-mount-points"));
+                bind(target, source, &options)?
+            }
             Mount::Nfs { export, target } => nfs(asked_by, export, target)?,
-            Mount::Image { target, .. } => match asked_by.values.mounts.get(target) {
+            Mount::Image { target, .. } => match prepared {
                 Some(source) => bind(target, source, &writable(asked_by, true))?,
                 None => continue,
             },
             Mount::Values { target, mode, executable, access, .. } => {
-                match asked_by.values.mounts.get(target) {
-                    Some(source) => {
-                        // The files are below /run, which many hosts mount with `noexec`.
-                        let mut modes = mode.iter().chain(access.values().map(|it| &it.mode));
-                        let has_programs = !executable.is_empty() || modes.any(|mode| mode & 0o111 != 0);
-                        let mut options = vec!["rbind", "ro", "nosuid", "nodev", "x-mount-points"];
-                        options.extend(has_programs.then_some("exec"));
-                        bind(target, source, &options)?
-                    }
-                    None => continue,
-                }
+                let Some(source) = prepared else { continue };
+                // The files are below /run, which many hosts mount with `noexec`.
+                let mut modes = mode.iter().chain(access.values().map(|it| &it.mode));
+                let has_programs = !executable.is_empty() || modes.any(|mode| mode & 0o111 != 0);
+                let mut options = vec!["rbind", "ro", "nosuid", "nodev", "x-mount-points"];
+                options.extend(has_programs.then_some("exec"));
+                bind(target, source, &options)?
             }
         });
     }

@@ -33,7 +33,8 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
 
 /// Returns the address of a replica whose ports need no observation: only published ports depend on the result.
 fn without_published_ports(host: &Host, id: &ContainerId) -> Option<Ipv4Addr> {
-    host.sandbox(id.replica).filter(|sandbox| !sandbox.publishes_ports).map(|sandbox| sandbox.address)
+    let sandbox = host.sandbox(id.replica)?;
+    sandbox.template.ports.iter().all(|port| port.publish.is_none()).then_some(sandbox.address)
 }
 
 /// Reports the address of a replica that has just started, without taking the time to list its ports.

@@ -5,7 +5,7 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use agent_core::{ContainerId, Event};
-use model::Protocol;
+use model::{ProbeAction, Protocol, ReplicaTemplate, probe::ProbePort};
 use network::Listener;
 use tokio::time::sleep;
 
@@ -21,7 +21,8 @@ const LAST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Reports changes until all expected ports are open to callers.
 pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) {
-    let mut awaited = host.sandbox(id.replica).map(|sandbox| sandbox.ports.clone()).unwrap_or_default();
+    let mut awaited =
+        host.sandbox(id.replica).map(|sandbox| expected_ports(&sandbox.template)).unwrap_or_default();
     let (mut pause, mut reported) = (FIRST_PAUSE, Vec::new());
     while !awaited.is_empty() {
         sleep(pause).await;
@@ -51,6 +52,23 @@ fn remove_open_ports(awaited: &mut Vec<(Protocol, u16)>, found: &[Listener]) -> 
     };
     awaited.retain(|port| addresses(port).all(|address| address.ip().is_loopback()));
     awaited.iter().filter_map(|port| addresses(port).min()).collect()
+}
+
+/// Returns the ports at which callers and probes expect a program.
+fn expected_ports(template: &ReplicaTemplate) -> Vec<(Protocol, u16)> {
+    // Probes reach the loopback address of the host.
+    let health = template.containers().filter(|_| !template.host_network).map(|container| &container.health);
+    let probes = health.flat_map(|health| [&health.startup, &health.readiness, &health.liveness]).flatten();
+    let probed = probes.filter_map(|probe| match &probe.action {
+        ProbeAction::Http { port: ProbePort::Number(port), .. }
+        | ProbeAction::Tcp { port: ProbePort::Number(port) } => Some((Protocol::Tcp, *port)),
+        ProbeAction::Http { .. } | ProbeAction::Tcp { .. } | ProbeAction::Exec { .. } => None,
+    });
+    let mut ports: Vec<_> =
+        template.ports.iter().map(|port| (port.protocol, port.port)).chain(probed).collect();
+    ports.sort_unstable();
+    ports.dedup();
+    ports
 }
 
 #[cfg(test)]

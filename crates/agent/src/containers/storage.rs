@@ -41,9 +41,8 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
         let (images, name) = (host.images.clone(), id.to_string());
         let measured = blocking(move || images.written(&name)).await;
         drop(permit);
-        let limit = host.sandbox(id.replica).and_then(|sandbox| {
-            sandbox.containers.get(&id.container).and_then(|container| container.ephemeral_storage)
-        });
+        let limit =
+            host.sandbox(id.replica).and_then(|sandbox| sandbox.resources(&id.container)?.ephemeral_storage);
         match measured {
             Ok(Ok(Some(bytes))) if is_reportable(reported, bytes, limit) => {
                 reported = Some(bytes);

@@ -3,7 +3,6 @@
 use std::{fs, io, path::Path};
 
 use agent_core::{ContainerId, ShutdownReason, Volumes};
-use error_chain::chain;
 use model::ReplicaId;
 
 use super::{
@@ -16,11 +15,7 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 impl Host {
     /// Removes everything of a replica except its logs (see `kept_logs.rs`). Idempotent. The containers must have
     /// ended.
-    pub(crate) fn clean(&self, replica: ReplicaId, volumes: Volumes) -> Result<(), String> {
-        self.clean_all(replica, volumes).map_err(|error| chain(&*error))
-    }
-
-    fn clean_all(&self, replica: ReplicaId, volumes: Volumes) -> Result<(), BoxError> {
+    pub(crate) fn clean(&self, replica: ReplicaId, volumes: Volumes) -> Result<(), BoxError> {
         let name = replica.to_string();
         for container in self.runtime.list_where(|id| is_of(id.as_str(), replica))? {
             // A container that still runs is killed first. The next attempt removes it.

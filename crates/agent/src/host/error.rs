@@ -78,39 +78,39 @@ pub(super) enum Failure {
     Files { container: Name, target: String, source: io::Error },
 }
 
-impl Failure {
+impl From<Failure> for ActionError {
     /// Decides whether a retry can help, and whether the node or the replica is at fault.
-    pub(super) fn action_error(&self) -> ActionError {
-        match self {
+    fn from(failure: Failure) -> ActionError {
+        match &failure {
             Failure::NoDigest { .. } | Failure::NotHere { .. } | Failure::Compile(_) => {
-                ActionError::of_replica(chain(self))
+                ActionError::of_replica(chain(&failure))
             }
             Failure::Image { source, .. } => match source.cause() {
                 // The disk may be full only temporarily.
                 image::Error::Io(_) | image::Error::Unpack { .. } | image::Error::Panicked { .. } => {
-                    node_error(self)
+                    node_error(&failure)
                 }
-                _ => classify(self),
+                _ => classify(&failure),
             },
-            Failure::HostUsers { .. } => ActionError::of_replica(chain(self)),
-            Failure::Device(_) => classify(self),
-            Failure::Files { .. } | Failure::Folder { .. } => classify(self),
+            Failure::HostUsers { .. } => ActionError::of_replica(chain(&failure)),
+            Failure::Device(_) => classify(&failure),
+            Failure::Files { .. } | Failure::Folder { .. } => classify(&failure),
             Failure::Guard(source) => match source {
                 GuardError::WharfFolder { .. } | GuardError::Missing { .. } | GuardError::LeadsOut { .. } => {
-                    ActionError::of_replica(chain(self))
+                    ActionError::of_replica(chain(&failure))
                 }
-                GuardError::Create { .. } => classify(self),
-                GuardError::Unreadable { .. } => node_error(self),
+                GuardError::Create { .. } => classify(&failure),
+                GuardError::Unreadable { .. } => node_error(&failure),
             },
             Failure::Values(ValueError::Missing { .. })
             | Failure::NoCopy { .. }
-            | Failure::HostFolder { .. } => ActionError::of_replica(chain(self)),
+            | Failure::HostFolder { .. } => ActionError::of_replica(chain(&failure)),
             Failure::Users(_)
             | Failure::Address(_)
             | Failure::Network(_)
             | Failure::Host(_)
             | Failure::Volumes(_)
-            | Failure::Values(ValueError::Store(_)) => node_error(self),
+            | Failure::Values(ValueError::Store(_)) => node_error(&failure),
         }
     }
 }

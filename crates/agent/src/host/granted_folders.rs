@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::{ContainerSpec, Device, Mount, ReplicaTemplate, Restriction};
+use model::{ContainerSpec, Device, ReplicaTemplate, Restriction};
 use oci_spec::runtime::Spec;
 use rustix::{
     fs::{Mode, OFlags},
@@ -20,6 +20,7 @@ use rustix::{
 
 use super::{
     error::GuardError,
+    guard::host_paths,
     host_paths::{ROOT, create_in},
 };
 
@@ -109,14 +110,7 @@ pub(super) fn confine_mounts(spec: &mut Spec, container: &ContainerSpec, restric
 }
 
 fn sources_and_targets(container: &ContainerSpec) -> impl Iterator<Item = (&Path, &Path)> {
-    let mounts = container.mounts.iter().filter_map(|mount| match mount {
-        Mount::HostPath { source, target, .. } => Some((source, target)),
-        Mount::Tmpfs { .. }
-        | Mount::Image { .. }
-        | Mount::Volume { .. }
-        | Mount::Nfs { .. }
-        | Mount::Values { .. } => None,
-    });
+    let mounts = host_paths(container).map(|(source, target, _)| (source, target));
     let devices = container.host.devices.iter().filter_map(|device| match device {
         Device::Path { source, target, .. } => Some((source, target)),
         Device::Cdi(_) => None,
@@ -126,6 +120,8 @@ fn sources_and_targets(container: &ContainerSpec) -> impl Iterator<Item = (&Path
 
 #[cfg(test)]
 mod tests {
+    use model::Mount;
+
     use std::{
         fs,
         os::unix::fs::{MetadataExt, symlink},

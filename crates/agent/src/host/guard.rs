@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::{Mount, ReplicaTemplate};
+use model::{ContainerSpec, Mount, ReplicaTemplate};
 
 use super::{Host, error::GuardError};
 use crate::config::{Config, ServerAddress};
@@ -22,14 +22,7 @@ const MOUNTS: &str = "/proc/self/mountinfo";
 impl Host {
     pub(super) fn guard_host_paths(&self, template: &ReplicaTemplate) -> Result<(), GuardError> {
         let asked = template.containers().flat_map(|container| {
-            container.mounts.iter().filter_map(|mount| match mount {
-                Mount::HostPath { source, create, .. } => Some((&container.name, Path::new(source), *create)),
-                Mount::Tmpfs { .. }
-                | Mount::Image { .. }
-                | Mount::Volume { .. }
-                | Mount::Nfs { .. }
-                | Mount::Values { .. } => None,
-            })
+            host_paths(container).map(|(source, _, create)| (&container.name, Path::new(source), create))
         });
         let mut asked = asked.peekable();
         if asked.peek().is_none() {
@@ -153,6 +146,18 @@ fn unescape(field: &str) -> PathBuf {
         text = text.replace(written, meant);
     }
     text.into()
+}
+
+/// Returns the source, the target and the option `create` of each host path of a container.
+pub(super) fn host_paths(container: &ContainerSpec) -> impl Iterator<Item = (&String, &String, bool)> {
+    container.mounts.iter().filter_map(|mount| match mount {
+        Mount::HostPath { source, target, create, .. } => Some((source, target, *create)),
+        Mount::Tmpfs { .. }
+        | Mount::Image { .. }
+        | Mount::Volume { .. }
+        | Mount::Nfs { .. }
+        | Mount::Values { .. } => None,
+    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Detected reasons why clients or other hosts cannot reach the replicas of this host.
 
-use parking_lot::Mutex;
-
 use super::Host;
 
 const ETHERNET_MTU: u32 = 1_500;
@@ -27,12 +25,6 @@ impl ProblemKind {
     }
 }
 
-/// The names of hosts that do not receive packets of full size.
-#[derive(Debug, Default)]
-pub(super) struct PacketLoss(Mutex<Vec<String>>);
-
-impl PacketLoss {}
-
 impl Host {
     /// Returns all detected problems, each with a description and a remedy.
     pub(crate) fn network_problems(&self) -> Vec<(ProblemKind, String)> {
@@ -41,7 +33,7 @@ impl Host {
         let unreachable =
             self.network.unreachable_peers().into_iter().map(|peer| (ProblemKind::Addresses, peer));
         let mut network_problems: Vec<_> = firewalls.chain(unreachable).collect();
-        let losing = self.packet_loss.0.lock();
+        let losing = self.packet_loss.lock();
         if !losing.is_empty() {
             let reason = format!(
                 "packets of {} bytes do not reach {}, and smaller ones do: a network between the hosts has a smaller \
@@ -67,6 +59,6 @@ impl Host {
     }
 
     pub(crate) fn set_packet_loss(&self, hosts: Vec<String>) {
-        *self.packet_loss.0.lock() = hosts;
+        *self.packet_loss.lock() = hosts;
     }
 }

@@ -1,12 +1,10 @@
 //! Prepares a replica for its start: unpacks images, compiles specs, and creates sandbox and files.
 
-use std::{collections::HashMap, net::Ipv4Addr, path::Path, sync::Arc, time::Duration};
+use std::{collections::HashMap, net::Ipv4Addr, path::Path, sync::Arc};
 
 use agent_core::ActionError;
 use image::{Prepared, User};
-use model::{
-    Assignment, ContainerSpec, ImageRef, ProbeAction, Protocol, ReplicaId, ReplicaTemplate, probe::ProbePort,
-};
+use model::{Assignment, ContainerSpec, ImageRef, ReplicaId};
 
 use super::{
     Host, Sandbox, Startable, devices, error::Failure, granted_folders, host_network, host_paths, ulimits,
@@ -30,14 +28,13 @@ impl Host {
         address: Option<Ipv4Addr>,
     ) -> Result<agent_core::Prepared, ActionError> {
         let restriction = assignment.restriction.as_deref();
-        granted_folders::check(&assignment.template, restriction)
-            .map_err(|error| Failure::from(error).action_error())?;
+        granted_folders::check(&assignment.template, restriction).map_err(Failure::from)?;
         // Another node gets the replica if this one lacks a device.
         for container in assignment.template.containers() {
-            devices::edits(container, restriction).map_err(|error| Failure::from(error).action_error())?;
+            devices::edits(container, restriction).map_err(Failure::from)?;
         }
-        let sandbox = self.make_sandbox(assignment, address).map_err(|failure| failure.action_error())?;
-        sandbox.check_users(restriction).map_err(|failure| failure.action_error())?;
+        let sandbox = self.make_sandbox(assignment, address)?;
+        sandbox.check_users(restriction)?;
         let probe = |container: &ContainerSpec| {
             let startable = sandbox.containers.get(&container.name)?;
             compile::image_probe(startable.image.config.healthcheck.as_ref()?)
@@ -54,7 +51,7 @@ impl Host {
     ) -> Result<Arc<Sandbox>, ActionError> {
         match self.sandbox(assignment.replica) {
             Some(sandbox) => Ok(sandbox),
-            None => self.make_sandbox(assignment, Some(address)).map_err(|failure| failure.action_error()),
+            None => Ok(self.make_sandbox(assignment, Some(address))?),
         }
     }
 
@@ -103,27 +100,17 @@ impl Host {
             let startable = self.prepare_container(&shared, container, (image, user), &mut notes)?;
             containers.insert(container.name.clone(), Box::new(startable));
         }
-        let (service, slot) = (assignment.service.clone(), assignment.slot);
-        let stop_grace = Duration::from_millis(assignment.template.stop_grace.0);
-        let copies = assignment.volumes.values().copied().collect();
-        let ports = expected_ports(&assignment.template);
-        let publishes_ports = assignment.template.ports.iter().any(|port| port.publish.is_some());
-        let sandbox = Sandbox {
-            service,
-            slot,
+        let sandbox = Arc::new(Sandbox {
+            service: assignment.service.clone(),
+            slot: assignment.slot,
             address,
             containers,
-            stop_grace,
-            publishes_ports,
-            has_host_network: assignment.template.host_network,
             template: Arc::clone(&assignment.template),
             users,
-            copies,
+            copies: assignment.volumes.values().copied().collect(),
             notes,
             volume_notes: Default::default(),
-            ports,
-        };
-        let sandbox = Arc::new(sandbox);
+        });
         let mut state = self.state.lock();
         state.present.insert(replica);
         state.sandboxes.insert(replica, Arc::clone(&sandbox));
@@ -158,7 +145,6 @@ impl Host {
         let init = compile::is_idle(assignment, container)
             || container.host.pid
             || container.init && !entrypoint::is_init(&spec);
-        let ephemeral_storage = container.resources.ephemeral_storage;
         let groups = [self.groups(container, &image)?, device_groups].concat();
         Ok(Startable {
             spec,
@@ -167,7 +153,6 @@ impl Host {
             command_values: values.command,
             home: user.home,
             groups,
-            ephemeral_storage,
             image,
             _mounted_images,
             files: sources,
@@ -232,21 +217,4 @@ impl Host {
 fn unusable_image(container: &ContainerSpec, source: image::Error) -> Failure {
     let reference = container.image.reference.clone();
     Failure::Image { container: container.name.to_string(), reference, source: Box::new(source) }
-}
-
-/// Returns the ports at which callers and probes expect a program.
-fn expected_ports(template: &ReplicaTemplate) -> Vec<(Protocol, u16)> {
-    // Probes reach the loopback address of the host.
-    let health = template.containers().filter(|_| !template.host_network).map(|container| &container.health);
-    let probes = health.flat_map(|health| [&health.startup, &health.readiness, &health.liveness]).flatten();
-    let probed = probes.filter_map(|probe| match &probe.action {
-        ProbeAction::Http { port: ProbePort::Number(port), .. }
-        | ProbeAction::Tcp { port: ProbePort::Number(port) } => Some((Protocol::Tcp, *port)),
-        ProbeAction::Http { .. } | ProbeAction::Tcp { .. } | ProbeAction::Exec { .. } => None,
-    });
-    let mut ports: Vec<_> =
-        template.ports.iter().map(|port| (port.protocol, port.port)).chain(probed).collect();
-    ports.sort_unstable();
-    ports.dedup();
-    ports
 }

@@ -26,7 +26,7 @@ impl Host {
         replica: ReplicaId,
         restriction: Option<&Arc<Restriction>>,
     ) -> Result<(), ActionError> {
-        self.apply_restriction(replica, restriction).map_err(|failure| failure.action_error())
+        Ok(self.apply_restriction(replica, restriction)?)
     }
 
     pub(super) fn apply_restriction(

@@ -43,18 +43,15 @@ impl Host {
     ) -> Result<u32, ActionError> {
         let sandbox = self.startable(assignment, address)?;
         let image_of = |name: &_| sandbox.containers.get(name).map(|it| (&it.image, it.ids()));
-        let notes = self
-            .create_volumes(assignment, Moment::Start, image_of)
-            .map_err(|failure| failure.action_error())?;
+        let notes = self.create_volumes(assignment, Moment::Start, image_of)?;
         let _copies = self.lock_for_start(assignment).map_err(|error| node_error(&error))?;
         if let Some(restriction) = &assignment.restriction {
             self.restrict(id.replica, Some(restriction))?;
-            sandbox.check_users(Some(restriction)).map_err(|failure| failure.action_error())?;
+            sandbox.check_users(Some(restriction))?;
         }
         self.prepare_mounts(assignment, address, &sandbox, notes)?;
         let startable = sandbox.container(&id.container).map_err(ActionError::of_replica)?;
-        let spec = self.spec_for_start(&startable.spec, assignment, &id.container);
-        let spec = spec.map_err(|failure| failure.action_error())?;
+        let spec = self.spec_for_start(&startable.spec, assignment, &id.container)?;
         let rid = runtime_id(id).map_err(|error| classify(&error))?;
         let log_dir = self.log_dir(&assignment.service, id.replica);
         make_dir(&log_dir).map_err(|error| node_error(&error))?;
@@ -128,11 +125,11 @@ impl Host {
     ) -> Result<(), ActionError> {
         // Only once, because a restart must not bring back the files of an outdated revision.
         if sandbox.volume_notes.get().is_none() {
-            notes.extend(self.supply_volumes(assignment, sandbox).map_err(|failure| failure.action_error())?);
+            notes.extend(self.supply_volumes(assignment, sandbox)?);
             sandbox.volume_notes.get_or_init(|| notes);
         }
-        self.fill_volume_folders(assignment, sandbox).map_err(|failure| failure.action_error())?;
-        self.give_volumes(assignment, sandbox).map_err(|failure| failure.action_error())?;
+        self.fill_volume_folders(assignment, sandbox)?;
+        self.give_volumes(assignment, sandbox)?;
         // Repeated before each start, because a symbolic link may have changed.
         granted_folders::check(&assignment.template, assignment.restriction.as_deref())
             .map_err(|error| classify(&error))?;
@@ -173,8 +170,8 @@ impl Host {
             StopSignal::OfImage(_) => self.image_signal(id),
         };
         // The default of manifests, for a replica of an earlier agent that could not be loaded.
-        let grace = self.sandbox(id.replica).map_or(Duration::from_secs(10), |sandbox| sandbox.stop_grace);
-        Ok(self.runtime.stop(&runtime_id(id)?, i32::from(number), grace)?)
+        let grace_ms = self.sandbox(id.replica).map_or(10_000, |sandbox| sandbox.template.stop_grace.0);
+        Ok(self.runtime.stop(&runtime_id(id)?, i32::from(number), Duration::from_millis(grace_ms))?)
     }
 
     fn image_signal(&self, id: &ContainerId) -> u8 {

@@ -11,10 +11,11 @@ use std::{fs, net::Ipv4Addr, path::PathBuf, sync::OnceLock};
 
 use error_chain::chain;
 use image::User;
-use model::{Assignment, Capabilities, ContainerSpec, Mount, ReplicaTemplate};
+use model::{Assignment, Capabilities, ContainerSpec, ReplicaTemplate};
 use network::Subnet;
 use runtime::{Runtime, StartError, Trial};
 
+use super::guard::host_paths;
 use crate::{compile::IDS_PER_REPLICA, config::Config};
 
 /// An empty file in the data directory, which says that the last answer of a trial was "yes". An agent that starts on a
@@ -166,7 +167,8 @@ impl MappingPolicy {
         if let Some(reason) = users.iter().find_map(|user| id_out_of_range(user)) {
             return Ok(UserMapping::Same(reason));
         }
-        for source in assignment.template.containers().flat_map(host_paths) {
+        // Volumes are on the file system of the agent's data, which `support` has tried.
+        for (source, ..) in assignment.template.containers().flat_map(host_paths) {
             match attempt(&Trial::Bind { source: source.into(), recursive: true }) {
                 Ok(()) => {}
                 Err(StartError::Failed(failure)) if failure.proves_lack_of_support() => {
@@ -189,21 +191,11 @@ fn id_range(first: u32, subnet: Subnet, address: Ipv4Addr) -> Option<u32> {
     Some(start).filter(|_| fits && subnet.prefix() >= 16)
 }
 
-/// Returns the added capabilities that have no effect in a user namespace. The kernel requires them for the whole
-/// host, or for the network namespace, which belongs to the host because it is created in advance.
-fn ineffective_capabilities(container: &ContainerSpec) -> Vec<&str> {
-    container
-        .capabilities
-        .add
-        .iter()
-        .map(String::as_str)
-        .filter(|name| !Capabilities::works_in_user_namespace(name))
-        .collect()
-}
-
-/// Returns the reason why the capabilities of a container exclude a user namespace.
+/// Returns the reason why the capabilities of a container exclude a user namespace. The kernel requires some for the
+/// whole host, or for the network namespace, which belongs to the host because it is created in advance.
 fn ineffective_capability(container: &ContainerSpec) -> Option<String> {
-    let names = ineffective_capabilities(container);
+    let added = container.capabilities.add.iter().map(String::as_str);
+    let names: Vec<&str> = added.filter(|name| !Capabilities::works_in_user_namespace(name)).collect();
     let (list, container) = (names.join(", "), &container.name);
     match names.len() {
         0 => None,
@@ -218,20 +210,10 @@ fn id_out_of_range(user: &User) -> Option<String> {
     Some(format!("a container runs with id {id}, but the ids of a replica are below {IDS_PER_REPLICA}"))
 }
 
-fn host_paths(container: &ContainerSpec) -> impl Iterator<Item = &str> {
-    container.mounts.iter().filter_map(|mount| match mount {
-        Mount::HostPath { source, .. } => Some(source.as_str()),
-        // Volumes are on the file system of the agent's data, which `MappingPolicy::support` tries.
-        Mount::Tmpfs { .. }
-        | Mount::Image { .. }
-        | Mount::Volume { .. }
-        | Mount::Nfs { .. }
-        | Mount::Values { .. } => None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use model::Mount;
+
     use super::*;
     use crate::compile::tests::{assignment, container};
     use runtime::{Failure, Step};

@@ -19,10 +19,9 @@ use std::{
 
 use agent_core::{ActionError, Fault};
 use bytes::Bytes;
-use dial::{ServerEndpoint, dial};
 use error_chain::chain;
 use image::{Keep, Origin, Store};
-use model::{Digest, HostRole, NodeId};
+use model::{Digest, NodeId};
 use parking_lot::Mutex;
 use proto::v1::{self, agents_client::AgentsClient, copies_client::CopiesClient};
 use supervision::contain;
@@ -32,14 +31,13 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tonic::{Code, Streaming, transport::Channel};
-use trust::identity::Identity;
 
 use crate::{
     fault::classify,
     host::Host,
     images::chunks::{self, Chunks},
     tasks::blocking,
-    tls::{HostTls, PEER_PORT, PEER_TIMEOUTS},
+    tls::{HostTls, PEER_PORT},
 };
 
 pub(crate) use search::Patience;
@@ -131,8 +129,7 @@ impl Copier {
 /// Returns the nodes that have an image, or the reason why the leader does not know them.
 async fn find_sources(host: &Host, image: &Digest) -> Result<Vec<ImageSource>, String> {
     let unknown = |reason: &str| format!("cannot find the nodes that have image {image}: {reason}");
-    let uplink = host.uplink.borrow().clone();
-    let (node, channel) = uplink.ok_or_else(|| unknown("no server is connected"))?;
+    let (node, channel) = host.uplink.borrow().clone().ok_or_else(|| unknown("no server is connected"))?;
     let request = v1::FindImageRequest { node: node.0, digest: image.to_string() };
     let mut client = AgentsClient::new(channel);
     let answer = timeout(FIND_TIMEOUT, client.find_image(request)).await;
@@ -157,11 +154,7 @@ async fn copy_from(
     image: &Digest,
     extent: Extent,
 ) -> Result<Result<(), Refusal>, ActionError> {
-    let identity = Identity { cluster: tls.identity.cluster, role: HostRole::Agent, node: source.node };
-    let config = tls.to_agents.current();
-    let way =
-        ServerEndpoint::Tls { address: source.address.to_string(), name: identity.server_name(), config };
-    let channel = match dial(way, PEER_TIMEOUTS).await {
+    let channel = match tls.dial(source.node, source.address).await {
         Ok(channel) => channel,
         Err(error) => return Ok(Err(Refusal { kind: RefusalKind::Unreachable, reason: chain(&error) })),
     };

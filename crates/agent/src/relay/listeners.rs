@@ -3,7 +3,6 @@
 //! Servers request the list in a dry run, and before the proxy moves. Reports in advance would be outdated when they
 //! are needed.
 
-use network::Protocol;
 use proto::v1::{
     self,
     relay_frame::{BlockingChain, Frame, Listener, ListenerList},
@@ -21,15 +20,8 @@ pub(super) async fn list(
     request: v1::open::ListListeners,
     stream: &RelayStream,
 ) -> Result<(), StreamError> {
-    let ports = request.ports.into_iter().filter_map(|port| {
-        let protocol = match port.protocol() {
-            v1::Protocol::Tcp => Protocol::Tcp,
-            v1::Protocol::Udp => Protocol::Udp,
-            v1::Protocol::Unspecified => return None,
-        };
-        Some((protocol, port.port.try_into().ok()?))
-    });
-    let ports = ports.collect();
+    let port = |port: v1::HostPort| Some((port.protocol().try_into().ok()?, port.port.try_into().ok()?));
+    let ports = request.ports.into_iter().filter_map(port).collect();
     let found = blocking(move || listening::on(&ports)).await??;
     let chains = host.blocking_chains();
     // This process listens for the proxy, and for IPv6 clients of published ports.
@@ -43,10 +35,7 @@ pub(super) async fn list(
 }
 
 fn on_the_wire(found: Listening) -> Listener {
-    let protocol = match found.protocol {
-        Protocol::Tcp => v1::Protocol::Tcp,
-        Protocol::Udp => v1::Protocol::Udp,
-    };
+    let protocol = v1::Protocol::from(found.protocol);
     let (program, pid) = found.program.map(|program| (program.name, program.pid)).unzip();
     let port = v1::HostPort { port: found.port.into(), protocol: protocol.into() };
     Listener { port: Some(port), program, pid }

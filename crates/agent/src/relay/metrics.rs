@@ -73,12 +73,6 @@ fn describe_host(page: &mut Page, host: &Host) {
 }
 
 fn describe_replicas(page: &mut Page, replicas: &[Overview]) {
-    let labels = |replica: &Overview| {
-        let mut labels = of_service(&replica.service);
-        labels.push(("slot", replica.slot.to_string()));
-        labels.push(("replica", replica.observed.replica.to_string()));
-        labels
-    };
     page.gauges(
         "wharf_replica_ready",
         "1 where the replica takes requests, else 0",
@@ -102,9 +96,7 @@ fn describe_containers(page: &mut Page, replicas: &[Overview], measured: &Measur
         .iter()
         .flat_map(|replica| {
             replica.observed.containers.iter().map(move |container| {
-                let mut labels = of_service(&replica.service);
-                labels.push(("slot", replica.slot.to_string()));
-                labels.push(("replica", replica.observed.replica.to_string()));
+                let mut labels = labels(replica);
                 labels.push(("container", container.name.to_string()));
                 (labels, container, (replica.observed.replica, container.name.clone()))
             })
@@ -202,4 +194,10 @@ fn describe_use(page: &mut Page, running: &[(&Labels, &Statistics)]) {
         "Time for which processes of the container waited for a resource",
         waited,
     );
+}
+
+fn labels(replica: &Overview) -> Labels {
+    let mut labels = of_service(&replica.service);
+    labels.extend([("slot", replica.slot.to_string()), ("replica", replica.observed.replica.to_string())]);
+    labels
 }

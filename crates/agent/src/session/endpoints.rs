@@ -53,7 +53,6 @@ pub(crate) enum ServerEndpoints {
 
 #[derive(Debug)]
 pub(crate) struct JoinedEndpoints {
-    identity: Identity,
     data_dir: PathBuf,
     tls: Arc<HostTls>,
     name: ServerName<'static>,
@@ -83,10 +82,7 @@ impl ServerEndpoints {
 
     /// Returns the node id in the certificate, if there is one.
     pub(crate) fn node(&self) -> Option<NodeId> {
-        match self {
-            ServerEndpoints::Socket(..) => None,
-            ServerEndpoints::Joined(joined) => Some(joined.identity.node),
-        }
+        self.tls().map(|tls| tls.identity.node)
     }
 
     /// Returns the TLS configuration for connections between agents, if this host has a certificate.
@@ -178,7 +174,6 @@ impl JoinedEndpoints {
             return Err(EndpointsError::OtherRole { path, identity });
         }
         Ok(JoinedEndpoints {
-            identity,
             data_dir: data_dir.to_owned(),
             tls: Arc::new(HostTls::new(&stored)?),
             name: any_server_name(identity.cluster),

@@ -7,15 +7,10 @@ use backoff::Backoff;
 use dial::dial;
 use error_chain::chain;
 use model::{NodeInfo, Subnet};
-use proto::{
-    CLUSTER_HEADER, PROTOCOL_VERSION,
-    session::AgentMessage,
-    v1::{agents_client::AgentsClient, server_message::Message},
-};
-use tokio::{sync::mpsc, time::sleep};
-use tokio_stream::wrappers::ReceiverStream;
+use proto::{PROTOCOL_VERSION, session::AgentMessage, v1::server_message::Message};
+use tokio::time::sleep;
 
-use super::{DIAL_TIMEOUTS, RETRY_FIRST, RETRY_MAX, ServerEndpoints, SessionEnd};
+use super::{DIAL_TIMEOUTS, RETRY_FIRST, RETRY_MAX, ServerEndpoints, SessionEnd, call};
 use crate::state::identity::Identity;
 
 /// Returns the assigned subnet. Retries until the cluster has assigned one.
@@ -46,27 +41,15 @@ async fn request_subnet(
     node: &NodeInfo,
 ) -> Result<Subnet, SessionEnd> {
     let channel = dial(endpoints.next(), DIAL_TIMEOUTS).await.map_err(SessionEnd::Dial)?;
-    let (outbound, messages) = mpsc::channel(1);
     let introduction = AgentMessage::Introduction { protocol_version: PROTOCOL_VERSION, node: node.clone() };
-    // The queue is empty, so this cannot fail.
-    let _ = outbound.try_send((&introduction).into());
-    let answer = AgentsClient::new(channel).session(ReceiverStream::new(messages)).await;
-    let answer = answer.map_err(|refused| endpoints.refused(refused))?;
-    let cluster = answer.metadata().get(CLUSTER_HEADER).and_then(|id| id.to_str().ok()?.parse().ok());
-    identity.accept_cluster(cluster.ok_or(SessionEnd::NoCluster)?)?;
-    let mut inbound = answer.into_inner();
-    loop {
-        match inbound.message().await {
-            Ok(Some(message)) => {
-                let Some(Message::Directory(update)) = message.message else { continue };
-                let mut update = model::DirectoryUpdate::try_from(update)?;
-                if let Some(subnet) = update.take_entry(node.id).and_then(|listing| listing.subnet) {
-                    return Ok(subnet);
-                }
-                tracing::warn!("the cluster has no free subnet; remove lost nodes with `wharf node rm`");
-            }
-            Ok(None) => return Err(SessionEnd::Closed),
-            Err(status) => return Err(SessionEnd::Status(status)),
+    let (_outbound, mut inbound) = call(channel, [introduction], endpoints, identity).await?;
+    while let Some(message) = inbound.message().await.map_err(SessionEnd::Status)? {
+        let Some(Message::Directory(update)) = message.message else { continue };
+        let mut update = model::DirectoryUpdate::try_from(update)?;
+        if let Some(subnet) = update.take_entry(node.id).and_then(|listing| listing.subnet) {
+            return Ok(subnet);
         }
+        tracing::warn!("the cluster has no free subnet; remove lost nodes with `wharf node rm`");
     }
+    Err(SessionEnd::Closed)
 }

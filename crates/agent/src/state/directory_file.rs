@@ -8,18 +8,13 @@ use proto::directory::{decode_directory, encode_directory};
 
 /// Returns an empty directory if the file is missing or damaged. A leader sends a new one in any case.
 pub(crate) fn read(path: &Path) -> Directory {
-    match std::fs::read(path) {
-        Ok(bytes) => decode_directory(&bytes).unwrap_or_else(|error| {
+    let read = std::fs::read(path).and_then(|bytes| decode_directory(&bytes).map_err(io::Error::other));
+    read.unwrap_or_else(|error| {
+if error.kind() != io::ErrorKind::NotFound {
             tracing::warn!(error = chain(&error), path = %path.display(), "cannot read the directory of nodes");
-            Directory::default()
-        }),
-        Err(error) => {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(error = chain(&error), path = %path.display(), "cannot read the directory of nodes");
-            }
-            Directory::default()
-        }
-    }
+}
+Directory::default()
+})
 }
 
 pub(crate) fn write(path: &Path, directory: &Directory) -> io::Result<()> {

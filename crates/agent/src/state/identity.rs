@@ -124,14 +124,8 @@ impl Identity {
 
 fn read(text: &str) -> Option<IdentityRecord> {
     let value = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
-    let cluster = match value("cluster") {
-        Some(id) => Some(id.trim().parse().ok()?),
-        None => None,
-    };
-    let subnet = match value("subnet") {
-        Some(subnet) => Some(subnet.trim().parse().ok()?),
-        None => None,
-    };
+    let cluster = value("cluster").map(|id| id.trim().parse()).transpose().ok()?;
+    let subnet = value("subnet").map(|subnet| subnet.trim().parse()).transpose().ok()?;
     Some(IdentityRecord { node: value("node")?.trim().parse().ok()?, cluster, subnet })
 }
 

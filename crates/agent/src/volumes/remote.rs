@@ -2,16 +2,14 @@
 
 use std::{future::Future, net::SocketAddr, time::Duration};
 
-use dial::{ServerEndpoint, dial};
-use model::{HostRole, IncomingCopy};
+use model::IncomingCopy;
 use proto::v1::{self, volume_copies_client::VolumeCopiesClient};
 use tokio::{runtime::Handle, sync::watch, time::timeout};
 use tonic::{Response, Status, Streaming, transport::Channel};
-use trust::identity::Identity;
 use volumes::{Entry, Error, Piece, Source, Wanted, Writers};
 
 use super::{Peers, wire};
-use crate::tls::{PEER_PORT, PEER_TIMEOUTS};
+use crate::tls::PEER_PORT;
 
 /// Timeout for the next message. The other node may have to write its cache to a slow disk before it lists the files.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -59,12 +57,10 @@ impl RemoteVolume {
         let directory = peers.configs.borrow().directory.clone();
         let entry = directory.nodes().get(&node).ok_or_else(unknown)?;
         let tls = peers.tls.as_ref().ok_or_else(unknown)?;
-        let identity = Identity { cluster: tls.identity.cluster, role: HostRole::Agent, node };
-        let (address, config) = (SocketAddr::new(entry.address.into(), PEER_PORT), tls.to_agents.current());
-        let way = ServerEndpoint::Tls { address: address.to_string(), name: identity.server_name(), config };
+        let address = SocketAddr::new(entry.address.into(), PEER_PORT);
         let limit = if order.is_final { LAST_MESSAGE_TIMEOUT } else { MESSAGE_TIMEOUT };
         let waiter = Waiter { runtime: Handle::current(), orders, limit };
-        let channel = waiter.wait(dial(way, PEER_TIMEOUTS))?.map_err(Error::source)?;
+        let channel = waiter.wait(tls.dial(node, address))?.map_err(Error::source)?;
         let of = v1::CopyOfVolume { copy: order.from.id.0, volume: Some((&order.volume).into()) };
         Ok(RemoteVolume { channel, of, waiter })
     }

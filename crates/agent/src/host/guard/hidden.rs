@@ -9,9 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use model::{ContainerSpec, Mount, Name, ReplicaTemplate};
+use model::{ContainerSpec, Name, ReplicaTemplate};
 
-use super::{GuardError, Host, MOUNTS, MountTable, own_paths, real_path};
+use super::{GuardError, Host, MOUNTS, MountTable, host_paths, own_paths, real_path};
 
 fn may_mount_above(container: &ContainerSpec) -> bool {
     container.host.pid || container.host.privileged
@@ -32,8 +32,7 @@ impl Host {
             places.extend(real_path(own).map_err(unreadable)?.iter().flat_map(|own| table.places(own)));
         }
         let mut hidden = Vec::new();
-        for mount in &container.mounts {
-            let Mount::HostPath { source, target, .. } = mount else { continue };
+        for (source, target, _) in host_paths(container) {
             let Some(source) = real_path(Path::new(source)).map_err(unreadable)? else { continue };
             let inside = places.iter().filter_map(|place| place.strip_prefix(&source).ok());
             // A manifest that names the folder of the server gets it.

@@ -29,7 +29,6 @@ fn record(target: &str) -> AccessRecord {
     AccessRecord {
         service: service("web"),
         host: "shop.test".into(),
-        route_path: "/".into(),
         method: "GET".into(),
         target: target.into(),
         version: "HTTP/1.1",
@@ -42,7 +41,6 @@ fn record(target: &str) -> AccessRecord {
         error: None,
         user_agent: None,
         referer: None,
-        at: SystemTime::now(),
     }
 }
 
