@@ -72,9 +72,9 @@ pub(crate) fn add_ipv6_neighbours(
 ) -> Result<(), Error> {
     let neighbour =
         |address: &Ipv4Addr| Entry { address: *address, ethernet: link::ethernet_address(*address) };
-    let mut batch = Batch::new();
-    pool::add_ipv6_neighbours(&mut batch, versions, bridge.index, sandboxes.iter().map(neighbour));
-    Ok(host.execute(&mut batch)?)
+    Ok(host.change(|batch| {
+        pool::add_ipv6_neighbours(batch, versions, bridge.index, sandboxes.iter().map(neighbour))
+    })?)
 }
 
 /// Configures one sandbox. The calling thread stays in its namespace.
@@ -96,7 +96,5 @@ fn configure_one(
 }
 
 fn set_mtu(socket: &mut Socket, index: u32, mtu: u32) -> Result<(), Error> {
-    let mut batch = Batch::new();
-    link::set_mtu(&mut batch, index, mtu);
-    Ok(socket.execute(&mut batch)?)
+    Ok(socket.change(|batch| link::set_mtu(batch, index, mtu))?)
 }

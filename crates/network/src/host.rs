@@ -146,15 +146,9 @@ pub(crate) fn overlaps(
 
 /// Deletes the veth pairs of all sandboxes, also of those in use, and the bridge.
 pub(crate) fn remove_links(socket: &mut Socket, names: &Names) -> Result<(), Error> {
-    let mut veths = Batch::new();
-    link::delete_group(&mut veths, names.group);
-    ignore_missing_device(socket.execute(&mut veths))?;
+    ignore_missing_device(socket.change(|batch| link::delete_group(batch, names.group)))?;
     match find_bridge(socket, names) {
-        Ok(Some(bridge)) => {
-            let mut batch = Batch::new();
-            link::delete(&mut batch, bridge.index);
-            ignore_missing_device(socket.execute(&mut batch))
-        }
+        Ok(Some(bridge)) => ignore_missing_device(socket.change(|batch| link::delete(batch, bridge.index))),
         Ok(None) | Err(Error::NameTaken { .. }) => Ok(()),
         Err(error) => Err(error),
     }

@@ -73,15 +73,7 @@ fn list(socket: &mut Socket, family: u8, protocol: Protocol, states: u32) -> Res
     request[1] = protocol.number();
     request[4..8].copy_from_slice(&states.to_ne_bytes());
     let step = "list the sockets of this host";
-    socket.dump(
-        step,
-        uapi::SOCK_DIAG_BY_FAMILY,
-        &request,
-        |_| {},
-        |found: &mut Vec<Listener>, _, body| {
-            found.extend(parse(protocol, body));
-        },
-    )
+    socket.list(step, uapi::SOCK_DIAG_BY_FAMILY, &request, |body| parse(protocol, body))
 }
 
 fn parse(protocol: Protocol, body: &[u8]) -> Option<Listener> {

@@ -54,11 +54,9 @@ const STEP: &str = "list the flows that conntrack knows";
 
 fn all_flows(socket: &mut Socket, versions: &[IpVersion]) -> Result<Vec<Flow>, Error> {
     const ANY_FAMILY: [u8; 4] = [0; 4];
-    let receive = |flows: &mut Vec<Flow>, _, body: &[u8]| {
-        let version = versions.iter().find(|version| body.first() == Some(&version.family()));
-        flows.extend(version.and_then(|version| parse(*version, body)));
-    };
-    socket.dump(STEP, uapi::GET, &ANY_FAMILY, |_| {}, receive)
+    socket.list(STEP, uapi::GET, &ANY_FAMILY, |body| {
+        parse(*versions.iter().find(|version| body.first() == Some(&version.family()))?, body)
+    })
 }
 
 fn filtered_flows(
@@ -104,7 +102,7 @@ fn flows_of(socket: &mut Socket, version: IpVersion, scope: Scope) -> Result<Vec
         let filtered = uapi::FILTER_BY_PROTOCOL | by_destination;
         message.nest(uapi::FILTER, |filter| filter.u32(uapi::FILTER_ORIGINAL_FLAGS, filtered));
     };
-    socket.dump(STEP, uapi::GET, &header(version), only, |flows: &mut Vec<Flow>, _, body| {
+    socket.dump(STEP, uapi::GET, &header(version), only, |flows: &mut Vec<Flow>, body| {
         flows.extend(parse(version, body));
     })
 }
@@ -118,6 +116,9 @@ fn parse(version: IpVersion, body: &[u8]) -> Option<Flow> {
     let port = |tuple, end| {
         find(attributes, &[tuple, uapi::TUPLE_PROTO, end]).and_then(read_u16).map(u16::from_be_bytes)
     };
+    let source = |tuple| address(tuple, uapi::IP_SOURCES).zip(port(tuple, uapi::PROTO_SOURCE_PORT));
+    let destination =
+        |tuple| address(tuple, uapi::IP_DESTINATIONS).zip(port(tuple, uapi::PROTO_DESTINATION_PORT));
     let status = find(attributes, &[uapi::STATUS]).and_then(read_u32).map_or(0, u32::from_be_bytes);
     let tcp_state = find(attributes, &[uapi::PROTOCOL_INFO, uapi::INFO_TCP, uapi::TCP_STATE]);
     let identity = [uapi::TUPLE_ORIGINAL, uapi::ID, uapi::ZONE];
@@ -126,22 +127,10 @@ fn parse(version: IpVersion, body: &[u8]) -> Option<Flow> {
         protocol: *find(attributes, &[uapi::TUPLE_ORIGINAL, uapi::TUPLE_PROTO, uapi::PROTO_NUMBER])?
             .first()?,
         tcp_state: tcp_state.and_then(<[u8]>::first).copied(),
-        source: (
-            address(uapi::TUPLE_ORIGINAL, uapi::IP_SOURCES)?,
-            port(uapi::TUPLE_ORIGINAL, uapi::PROTO_SOURCE_PORT)?,
-        ),
-        destination: (
-            address(uapi::TUPLE_ORIGINAL, uapi::IP_DESTINATIONS)?,
-            port(uapi::TUPLE_ORIGINAL, uapi::PROTO_DESTINATION_PORT)?,
-        ),
-        reply_source: (
-            address(uapi::TUPLE_REPLY, uapi::IP_SOURCES)?,
-            port(uapi::TUPLE_REPLY, uapi::PROTO_SOURCE_PORT)?,
-        ),
-        reply_destination: (
-            address(uapi::TUPLE_REPLY, uapi::IP_DESTINATIONS)?,
-            port(uapi::TUPLE_REPLY, uapi::PROTO_DESTINATION_PORT)?,
-        ),
+        source: source(uapi::TUPLE_ORIGINAL)?,
+        destination: destination(uapi::TUPLE_ORIGINAL)?,
+        reply_source: source(uapi::TUPLE_REPLY)?,
+        reply_destination: destination(uapi::TUPLE_REPLY)?,
         translated: status & uapi::STATUS_DST_NAT != 0,
         identity: identity
             .into_iter()

@@ -24,15 +24,7 @@ pub(super) struct Chain {
 
 pub(super) fn list(socket: &mut Socket, family: Family) -> Result<Vec<Chain>, Error> {
     let step = "list the firewall's chains";
-    socket.dump(
-        step,
-        kind(msg::GETCHAIN),
-        &header(family),
-        |_| {},
-        |chains: &mut Vec<Chain>, _, body| {
-            chains.extend(parse_chain(body));
-        },
-    )
+    socket.list(step, kind(msg::GETCHAIN), &header(family), parse_chain)
 }
 
 fn parse_chain(body: &[u8]) -> Option<Chain> {

@@ -290,7 +290,7 @@ fn rules_with_comment(
         kind(msg::GETRULE),
         &header(family),
         |attributes| attributes.text(attr::RULE_TABLE, table),
-        |handles: &mut Vec<Vec<u8>>, _, body| {
+        |handles: &mut Vec<Vec<u8>>, body| {
             let rule = body.get(4..).unwrap_or_default();
             let is_of_chain = find(rule, &[attr::RULE_CHAIN]).map(read_text).as_deref() == Some(name);
             if is_of_chain && contains(rule, rule_comment) {
@@ -339,7 +339,7 @@ fn has_exception(
         kind(msg::GETRULE),
         &header(family),
         |attributes| attributes.text(attr::RULE_TABLE, table),
-        |found: &mut bool, _, body| *found |= is_meant(body) && !is_for_other_chain(body),
+        |found: &mut bool, body| *found |= is_meant(body) && !is_for_other_chain(body),
     )
 }
 
@@ -367,7 +367,7 @@ fn refuses_by_default(
             attributes.text(attr::RULE_TABLE, table);
             attributes.text(attr::RULE_CHAIN, name);
         },
-        |refuses: &mut bool, _, body| {
+        |refuses: &mut bool, body| {
             // Older kernels list the rules of all chains.
             let rule = body.get(4..).unwrap_or_default();
             if find(rule, &[attr::RULE_CHAIN]).map(read_text).as_deref() == Some(name) {

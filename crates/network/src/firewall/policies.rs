@@ -124,13 +124,8 @@ pub(super) fn replacement<'a>(
     table.create();
     table.delete();
     table.batch.append(static_rules(names, version).batch);
-    write_changes(
-        &mut table,
-        names,
-        version,
-        (&Policies::default(), &BTreeSet::new()),
-        (policies, undecided),
-    );
+    let nothing = (&Policies::default(), &BTreeSet::new());
+    table.batch.append(changes(names, version, nothing, (policies, undecided)).batch);
     table
 }
 
@@ -138,27 +133,10 @@ pub(super) fn replacement<'a>(
 pub(super) fn changes<'a>(
     names: &'a Names,
     version: IpVersion,
-    old: (&Policies, &BTreeSet<Ipv4Addr>),
-    new: (&Policies, &BTreeSet<Ipv4Addr>),
-) -> Table<'a> {
-    let mut table = Table::new(&names.policy_table, version.into());
-    write_changes(&mut table, names, version, old, new);
-    table
-}
-
-pub(super) fn add_undecided<'a>(names: &'a Names, version: IpVersion, sandbox: Ipv4Addr) -> Table<'a> {
-    let mut table = Table::new(&names.policy_table, version.into());
-    table.add_keys(UNDECIDED, [sandbox.octets()]);
-    table
-}
-
-fn write_changes(
-    table: &mut Table<'_>,
-    names: &Names,
-    version: IpVersion,
     (old, old_undecided): (&Policies, &BTreeSet<Ipv4Addr>),
     (new, new_undecided): (&Policies, &BTreeSet<Ipv4Addr>),
-) {
+) -> Table<'a> {
+    let mut table = Table::new(&names.policy_table, version.into());
     let (old_sets, new_sets) = (sets(old, old_undecided), sets(new, new_undecided));
     let added = new_sets.keys().filter(|name| !old_sets.contains_key(*name));
     for (name, id) in added.zip(STATIC_SETS.len() as u32 + 1..) {
@@ -166,7 +144,7 @@ fn write_changes(
     }
     for (name, policy) in &new.policies {
         if old.policies.get(name).is_none_or(|old| old.rules != policy.rules) {
-            write_chain(table, names, version, &chain(name), &policy.rules);
+            write_chain(&mut table, names, version, &chain(name), &policy.rules);
         }
     }
     for (name, elements) in &old_sets {
@@ -187,6 +165,13 @@ fn write_changes(
     for name in old_sets.keys().filter(|name| !new_sets.contains_key(*name)) {
         table.delete_set(name);
     }
+    table
+}
+
+pub(super) fn add_undecided<'a>(names: &'a Names, version: IpVersion, sandbox: Ipv4Addr) -> Table<'a> {
+    let mut table = Table::new(&names.policy_table, version.into());
+    table.add_keys(UNDECIDED, [sandbox.octets()]);
+    table
 }
 
 /// Returns the keys and values that the other set does not have.

@@ -138,26 +138,24 @@ impl<'a> Table<'a> {
     }
 
     fn add(&mut self, step: &'static str, message: u8, flags: u16, body: impl FnOnce(&mut Attributes<'_>)) {
-        self.batch.add(step, kind(message), flags, &header(self.family), body);
-    }
-
-    pub(super) fn create(&mut self) {
-        let name = self.name;
-        self.add("create the firewall table", msg::NEWTABLE, flag::CREATE, |m| {
-            m.text(attr::TABLE_NAME, name)
+        self.batch.add(step, kind(message), flags, &header(self.family), |m| {
+            // The name of the table has the same attribute number in all kinds of messages.
+            m.text(attr::TABLE_NAME, self.name);
+            body(m);
         });
     }
 
+    pub(super) fn create(&mut self) {
+        self.add("create the firewall table", msg::NEWTABLE, flag::CREATE, |_| {});
+    }
+
     pub(super) fn delete(&mut self) {
-        let name = self.name;
-        self.add("delete the firewall table", msg::DELTABLE, 0, |m| m.text(attr::TABLE_NAME, name));
+        self.add("delete the firewall table", msg::DELTABLE, 0, |_| {});
     }
 
     /// Creates a chain that is attached to a hook, or empties an existing one.
     pub(super) fn base_chain(&mut self, name: &str, hook: Hook) {
-        let table = self.name;
         self.add("create a base chain of the firewall", msg::NEWCHAIN, flag::CREATE, |m| {
-            m.text(attr::CHAIN_TABLE, table);
             m.text(attr::CHAIN_NAME, name);
             m.text(attr::CHAIN_TYPE, hook.chain_type);
             m.nest(attr::CHAIN_HOOK, |h| {
@@ -170,34 +168,20 @@ impl<'a> Table<'a> {
 
     /// Creates a chain that other chains jump to.
     pub(super) fn chain(&mut self, name: &str) {
-        let table = self.name;
-        self.add("create a service's chain", msg::NEWCHAIN, flag::CREATE, |m| {
-            m.text(attr::CHAIN_TABLE, table);
-            m.text(attr::CHAIN_NAME, name);
-        });
+        self.add("create a service's chain", msg::NEWCHAIN, flag::CREATE, |m| m.text(attr::CHAIN_NAME, name));
     }
 
     pub(super) fn flush_chain(&mut self, name: &str) {
-        let table = self.name;
-        self.add("empty a chain", msg::DELRULE, 0, |m| {
-            m.text(attr::RULE_TABLE, table);
-            m.text(attr::RULE_CHAIN, name);
-        });
+        self.add("empty a chain", msg::DELRULE, 0, |m| m.text(attr::RULE_CHAIN, name));
     }
 
     pub(super) fn delete_chain(&mut self, name: &str) {
-        let table = self.name;
         self.flush_chain(name);
-        self.add("delete a service's chain", msg::DELCHAIN, 0, |m| {
-            m.text(attr::CHAIN_TABLE, table);
-            m.text(attr::CHAIN_NAME, name);
-        });
+        self.add("delete a service's chain", msg::DELCHAIN, 0, |m| m.text(attr::CHAIN_NAME, name));
     }
 
     pub(super) fn rule(&mut self, chain: &str, rule: Rule) {
-        let table = self.name;
         self.add("add a rule", msg::NEWRULE, flag::CREATE | flag::APPEND, |m| {
-            m.text(attr::RULE_TABLE, table);
             m.text(attr::RULE_CHAIN, chain);
             m.nest(attr::RULE_EXPRESSIONS, |list| list.raw(rule.encoded()));
         });
@@ -208,7 +192,6 @@ impl<'a> Table<'a> {
         const CONSTANT: u32 = 0x2;
         const MAP: u32 = 0x8;
         const TIMEOUT: u32 = 0x10;
-        let table = self.name;
         let lifetime = match shape.kind {
             SetKind::Named => 0,
             SetKind::Expiring(_) => TIMEOUT,
@@ -216,7 +199,6 @@ impl<'a> Table<'a> {
         };
         let mapping = if shape.data.is_some() { MAP } else { 0 };
         self.add("create a firewall set", msg::NEWSET, flag::CREATE, |m| {
-            m.text(attr::SET_TABLE, table);
             m.text(attr::SET_NAME, shape.name);
             m.be32(attr::SET_FLAGS, lifetime | mapping);
             m.be32(attr::SET_KEY_TYPE, shape.key_type);
@@ -246,9 +228,8 @@ impl<'a> Table<'a> {
     /// Adds elements to a set. `set_id` is required for anonymous sets, whose names are not known yet.
     pub(super) fn add_elements(&mut self, set: &str, set_id: Option<u32>, elements: &[Element<'_>]) {
         for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
-            let table = self.name;
             self.add("add to a firewall set", msg::NEWSETELEM, flag::CREATE, |m| {
-                element_list(m, table, set, set_id, chunk);
+                element_list(m, set, set_id, chunk)
             });
         }
     }
@@ -263,38 +244,20 @@ impl<'a> Table<'a> {
 
     pub(super) fn delete_elements(&mut self, set: &str, elements: &[Element<'_>]) {
         for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
-            let table = self.name;
-            self.add("delete from a firewall set", msg::DELSETELEM, 0, |m| {
-                element_list(m, table, set, None, chunk);
-            });
+            self.add("delete from a firewall set", msg::DELSETELEM, 0, |m| element_list(m, set, None, chunk));
         }
     }
 
     pub(super) fn delete_set(&mut self, set: &str) {
-        let table = self.name;
-        self.add("delete a firewall set", msg::DELSET, 0, |m| {
-            m.text(attr::SET_TABLE, table);
-            m.text(attr::SET_NAME, set);
-        });
+        self.add("delete a firewall set", msg::DELSET, 0, |m| m.text(attr::SET_NAME, set));
     }
 
     pub(super) fn flush_set(&mut self, set: &str) {
-        let table = self.name;
-        self.add("empty a firewall set", msg::DELSETELEM, 0, |m| {
-            m.text(attr::ELEM_LIST_TABLE, table);
-            m.text(attr::ELEM_LIST_SET, set);
-        });
+        self.add("empty a firewall set", msg::DELSETELEM, 0, |m| m.text(attr::ELEM_LIST_SET, set));
     }
 }
 
-fn element_list(
-    m: &mut Attributes<'_>,
-    table: &str,
-    set: &str,
-    set_id: Option<u32>,
-    elements: &[Element<'_>],
-) {
-    m.text(attr::ELEM_LIST_TABLE, table);
+fn element_list(m: &mut Attributes<'_>, set: &str, set_id: Option<u32>, elements: &[Element<'_>]) {
     m.text(attr::ELEM_LIST_SET, set);
     if let Some(id) = set_id {
         m.be32(attr::ELEM_LIST_SET_ID, id);

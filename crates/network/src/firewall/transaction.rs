@@ -86,7 +86,7 @@ pub(super) fn generation(socket: &mut Socket) -> Result<u32, Error> {
     let mut batch = Batch::new();
     batch.add("return the firewall's generation", kind(msg::GETGEN), 0, &header(Family::Unspecified), |_| {});
     let mut generation = 0;
-    socket.request(&mut batch, |_, body| {
+    socket.request(&mut batch, |body| {
         if let Some(id) = body.get(4..).and_then(|rest| find(rest, &[attr::GEN_ID])).and_then(read_u32) {
             generation = u32::from_be_bytes(id);
         }

@@ -35,7 +35,6 @@ pub(super) mod attr {
     pub(crate) const RULE_CHAIN: u16 = 2;
     pub(crate) const RULE_EXPRESSIONS: u16 = 4;
 
-    pub(crate) const SET_TABLE: u16 = 1;
     pub(crate) const SET_NAME: u16 = 2;
     pub(crate) const SET_FLAGS: u16 = 3;
     pub(crate) const SET_KEY_TYPE: u16 = 4;
@@ -48,7 +47,6 @@ pub(super) mod attr {
     pub(crate) const SET_USERDATA: u16 = 13;
     pub(crate) const SET_DESC_SIZE: u16 = 1;
 
-    pub(crate) const ELEM_LIST_TABLE: u16 = 1;
     pub(crate) const ELEM_LIST_SET: u16 = 2;
     pub(crate) const ELEM_LIST_ELEMENTS: u16 = 3;
     pub(crate) const ELEM_LIST_SET_ID: u16 = 4;

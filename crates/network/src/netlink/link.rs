@@ -104,7 +104,7 @@ pub(crate) fn named(socket: &mut Socket, name: &str) -> Result<Option<Link>, Err
     let mut batch = Batch::new();
     batch.add("query the link", uapi::GETLINK, 0, &header(0, 0, 0), |link| link.text(uapi::IFNAME, name));
     let mut link = None;
-    match socket.request(&mut batch, |_, body| link = link.take().or_else(|| parse(body))) {
+    match socket.request(&mut batch, |body| link = link.take().or_else(|| parse(body))) {
         Err(error) if error.refusal() == Some(Errno::NODEV) => Ok(None),
         result => result.map(|()| link),
     }
@@ -112,15 +112,7 @@ pub(crate) fn named(socket: &mut Socket, name: &str) -> Result<Option<Link>, Err
 
 /// Returns all links of the socket's namespace. A host has one for each sandbox, so [`named`] is much cheaper.
 pub(crate) fn list(socket: &mut Socket) -> Result<Vec<Link>, Error> {
-    socket.dump(
-        "list the links",
-        uapi::GETLINK,
-        &header(0, 0, 0),
-        |_| {},
-        |links: &mut Vec<Link>, _, body| {
-            links.extend(parse(body));
-        },
-    )
+    socket.list("list the links", uapi::GETLINK, &header(0, 0, 0), parse)
 }
 
 fn parse(body: &[u8]) -> Option<Link> {

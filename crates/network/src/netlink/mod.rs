@@ -111,15 +111,18 @@ impl Socket {
     /// Returns the first refusal. The protocol decides whether the other messages took effect: nf_tables reverts the
     /// whole batch, rtnetlink processes each message separately.
     pub(crate) fn execute(&mut self, batch: &mut Batch) -> Result<(), Error> {
-        self.request(batch, |_, _| {})
+        self.request(batch, |_| {})
+    }
+
+    /// Executes the messages that `write` adds to a new batch.
+    pub(crate) fn change(&mut self, write: impl FnOnce(&mut Batch)) -> Result<(), Error> {
+        let mut batch = Batch::new();
+        write(&mut batch);
+        self.execute(&mut batch)
     }
 
     /// Like [`Socket::execute`], and passes every message of the response (its kind and its body) to `receive`.
-    pub(crate) fn request(
-        &mut self,
-        batch: &mut Batch,
-        mut receive: impl FnMut(u16, &[u8]),
-    ) -> Result<(), Error> {
+    pub(crate) fn request(&mut self, batch: &mut Batch, mut receive: impl FnMut(&[u8])) -> Result<(), Error> {
         if batch.is_empty() {
             return Ok(());
         }
@@ -141,7 +144,7 @@ impl Socket {
         kind: u16,
         header: &[u8],
         body: impl Fn(&mut message::Attributes<'_>),
-        mut receive: impl FnMut(&mut T, u16, &[u8]),
+        mut receive: impl FnMut(&mut T, &[u8]),
     ) -> Result<T, Error> {
         let mut batch = Batch::new();
         batch.add(step, kind, flag::DUMP, header, body);
@@ -153,8 +156,7 @@ impl Socket {
                 if !self.receive(RecvFlags::empty(), step)? {
                     return Err(Error::Silent { step });
                 }
-                answers
-                    .take(&self.buffer[..self.filled], &mut |kind, body| receive(&mut collected, kind, body));
+                answers.take(&self.buffer[..self.filled], &mut |body| receive(&mut collected, body));
             }
             let interrupted = answers.interrupted;
             answers.verdict(&batch)?;
@@ -163,6 +165,17 @@ impl Socket {
             }
         }
         Err(Error::Silent { step })
+    }
+
+    /// Returns the objects of an unfiltered [`Socket::dump`] that `parse` accepts.
+    pub(crate) fn list<T>(
+        &mut self,
+        step: &'static str,
+        kind: u16,
+        header: &[u8],
+        parse: impl Fn(&[u8]) -> Option<T>,
+    ) -> Result<Vec<T>, Error> {
+        self.dump(step, kind, header, |_| {}, |all: &mut Vec<T>, body| all.extend(parse(body)))
     }
 
     fn send(&mut self, batch: &mut Batch) -> Result<u32, Error> {
@@ -219,7 +232,7 @@ impl Responses {
         Responses { first, count, decisive, refusal: None, finished: false, interrupted: false }
     }
 
-    fn take(&mut self, mut datagram: &[u8], receive: &mut impl FnMut(u16, &[u8])) {
+    fn take(&mut self, mut datagram: &[u8], receive: &mut impl FnMut(&[u8])) {
         while let Some(header) = datagram.get(..HEADER) {
             let length = read_u32(header).map_or(0, u32::from_ne_bytes) as usize;
             let Some(body) = datagram.get(HEADER..length) else { return };
@@ -236,14 +249,7 @@ impl Responses {
         }
     }
 
-    fn message(
-        &mut self,
-        kind: u16,
-        flags: u16,
-        index: usize,
-        body: &[u8],
-        receive: &mut impl FnMut(u16, &[u8]),
-    ) {
+    fn message(&mut self, kind: u16, flags: u16, index: usize, body: &[u8], receive: &mut impl FnMut(&[u8])) {
         match kind {
             KIND_ERROR | KIND_DONE => {
                 let code = read_u32(body).map_or(0, i32::from_ne_bytes);
@@ -253,7 +259,7 @@ impl Responses {
                 }
                 self.finished |= kind == KIND_DONE || code != 0 || index == self.decisive;
             }
-            _ => receive(kind, body),
+            _ => receive(body),
         }
     }
 

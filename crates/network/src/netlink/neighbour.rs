@@ -112,15 +112,9 @@ pub(crate) fn delete(batch: &mut Batch, kind: Kind, link: u32, entry: Entry) {
 
 /// Returns the permanent entries of a link, without those that the kernel learned.
 pub(crate) fn list(socket: &mut Socket, kind: Kind, link: u32) -> Result<Vec<Entry>, Error> {
-    socket.dump(
-        "list the other hosts' tunnels",
-        uapi::GETNEIGH,
-        &kind.header(0, 0),
-        |_| {},
-        |entries: &mut Vec<Entry>, _, body| {
-            entries.extend(parse(body, kind, link));
-        },
-    )
+    socket.list("list the other hosts' tunnels", uapi::GETNEIGH, &kind.header(0, 0), |body| {
+        parse(body, kind, link)
+    })
 }
 
 fn parse(body: &[u8], kind: Kind, link: u32) -> Option<Entry> {

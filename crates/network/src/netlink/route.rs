@@ -185,26 +185,16 @@ pub(crate) struct HeldAddress {
 
 /// Returns all IPv4 addresses, or the IPv6 addresses of sandboxes and gateways.
 pub(crate) fn addresses(socket: &mut Socket, version: IpVersion) -> Result<Vec<HeldAddress>, Error> {
-    socket.dump(
-        "list the addresses",
-        uapi::GETADDR,
-        &address_header(version, 0, 0),
-        |_| {},
-        |held: &mut Vec<HeldAddress>, _, body| {
-            held.extend(parse_address(version, body));
-        },
-    )
+    socket.list("list the addresses", uapi::GETADDR, &address_header(version, 0, 0), |body| {
+        parse_address(version, body)
+    })
 }
 
 /// Returns the addresses of all links, in both versions of IP.
 pub(crate) fn all_addresses(socket: &mut Socket) -> Result<Vec<IpAddr>, Error> {
-    socket.dump(
-        "list the addresses",
-        uapi::GETADDR,
-        &[0; 8],
-        |_| {},
-        |all: &mut Vec<IpAddr>, _, body| all.extend(own_address(body).and_then(ip::parse_address)),
-    )
+    socket.list("list the addresses", uapi::GETADDR, &[0; 8], |body| {
+        own_address(body).and_then(ip::parse_address)
+    })
 }
 
 /// Returns the address in a message. IPv6 addresses have the first attribute only if the link has a peer.
@@ -238,15 +228,7 @@ pub(crate) struct Route {
 pub(crate) fn routes(socket: &mut Socket, version: IpVersion) -> Result<Vec<Route>, Error> {
     let mut header = [0; 12];
     header[0] = version.family();
-    socket.dump(
-        "list the routes",
-        uapi::GETROUTE,
-        &header,
-        |_| {},
-        |routes: &mut Vec<Route>, _, body| {
-            routes.extend(parse_route(version, body));
-        },
-    )
+    socket.list("list the routes", uapi::GETROUTE, &header, |body| parse_route(version, body))
 }
 
 fn parse_route(version: IpVersion, body: &[u8]) -> Option<Route> {

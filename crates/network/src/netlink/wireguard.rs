@@ -128,7 +128,7 @@ impl Control {
         let header = header(uapi::GET_FAMILY);
         batch.add("find WireGuard", uapi::CONTROL, 0, &header, |m| m.text(uapi::FAMILY_NAME, KIND));
         let mut family = None;
-        let found = socket.request(&mut batch, |_, body| {
+        let found = socket.request(&mut batch, |body| {
             let id = body.get(header.len()..).and_then(|body| find(body, &[uapi::FAMILY_ID]));
             family = family.or(id.and_then(read_u16).map(u16::from_ne_bytes));
         });
@@ -144,7 +144,7 @@ impl Control {
             self.family,
             &header(uapi::GET_DEVICE),
             |message| message.u32(uapi::DEVICE_INDEX, index),
-            |device: &mut Device, _, body| parse(device, body),
+            |device: &mut Device, body| parse(device, body),
         )
     }
 

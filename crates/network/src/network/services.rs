@@ -1,16 +1,11 @@
 //! Publishes services and enforces policies, and deletes the flows that contradict them.
 
-use std::net::IpAddr;
-
 use super::{Balancer, Network};
 use crate::{
     Policies, Protocol, Published, VirtualService,
     conntrack::{self, Scope},
     error::Error,
-    firewall::{
-        Publication,
-        services::{Service, Services},
-    },
+    firewall::{Publication, services::Service},
     netlink::route,
     published,
 };
@@ -25,7 +20,10 @@ impl Network {
         let mut balancer = self.balancer.lock();
         balancer.has_new_rules |= self.firewall.lock().restrict(policies)?;
         if balancer.has_new_rules {
-            self.delete_refused_flows(&mut balancer, policies)?;
+            let (versions, host) = (self.factory.versions(), route::all_addresses(&mut self.factory.host())?);
+            // The next packet of each connection is then checked like a first one.
+            let deleted = conntrack::delete_refused(&mut balancer.flows, versions, policies, &host)?;
+            tracing::debug!(deleted, "connections that policies refuse were ended");
             balancer.has_new_rules = false;
         }
         Ok(())
@@ -44,37 +42,13 @@ impl Network {
         let publication = self.firewall.lock().publish(services.clone())?;
         balancer.stale_scopes.extend(affected_flows(publication));
         if !balancer.stale_scopes.is_empty() {
-            self.delete_stale_flows(&mut balancer, &services)?;
+            let (versions, host) = (self.factory.versions(), route::all_addresses(&mut self.factory.host())?);
+            let Balancer { flows, stale_scopes, sandbox_subnets, .. } = &mut *balancer;
+            let deleted =
+                conntrack::delete_stale(flows, versions, stale_scopes, &services, sandbox_subnets, &host)?;
+            stale_scopes.clear();
+            tracing::debug!(deleted, "outdated flows were deleted");
         }
-        Ok(())
-    }
-
-    /// Ends connections that policies refuse. The next packet of each is checked like the first one of a connection.
-    fn delete_refused_flows(&self, balancer: &mut Balancer, policies: &Policies) -> Result<(), Error> {
-        let host = self.host_addresses()?;
-        let deleted =
-            conntrack::delete_refused(&mut balancer.flows, self.factory.versions(), policies, &host)?;
-        tracing::debug!(deleted, "connections that policies refuse were ended");
-        Ok(())
-    }
-
-    fn host_addresses(&self) -> Result<Vec<IpAddr>, Error> {
-        Ok(route::all_addresses(&mut self.factory.host())?)
-    }
-
-    fn delete_stale_flows(&self, balancer: &mut Balancer, services: &Services) -> Result<(), Error> {
-        let host = self.host_addresses()?;
-        let Balancer { flows, stale_scopes, sandbox_subnets, .. } = balancer;
-        let deleted = conntrack::delete_stale(
-            flows,
-            self.factory.versions(),
-            stale_scopes,
-            services,
-            sandbox_subnets,
-            &host,
-        )?;
-        stale_scopes.clear();
-        tracing::debug!(deleted, "outdated flows were deleted");
         Ok(())
     }
 }

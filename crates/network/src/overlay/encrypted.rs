@@ -25,7 +25,6 @@ use crate::{
     namespace::in_new_namespace,
     netlink::{
         self, Protocol, Socket, link,
-        message::Batch,
         wireguard::{self, Change, Control},
     },
 };
@@ -79,9 +78,7 @@ impl EncryptedTunnel {
     pub(crate) fn open() -> Result<Option<EncryptedTunnel>, Error> {
         // The kernel loads the module for the first interface.
         let tried = in_new_namespace("wharf-wg", || {
-            let mut batch = Batch::new();
-            wireguard::add(&mut batch, "trial", 0, None);
-            Socket::open(Protocol::Route)?.execute(&mut batch)
+            Socket::open(Protocol::Route)?.change(|batch| wireguard::add(batch, "trial", 0, None))
         })?;
         match tried {
             Err(error) if error.refusal() == Some(Errno::OPNOTSUPP) => {
@@ -244,8 +241,6 @@ fn ensure_link(socket: &mut Socket, end: LocalEnd<'_>) -> Result<link::Link, Err
     if let Some(found) = find(socket, name)? {
         return Ok(found);
     }
-    let mut batch = Batch::new();
-    wireguard::add(&mut batch, name, end.names.tunnel_group, end.mtu);
-    socket.execute(&mut batch)?;
+    socket.change(|batch| wireguard::add(batch, name, end.names.tunnel_group, end.mtu))?;
     find(socket, name)?.ok_or_else(|| Error::LinkLost { name: name.clone() })
 }

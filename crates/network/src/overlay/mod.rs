@@ -161,9 +161,7 @@ fn find(socket: &mut Socket, name: &str) -> Result<Option<link::Link>, Error> {
 }
 
 fn delete(socket: &mut Socket, index: u32) -> Result<(), Error> {
-    let mut batch = Batch::new();
-    link::delete(&mut batch, index);
-    host::ignore_missing_device(socket.execute(&mut batch))
+    host::ignore_missing_device(socket.change(|batch| link::delete(batch, index)))
 }
 
 /// Brings a tunnel up, with the packet size of sandboxes.

@@ -73,9 +73,7 @@ pub(super) fn delete_each<T>(
     delete: impl Fn(&mut Batch, T),
 ) -> Result<(), Error> {
     for entry in entries {
-        let mut batch = Batch::new();
-        delete(&mut batch, entry);
-        match socket.execute(&mut batch) {
+        match socket.change(|batch| delete(batch, entry)) {
             // Routes disappear with their source address.
             Err(error) if matches!(error.refusal(), Some(Errno::SRCH | Errno::NOENT)) => {}
             other => other?,

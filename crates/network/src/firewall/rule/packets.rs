@@ -107,12 +107,9 @@ impl Rule {
     /// `udp dport port @th,64,56 header`: a VXLAN packet, which starts with the flags and the network. No packet of
     /// WireGuard starts like this. Source of the header: RFC 7348, section 5.
     pub(crate) fn vxlan(self, port: u16, network: u32) -> Rule {
-        const UDP: u8 = 17;
         const FLAGS: [u8; 4] = [8, 0, 0, 0];
-        self.meta(16, reg::REG_1)
-            .compare(Want::Is, &[UDP])
-            .payload(TRANSPORT_HEADER, 2, 2, reg::REG_1)
-            .compare(Want::Is, &port.to_be_bytes())
+        self.protocol(Protocol::Udp)
+            .destination_port(port)
             .payload(TRANSPORT_HEADER, 8, 7, reg::REG_1)
             .compare(Want::Is, &[&FLAGS, &network.to_be_bytes()[1..]].concat())
     }
