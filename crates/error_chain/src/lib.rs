@@ -17,6 +17,26 @@ pub fn chain(error: &dyn Error) -> String {
     text
 }
 
+/// The longest text that [`one_line`] keeps, in characters.
+pub const MAX_LINE_CHARS: usize = 300;
+
+/// Returns one line of limited length, without characters that control a terminal or reorder text.
+pub fn one_line(text: &str) -> String {
+    let is_invisible = |c: char| {
+        c.is_control()
+            || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
+    };
+    // Truncates first, which also limits the work.
+    let shortened: String = text.chars().take(4 * MAX_LINE_CHARS).collect();
+    let visible = shortened.replace(['\n', '\r', '\t'], " ").replace(is_invisible, "");
+    let words: Vec<&str> = visible.split_whitespace().collect();
+    let line = words.join(" ");
+    if line.chars().count() <= MAX_LINE_CHARS {
+        return line;
+    }
+    line.chars().take(MAX_LINE_CHARS).chain("...".chars()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use std::{fmt, io};

@@ -17,7 +17,6 @@
 
 pub mod codec;
 pub mod event;
-pub mod problems;
 mod view;
 
 mod applies;

@@ -4,9 +4,6 @@ use std::fmt;
 
 use serde::Deserialize;
 
-/// The longest text that is kept, in characters.
-const MAX_REASON_CHARS: usize = 300;
-
 /// The error message of a server, possibly empty. Displayed as `: message`, so that it can follow any text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reason(String);
@@ -25,7 +22,7 @@ impl Reason {
     }
 
     pub fn from_text(text: &str) -> Reason {
-        Reason(clean(text))
+        Reason(error_chain::one_line(text))
     }
 
     pub fn as_str(&self) -> &str {
@@ -84,23 +81,6 @@ fn join(parts: &[&Text], separator: &str) -> String {
     parts.join(separator)
 }
 
-/// Returns one line of limited length, without characters that control a terminal or reorder text.
-fn clean(text: &str) -> String {
-    let is_invisible = |c: char| {
-        c.is_control()
-            || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}')
-    };
-    // Truncates first, which also limits the work.
-    let shortened: String = text.chars().take(4 * MAX_REASON_CHARS).collect();
-    let visible = shortened.replace(['\n', '\r', '\t'], " ").replace(is_invisible, "");
-    let words: Vec<&str> = visible.split_whitespace().collect();
-    let line = words.join(" ");
-    if line.chars().count() <= MAX_REASON_CHARS {
-        return line;
-    }
-    line.chars().take(MAX_REASON_CHARS).chain("...".chars()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,7 +113,7 @@ mod tests {
         let body = "{\"errors\":[{\"code\":\"\\u001b[31mX\",\"message\":\"a\\r\\nb\\u202e\\u0000c\"}]}";
         assert_eq!(Reason::of(body.as_bytes()).as_str(), "[31mX: a bc");
         let long = Reason::of("é".repeat(1000).as_bytes());
-        assert_eq!(long.as_str().chars().count(), MAX_REASON_CHARS + 3);
+        assert_eq!(long.as_str().chars().count(), error_chain::MAX_LINE_CHARS + 3);
         assert!(long.as_str().ends_with("é..."));
     }
 
@@ -142,7 +122,7 @@ mod tests {
         fn is_one_short_line_of_visible_characters(body in any::<Vec<u8>>(), message in any::<String>()) {
             let json = serde_json::json!({"errors": [{"code": "X", "message": message}]}).to_string();
             for reason in [Reason::of(&body), Reason::of(json.as_bytes())] {
-                prop_assert!(reason.as_str().chars().count() <= MAX_REASON_CHARS + 3);
+                prop_assert!(reason.as_str().chars().count() <= error_chain::MAX_LINE_CHARS + 3);
                 prop_assert!(!reason.as_str().contains(char::is_control));
             }
         }

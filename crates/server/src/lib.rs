@@ -9,9 +9,8 @@
 //! - [`agents`]: the gRPC service for agents: sessions and streams.
 //! - `login`: the exchange of the ID tokens of CI jobs for access tokens.
 //! - `images`: images that users push into the cluster.
-//! - `certificates`: gets and renews the certificates of routes, with ACME or from the local CA.
-//! - `problems`: the list of what needs attention, for users and notifications.
-//! - `preview_expiry`: deletes previews after their time.
+//! - `leader`: the loops that run while this server leads, such as those for certificates and notifications.
+//! - `problem_finder`: collects the facts from which the crate `problems` lists what needs attention.
 //! - [`peers`]: Raft messages between servers.
 //! - [`cluster`]: how this server creates or joins a cluster, and keeps its certificate valid.
 //! - [`recovery`]: backup files, restore, and recovery of a cluster that lost its quorum.
@@ -28,7 +27,6 @@
 pub mod access;
 mod administration;
 pub mod agents;
-mod certificates;
 mod clock;
 pub mod cluster;
 pub mod codec;
@@ -37,13 +35,12 @@ mod control;
 pub mod event_loop;
 mod grpc_errors;
 mod images;
+mod leader;
 pub mod log;
 mod login;
 mod monitoring;
-mod notifications;
 pub mod peers;
-mod preview_expiry;
-mod problems;
+mod problem_finder;
 mod receivers;
 pub mod recovery;
 mod web;
@@ -193,7 +190,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     }
     tracing::info!(socket = %path.display(), listen = ?member.as_ref().map(|member| member.config.listen), "serving");
     supervision::ready();
-    tokio::spawn(preview_expiry::run(event_loop.clone(), audit.clone()));
+    tokio::spawn(leader::preview_expiry::run(event_loop.clone(), audit.clone()));
     tokio::spawn(notify_watchdog(event_loop.clone()));
     let (close, closed) = oneshot::channel::<()>();
     let hosts = stream::select(Box::pin(socket.incoming()), hosts);

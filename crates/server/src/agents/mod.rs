@@ -7,6 +7,7 @@
 
 pub(crate) mod listeners;
 mod outbound;
+pub(crate) mod proxies;
 pub mod relay;
 pub(crate) mod text_limits;
 mod values;

@@ -41,13 +41,13 @@ use crate::{
     },
     control::Control,
     event_loop::EventLoopHandle,
-    images::{copies, push::Pushes},
+    images::push::Pushes,
+    leader::{image_copies, notifications::Notifier},
     log::data_keys::DataKeys,
     login::{self, Issuers, LoginService, rules::RuleService},
     monitoring::{Monitoring, Requests},
-    notifications::Notifier,
     peers::Incoming,
-    problems::Finder,
+    problem_finder::Finder,
     receivers::ReceiverService,
     web::Web,
 };
@@ -160,8 +160,8 @@ impl Services<'_> {
         let control =
             control.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
         let (pushed, to_copy) = mpsc::unbounded_channel();
-        tokio::spawn(copies::keep_enough(event_loop.clone(), relays.clone(), to_copy));
-        tokio::spawn(crate::certificates::run(event_loop.clone(), relays.clone()));
+        tokio::spawn(image_copies::keep_enough(event_loop.clone(), relays.clone(), to_copy));
+        tokio::spawn(crate::leader::certificates::run(event_loop.clone(), relays.clone()));
         let pushes = Pushes::new(event_loop.clone(), relays.clone(), authorizer.clone(), pushed);
         let pushes = ImageRegistryServer::new(pushes).max_decoding_message_size(MAX_PUSH_BYTES);
         let members = ClusterServer::new(ClusterService::new(

@@ -56,7 +56,7 @@ pub(crate) struct Control {
     /// The id of this server; `None` if it is the only one.
     own: Option<MemberId>,
     answers: registries::Answers,
-    finder: crate::problems::Finder,
+    finder: crate::problem_finder::Finder,
 }
 
 impl Control {
@@ -65,7 +65,7 @@ impl Control {
         relays: Relays,
         authorizer: Authorizer,
         own: Option<MemberId>,
-        finder: crate::problems::Finder,
+        finder: crate::problem_finder::Finder,
     ) -> Control {
         Control { event_loop, relays, authorizer, own, finder, answers: Default::default() }
     }

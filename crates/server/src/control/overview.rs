@@ -1,7 +1,8 @@
 //! The overview: the problems that the caller may see, and a summary of each service and job.
 
-use manager::{View, problems::LOST_AFTER};
+use manager::View;
 use model::{MemberPart, Mode, Name, Problem, RoleBinding, Service, Subject, Timestamp};
+use problems::LOST_AFTER;
 use proto::v1;
 use tonic::Status;
 use trust::permissions::{Permission, RequestScope, authorize};

@@ -317,7 +317,7 @@ fn node_statuses(view: &View) -> Vec<v1::NodeStatus> {
             reason: report.and_then(|report| report.unreachable_reason).map(|silence| silence.to_string()),
             labels: node.effective_labels(),
             used: usage.map(Into::into),
-            isolated: manager::problems::network_obstacle(view, node),
+            isolated: problems::network_obstacle(view, node),
             encrypts: view.state.level() >= FeatureLevel::ENCRYPTION
                 && report.is_some_and(|report| report.tunnel_key.is_some()),
         }

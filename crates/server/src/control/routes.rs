@@ -16,11 +16,9 @@ use tonic::Status;
 use super::Control;
 use crate::{
     access::Authorized,
-    certificates::{
-        self,
-        proxies::{self, Answer},
-    },
+    agents::proxies::{self, Answer},
     clock,
+    leader::certificates,
 };
 
 pub(crate) const NO_PROXY: &str =

@@ -2,11 +2,9 @@
 //!
 //! - [`push`]: the gRPC service that receives images and sends them to a node.
 //! - [`registry`]: the same for `docker push`, over HTTP.
-//! - [`copies`]: keeps each image on enough nodes, and removes the names of unused images.
 //!
 //! Images that nodes load or pull from registries are in `control`.
 
-pub(crate) mod copies;
 mod limits;
 pub(crate) mod push;
 pub(crate) mod registry;

@@ -2,7 +2,7 @@
 //!
 //! One node receives all images of a namespace (`store::push_target`), so that images share their layers there. It
 //! assembles an image from its parts, and protects it from garbage collection until its name is committed; then
-//! `copies` has a second node copy it. The calls of one upload may arrive through different servers, and an interrupted
+//! `image_copies` has a second node copy it. The calls of one upload may arrive through different servers, and an interrupted
 //! upload can continue, because the node keeps the progress. Only the leader's memory says which node has begun to
 //! receive an image, so a new leader may choose another one if that node is low on disk space.
 
@@ -47,7 +47,7 @@ pub(crate) struct Pushes {
     event_loop: EventLoopHandle,
     relays: Relays,
     authorizer: Authorizer,
-    /// Sends new images, which need a second copy, to `copies`.
+    /// Sends new images, which need a second copy, to `image_copies`.
     copies: mpsc::UnboundedSender<Digest>,
     uploads: Arc<Mutex<Uploads>>,
 }

@@ -11,12 +11,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use error_chain::chain;
+use error_chain::{chain, one_line};
 use hyper::{Request, Uri, header::ACCEPT};
 use model::{Millis, OidcIssuer, OidcKeys};
 use oidc::{Claims, KeySet, Unverified};
 use parking_lot::Mutex;
-use registry::{ConnectError, Http, Problem, Reason};
+use registry::{ConnectError, Http, Problem};
 use serde_json::Value as Json;
 use store::OidcChange;
 use tokio::{
@@ -233,10 +233,6 @@ fn describe(problem: &Problem) -> String {
         ConnectError::NotTls => format!("{server} does not speak TLS"),
         _ => one_line(&chain(problem)),
     }
-}
-
-fn one_line(text: &str) -> String {
-    Reason::from_text(text).as_str().to_owned()
 }
 
 #[cfg(test)]

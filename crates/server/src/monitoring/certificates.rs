@@ -6,7 +6,7 @@ use proto::v1::{self, certificate_status::State};
 
 pub(super) fn describe(page: &mut Page, view: &View) {
     let all: Vec<(Labels, v1::CertificateStatus)> =
-        crate::certificates::of_all_hosts(&view.state, crate::clock::wall())
+        crate::leader::certificates::of_all_hosts(&view.state, crate::clock::wall())
             .into_iter()
             .map(|(namespace, host, status)| {
                 // The source of an own certificate continues with the name of its secret.

@@ -4,7 +4,7 @@
 //! - A receiver has the [`Reach`] of the caller who declared it last. The answers of a receiver that may be in a private
 //!   network are shown only to administrators of the cluster.
 //!
-//! `check` validates a receiver, and `reach` limits the connections to it. `crate::notifications` sends the messages.
+//! `check` validates a receiver, and `reach` limits the connections to it. `crate::leader::notifications` sends the messages.
 
 mod check;
 pub(crate) mod reach;
@@ -21,7 +21,7 @@ use crate::{
     clock,
     event_loop::EventLoopHandle,
     grpc_errors::{invalid, not_found, read_error, request_error, stopped},
-    notifications::Notifier,
+    leader::notifications::Notifier,
 };
 
 const HIDDEN_ANSWER: &str =

@@ -1,0 +1,207 @@
+//! Decides what is due for the certificate of a host, and when. Pure: times are arguments.
+//!
+//! The pauses keep a cluster within the limits of Let's Encrypt (<https://letsencrypt.org/docs/rate-limits/>):
+//!
+//! | limit | refill | here |
+//! |---|---|---|
+//! | 5 failed validations of a name | one in 12 minutes | [`backoff`], [`earliest_retry`] |
+//! | 1,152 of them in a row | one a day | [`backoff`] reaches a day; [`MAX_WATCHED_FAILURES`] |
+//! | 300 orders of an account | one in 36 seconds | [`super::queue`]; renewals are exempt |
+//! | 5 certificates for a name | one in 34 hours | [`removals`] keeps certificates without routes |
+
+use std::collections::BTreeMap;
+
+use model::{Certificate, HostName, Issued, Issuer, Millis, Name, OrderFailure, Timestamp};
+use store::State;
+use trust::validity::Validity;
+
+pub const MINUTE: Millis = Millis::from_secs(60);
+pub const HOUR: Millis = Millis::from_secs(3_600);
+pub const DAY: Millis = Millis::from_secs(24 * 3_600);
+
+/// The beginning of the reason of a failure whose `retry_at` the CA has demanded. Nothing shortens such a pause.
+pub const DEMANDED_PAUSE: &str = "the CA demands a pause";
+/// The number of failures after which a change of addresses causes no earlier retry. Some names change all the time.
+const MAX_WATCHED_FAILURES: u32 = 50;
+/// The most certificates that are kept without a route.
+const MAX_UNUSED: usize = 500;
+/// The largest difference between the clocks of two leaders, or correction of one clock, that is not a jump.
+pub const CLOCK_SKEW: Millis = Millis(5 * MINUTE.0);
+const AT_ONCE: Timestamp = Timestamp(0);
+
+/// The work for one host. Of tasks that are due at the same time, the first one here runs first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Task {
+    IssueLocally,
+    /// Moves the next attempt to [`earliest_retry`].
+    Hurry,
+    /// Begins an order, or continues the stored one.
+    Order,
+    /// Resolves the name, and hurries if its addresses have changed since the failure.
+    LookUp,
+    /// Asks the CA when to renew (ARI, RFC 9773).
+    CheckRenewal,
+    Remove,
+}
+
+impl Task {
+    /// Whether the task waits for a CA or a resolver.
+    pub fn is_remote(self) -> bool {
+        match self {
+            Task::Order | Task::LookUp | Task::CheckRenewal => true,
+            Task::IssueLocally | Task::Hurry | Task::Remove => false,
+        }
+    }
+}
+
+/// The facts about a host that are not worth a write. A new leader begins with the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Memory {
+    pub check_renewal_at: Timestamp,
+    pub look_up_at: Timestamp,
+    /// The number of attempts in a row that ended without a verdict of the CA.
+    pub interruptions: u32,
+    /// Whether a user has asked for a retry.
+    pub wants_retry: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    pub namespace: Name,
+    pub issuer: Issuer,
+}
+
+/// Returns the hosts that need a certificate from a CA.
+pub fn wanted(state: &State) -> BTreeMap<HostName, Wanted> {
+    let settings = state.routing().settings();
+    let wanted = state.routes().filter_map(|(key, route)| {
+        let issuer = route.issuer(settings)?;
+        Some((route.host, Wanted { namespace: key.namespace.clone(), issuer }))
+    });
+    wanted.collect()
+}
+
+/// Returns the issuer in [`wanted`] for one host.
+pub fn issuer_of(state: &State, host: &HostName) -> Option<Issuer> {
+    let (_, route) = state.routes().find(|(_, route)| route.host == *host)?;
+    route.issuer(state.routing().settings())
+}
+
+/// Returns the next task for a host, and its time.
+pub fn next(
+    host: &HostName,
+    issuer: &Issuer,
+    stored: Option<&Certificate>,
+    memory: Memory,
+    now: Timestamp,
+) -> Option<(Timestamp, Task)> {
+    let issued = stored.and_then(|stored| stored.issued.as_ref()).filter(|issued| issued.issuer == *issuer);
+    let current = stored.filter(|stored| stored.issuer == *issuer);
+    // A failure in the future was recorded with a wrong clock, which may itself have been its cause.
+    let failure = current.and_then(|current| current.failure.as_ref()).filter(|it| it.at <= now + CLOCK_SKEW);
+    let is_ordered = current.is_some_and(|current| current.order.is_some());
+    let needed_at = issued.filter(|_| !is_ordered).map_or(AT_ONCE, |issued| issued.renew_at);
+    let retry_at = failure.map_or(AT_ONCE, |failure| failure.retry_at);
+    if *issuer == Issuer::Local {
+        // The clock was wrong when the certificate was issued.
+        let is_early = issued.is_some_and(|issued| now < issued.not_before);
+        return Some((if is_early { retry_at } else { needed_at.max(retry_at) }, Task::IssueLocally));
+    } else if host.wildcard_parent().is_some() {
+        return None;
+    }
+    let can_hurry = failure.filter(|failure| now < retry_at && earliest_retry(failure) < retry_at);
+    let other = match (can_hurry, issued) {
+        (Some(_), _) if memory.wants_retry => Some((AT_ONCE, Task::Hurry)),
+        (Some(failure), _) if !is_ordered && (1..=MAX_WATCHED_FAILURES).contains(&failure.count) => {
+            Some((memory.look_up_at, Task::LookUp))
+        }
+        (None, Some(issued)) if now < issued.renew_at && !is_ordered => {
+            Some((memory.check_renewal_at, Task::CheckRenewal))
+        }
+        (Some(_) | None, _) => None,
+    };
+    other.into_iter().chain([(needed_at.max(retry_at), Task::Order)]).min()
+}
+
+/// Returns the times at which the records of hosts without a route are removed.
+pub fn removals(
+    state: &State,
+    wanted: &BTreeMap<HostName, Wanted>,
+    now: Timestamp,
+) -> Vec<(Timestamp, Task, HostName)> {
+    let unused = state.routing().certificates().filter(|stored| !wanted.contains_key(&stored.host));
+    remove_at(unused.map(|stored| &**stored).collect(), now)
+}
+
+fn remove_at(mut unused: Vec<&Certificate>, now: Timestamp) -> Vec<(Timestamp, Task, HostName)> {
+    // Local certificates cost nothing, and would keep their hosts in the name constraints of the CA.
+    let costly_until = |stored: &Certificate| {
+        stored.issued.as_ref().filter(|issued| issued.issuer != Issuer::Local).map(|issued| issued.not_after)
+    };
+    // Orders and failures stay as well, so that deleting and applying a route does not reset its backoff.
+    let useful_until = |stored: &Certificate| {
+        let order = stored.order.as_ref().map(|order| order.started_at + DAY);
+        let failure = stored.failure.as_ref().map(|failure| failure.retry_at.max(failure.at + HOUR));
+        costly_until(stored).max(order).max(failure).unwrap_or(now)
+    };
+    unused.sort_by_key(|stored| (costly_until(stored).is_some(), useful_until(stored)));
+    let excess = unused.len().saturating_sub(MAX_UNUSED);
+    let task = |(index, stored): (usize, &Certificate)| {
+        (if index < excess { now } else { useful_until(stored) }, Task::Remove, stored.host.clone())
+    };
+    unused.into_iter().enumerate().map(task).collect()
+}
+
+/// Returns the pause after `count` failed orders in a row. `time_left` is that of the certificate in use.
+pub fn backoff(count: u32, time_left: Option<Millis>) -> Millis {
+    let shortest = Millis(15 * MINUTE.0);
+    match count {
+        // The second order uses the other kind of challenge.
+        0 | 1 => Millis::from_secs(2),
+        2 => Millis(2 * MINUTE.0),
+        _ => {
+            let time_left = time_left.filter(|left| *left > Millis::ZERO);
+            let longest = time_left.map_or(DAY, |left| Millis(left.0 / 4).clamp(shortest, DAY));
+            Millis(shortest.0 << (count - 3).min(16)).min(longest)
+        }
+    }
+}
+
+/// Returns the pause after `count` attempts in a row that used up no limit, for example because the CA is down.
+pub fn pause_after_interruptions(count: u32) -> Millis {
+    Millis(1_000 << count.min(16)).min(Millis(10 * MINUTE.0))
+}
+
+/// Returns the earliest time of the next attempt, if there is reason to believe that it succeeds.
+pub fn earliest_retry(failure: &OrderFailure) -> Timestamp {
+    match failure.count {
+        _ if failure.reason.starts_with(DEMANDED_PAUSE) => failure.retry_at,
+        0..=3 => failure.at,
+        _ => failure.at + Millis(15 * MINUTE.0),
+    }
+}
+
+/// Returns the pause until a name that has failed is resolved again.
+pub fn pause_between_lookups(failure: &OrderFailure, now: Timestamp) -> Millis {
+    Millis(now.since(failure.at).0 / 10).clamp(Millis::from_secs(2), MINUTE)
+}
+
+/// Returns the time of renewal without advice of the CA: after about two thirds of the lifetime.
+pub fn renewal_by_lifetime(validity: Validity, jitter: u64, now: Timestamp) -> Timestamp {
+    let at = validity.renews_at(jitter);
+    // With a wrong clock, every new certificate would be due at once.
+    if at > now { at } else { now + DAY }
+}
+
+/// Returns a time in the window that the CA suggests (RFC 9773, section 4.2), and always the same for one window.
+pub fn renewal_in_window(issued: &Issued, start: Timestamp, end: Timestamp) -> Timestamp {
+    if end <= start {
+        return issued.renew_at;
+    }
+    let lifetime = issued.not_after.since(issued.not_before);
+    let latest = issued.not_before + Millis(lifetime.0 / 10 * 9);
+    (start + Millis(issued.content.0 % end.since(start).0)).min(latest)
+}
+
+#[cfg(test)]
+mod tests;

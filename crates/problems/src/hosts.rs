@@ -1,0 +1,138 @@
+//! The problems of nodes and servers. Their reasons name no services, because users of single namespaces see them.
+
+use std::collections::BTreeMap;
+
+use manager::View;
+use model::{
+    Bytes, Member, MemberId, MemberPart, Millis, Node, NodeId, Problem, ProblemKind, Replica, Scheduling,
+    ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, schedule::utc,
+};
+
+use super::critical_if;
+
+/// The silence after which a host is a problem. A restart or a change of the leader takes less.
+pub const LOST_AFTER: Millis = Millis::from_secs(10);
+/// The free space below which a disk counts as full.
+const FULL_DISK: Bytes = Bytes(128 << 20);
+
+/// The problems of the lost nodes.
+pub(super) type LostNodes = BTreeMap<NodeId, Problem>;
+
+fn of_node(node: &Node, kind: ProblemKind, severity: Severity, reason: String) -> Problem {
+    let name = &node.info.name;
+    Problem::new(kind, severity, Subject::Node(name.clone()), reason, format!("wharf describe node {name}"))
+}
+
+/// Whether the leader knows the state of each node, or has waited long enough for it.
+pub(super) fn have_reported(view: &View, now: Timestamp) -> bool {
+    view.state.nodes().all(|node| {
+        let Some(report) = view.observed.node(node.info.id) else { return false };
+        let is_known = match report.unreachable_reason {
+            None => report.usage.is_some(),
+            Some(UnreachableReason::NotConnectedYet) => node.down_since.is_some(),
+            Some(UnreachableReason::SessionEnded | UnreachableReason::HeartbeatsMissed) => true,
+        };
+        is_known || now.since(report.since) >= LOST_AFTER
+    })
+}
+
+pub(super) fn lost_nodes(view: &View, now: Timestamp) -> LostNodes {
+    let lost = |node: &Node| {
+        let report = view.observed.node(node.info.id)?;
+        let silence = report.unreachable_reason?;
+        let is_down = node.down_since.is_some();
+        if !is_down && now.since(report.since) < LOST_AFTER {
+            return None;
+        }
+        let is_drained = matches!(node.scheduling, Scheduling::Draining { .. })
+            && view.state.replicas_on(node.info.id).next().is_none();
+        let reason = format!("{}: {silence}", if is_down { "down" } else { "unreachable" });
+        let since = Some(node.down_since.map_or(report.since, |down| down.min(report.since)));
+        Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, critical_if(!is_drained), reason) })
+    };
+    view.state.nodes().filter_map(|node| Some((node.info.id, lost(node)?))).collect()
+}
+
+pub(super) fn lost_servers(
+    view: &View,
+    silences: &BTreeMap<MemberId, Millis>,
+    now: Timestamp,
+) -> Vec<Problem> {
+    let silence = |member: &Member| {
+        let silence = now.since(member.since).min(*silences.get(&member.id)?);
+        (member.part != MemberPart::Removed && silence >= LOST_AFTER).then_some(silence)
+    };
+    let lost: Vec<_> = view.state.members().filter_map(|member| Some((member, silence(member)?))).collect();
+    let voters = &view.membership.voters;
+    let reachable = voters.len() - lost.iter().filter(|(member, _)| voters.contains(&member.id.0)).count();
+    let is_at_risk = reachable <= voters.len() / 2 + 1;
+    let problem = |(member, silence): (&std::sync::Arc<Member>, Millis)| {
+        let mut reason = "the server does not answer the leader".to_owned();
+        let (mut kind, mut severity) = (ProblemKind::ServerLost, Severity::Warning);
+        if is_at_risk && voters.contains(&member.id.0) {
+            (kind, severity) = (ProblemKind::QuorumAtRisk, Severity::Critical);
+            let total = voters.len();
+            reason += &format!(
+                ", so the quorum is at risk: {reachable} of {total} voters are left, and no other may fail"
+            );
+        }
+        let (subject, command) =
+            (Subject::Server(member.name.to_string()), "wharf cluster status".to_owned());
+        let since = Some(Timestamp(now.0.saturating_sub(silence.0)));
+        Problem { since, ..Problem::new(kind, severity, subject, reason, command) }
+    };
+    lost.into_iter().map(problem).collect()
+}
+
+/// Returns the problems of the networks, disks and certificates of nodes, as far as they are not down.
+pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for node in view.state.nodes().filter(|node| node.down_since.is_none()) {
+        let users = |is_meant: fn(&Replica) -> bool| -> Vec<ServiceKey> {
+            let replicas = view.state.replicas_on(node.info.id).filter(|it| it.fills_slot() && is_meant(it));
+            replicas.map(|replica| replica.service.clone()).collect()
+        };
+        if let Some(reason) = network_obstacle(view, node) {
+            let problem = of_node(node, ProblemKind::NodeIsolated, Severity::Critical, reason);
+            problems.push(Problem { affected: users(|_| true), ..problem });
+        }
+        let Some(usage) = view.observed.node(node.info.id).and_then(|report| report.usage.as_ref()) else {
+            continue;
+        };
+        let disk = |free: Option<Bytes>, purpose: &str, is_user: fn(&Replica) -> bool| {
+            let free = free.filter(|free| *free < Usage::LOW_DISK)?;
+            let (is_full, reason) = (free < FULL_DISK, format!("{} free for {purpose}", free.roughly()));
+            let affected = if is_full { users(is_user) } else { Vec::new() };
+            Some(Problem { affected, ..of_node(node, ProblemKind::DiskFull, critical_if(is_full), reason) })
+        };
+        problems.extend(disk(usage.free_disk, "images, containers and logs", |_| true));
+        problems
+            .extend(disk(usage.health.free_volume_disk, "volumes", |replica| !replica.volumes.is_empty()));
+        let subject = Subject::Node(node.info.name.clone());
+        problems.extend(usage.health.overdue_certificate.map(|end| overdue_certificate(subject, end)));
+    }
+    problems
+}
+
+/// Returns the problem of a node or server whose certificate expires at `end`, because it is not renewed.
+pub fn overdue_certificate(host: Subject, end: Timestamp) -> Problem {
+    let program = if matches!(host, Subject::Server(_)) { "server" } else { "agent" };
+    let reason = format!("the certificate of the {program} expires at {}, and its renewal fails", utc(end));
+    let command = format!("journalctl -u wharf-{program}");
+    Problem::new(ProblemKind::Certificate, Severity::Warning, host, reason, command)
+}
+
+/// Returns the reason why the replicas of a node have no connection to clients or to those of other nodes.
+pub fn network_obstacle(view: &View, node: &Node) -> Option<String> {
+    let Some(subnet) = node.subnet else {
+        let range = view.state.settings().replica_range.range();
+        return Some(format!("all subnets of {range} are in use; remove nodes that no longer exist"));
+    };
+    let conflict = view.state.subnet_conflict(node).and_then(|other| {
+        let (name, taken) = (&other.info.name, other.subnet?);
+        Some(format!(
+            "its subnet {subnet} has addresses of {name}, which has {taken}; give its agent another --subnet"
+        ))
+    });
+    conflict.or_else(|| view.observed.node(node.info.id)?.usage.as_ref()?.obstacle.clone())
+}

@@ -1,0 +1,100 @@
+//! Derives the problems of a cluster from the view of its leader. `deploy/problems.md` lists them for users.
+//!
+//! Pure: nothing is remembered between two calls, so a new leader finds the same problems once it has the reports.
+//!
+//! - The usual steps of a rollout, a scale-up or a restart are no problems, and neither is a missing report.
+//! - A consequence is part of its cause. The services that suffer from a lost node, a volume or a failed dependency are
+//!   listed as affected by that problem.
+//!
+//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `hosts`, `volumes` and `tokens`.
+
+mod hosts;
+mod replicas;
+mod runs;
+mod tokens;
+mod volumes;
+mod workloads;
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use manager::View;
+use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp};
+
+pub use hosts::{LOST_AFTER, network_obstacle, overdue_certificate};
+
+/// The knowledge of the leader that is not in its view.
+#[derive(Debug, Default)]
+pub struct Facts {
+    /// The cluster's time.
+    pub now: Timestamp,
+    /// For how long this leader has had no message of each other member.
+    pub silences: BTreeMap<MemberId, Millis>,
+    /// The problems that take I/O or cryptography to find: of proxies, certificates, and the disks of servers.
+    pub others: Vec<Problem>,
+}
+
+/// The problems of one moment.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// The most urgent first. No two have the same id.
+    pub problems: Vec<Problem>,
+    /// `false` while problems may be missing from the list although they have not ended.
+    pub is_complete: bool,
+}
+
+pub fn find(view: &View, facts: Facts) -> Findings {
+    let Facts { now, silences, others } = facts;
+    let mut lost = hosts::lost_nodes(view, now);
+    let of_volumes = volumes::problems(view);
+    let of_workloads = workloads::problems(view, &mut lost, &of_volumes, now);
+    let all = lost
+        .into_values()
+        .chain(hosts::lost_servers(view, &silences, now))
+        .chain(hosts::of_nodes(view))
+        .chain(of_volumes)
+        .chain(of_workloads)
+        .chain(tokens::problems(&view.state, now))
+        .chain(failing_receivers(view, now))
+        .chain(others);
+    Findings { problems: merged(all), is_complete: hosts::have_reported(view, now) }
+}
+
+/// Joins the problems with the same id, such as those of the node and the server of one host, and sorts them.
+fn merged(all: impl Iterator<Item = Problem>) -> Vec<Problem> {
+    let mut by_id: BTreeMap<String, Problem> = BTreeMap::new();
+    for next in all {
+        let join = |first: &mut Problem| {
+            first.reason = format!("{}; {}", first.reason, next.reason);
+            first.severity = first.severity.max(next.severity);
+            first.affected.extend_from_slice(&next.affected);
+        };
+        by_id.entry(next.id()).and_modify(join).or_insert(next);
+    }
+    let mut problems: Vec<Problem> = by_id.into_values().collect();
+    for problem in &mut problems {
+        problem.affected.sort();
+        problem.affected.dedup();
+    }
+    problems.sort_by_key(|problem| (Reverse(problem.severity), problem.kind));
+    problems
+}
+
+fn failing_receivers(view: &View, now: Timestamp) -> impl Iterator<Item = Problem> {
+    view.state.outboxes().filter_map(move |outbox| {
+        let (failure, key) = (outbox.lasting_failure(now)?, &outbox.receiver);
+        let namespace = key.namespace.as_ref().map(|name| format!(" -n {name}")).unwrap_or_default();
+        let command = format!("wharf notify test {}{namespace}", key.name);
+        // Viewers see problems, and only administrators may learn how a receiver answers.
+        let reason = match failure.is_refusal {
+            true => "messages are not delivered until its address or its settings are corrected".to_owned(),
+            false => "messages are not delivered, because it is unavailable".to_owned(),
+        };
+        let subject = Subject::Receiver(key.clone());
+        let problem = Problem::new(ProblemKind::ReceiverFailed, Severity::Warning, subject, reason, command);
+        Some(Problem { since: Some(failure.since), ..problem })
+    })
+}
+
+fn critical_if(is_critical: bool) -> Severity {
+    if is_critical { Severity::Critical } else { Severity::Warning }
+}

@@ -1,0 +1,232 @@
+//! The problem of a service whose replicas crash, run out of memory, or are not ready. A service has at most one.
+//!
+//! A crash loop lasts while the container runs between two crashes, so that it does not end and begin all the time. The
+//! new replicas of a rollout are left to it at first: it fails by itself if they do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use manager::View;
+use model::{
+    ContainerObserved, ContainerState, Desired, Event, EventKind, ExitCause, LimitHits, Millis, Observed,
+    OnFailure, Phase, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, ScriptState, ServiceKey,
+    Timestamp, waiting::roughly,
+};
+
+use super::{critical_if, hosts::LostNodes, workloads::Workload};
+
+/// A container that ran for this long before its exit is in no loop.
+const LONG_RUN: Millis = Millis::from_secs(600);
+/// A crash loop ends after twice the length of the last run without an exit, but not before this time.
+const RECOVERY: Millis = Millis::from_secs(60);
+/// The time for which a single OOM kill is a problem.
+const OOM_NOTICE: Millis = Millis::from_secs(900);
+/// A replica that was ready for this long has started, also if its `minReady` is shorter.
+const STARTED: Millis = Millis::from_secs(5);
+/// The time for which a new replica may exit repeatedly. Its rollout fails earlier, unless other services are starting.
+const TOLERATED_EXITS: Millis = Millis::from_secs(30);
+/// The time for which a node may report obstacles to the start of a replica.
+const PREPARATION: Millis = Millis::from_secs(10);
+
+/// The trouble of one replica.
+struct Trouble {
+    kind: ProblemKind,
+    /// Continues the name of the replica.
+    words: String,
+    since: Option<Timestamp>,
+    /// Whether the replica serves at most for moments.
+    is_out: bool,
+    /// Whether the program has ended by itself, so that its logs say why.
+    is_in_logs: bool,
+}
+
+/// Returns for each service the last failure of a replica that has crashed and was replaced just now. Such replicas are
+/// not restarted in place, so only events show their loop.
+pub(super) fn recently_replaced(view: &View, now: Timestamp) -> BTreeMap<&ServiceKey, &Event> {
+    let events = view.state.events().rev();
+    let recent: Vec<_> = events.take_while(|it| now.since(it.at).0 < 2 * RECOVERY.0).collect();
+    let (mut exited, mut replaced) = (BTreeSet::new(), BTreeMap::new());
+    for event in recent.into_iter().rev() {
+        match (&event.service, &event.kind) {
+            (_, EventKind::ContainerExited { replica, stop: None, .. }) => drop(exited.insert(replica)),
+            (Some(key), EventKind::ReplicaFailed { replica, .. })
+                if exited.contains(replica) && now.since(event.at) < RECOVERY =>
+            {
+                replaced.insert(key, &**event);
+            }
+            _ => {}
+        }
+    }
+    replaced
+}
+
+impl Workload<'_> {
+    /// `has_failed_rollout` leaves out the replicas that the problem of the rollout explains.
+    pub(super) fn failing(
+        &self,
+        lost: &LostNodes,
+        has_failed_rollout: bool,
+        replaced: Option<&Event>,
+    ) -> Option<Problem> {
+        let (service, rollout) = (self.service, &self.service.rollout);
+        let is_explained = |replica: &Replica| {
+            replica.node.is_none_or(|node| lost.contains_key(&node))
+                || has_failed_rollout && replica.revision == rollout.to && rollout.from != Some(rollout.to)
+        };
+        let replicas = self.replicas().filter(|it| it.desired != Desired::Stopped && !is_explained(it));
+        let troubles: Vec<_> = replicas
+            .filter_map(|replica| {
+                Some((replica, self.trouble(replica, self.view.observed.replica(replica.id)?)?))
+            })
+            .collect();
+        let Some((replica, worst)) = troubles.iter().min_by_key(|(_, it)| (!it.is_out, it.kind)) else {
+            return self.unfinished_script().or_else(|| self.replacement(replaced?));
+        };
+        let more = match troubles.len() - 1 {
+            0 => String::new(),
+            1 => "; 1 more replica fails".to_owned(),
+            more => format!("; {more} more replicas fail"),
+        };
+        let node = replica.node.map(|node| self.view.state.node_name(node)).unwrap_or_default();
+        let reason = format!("{}.{} on {node} {}{more}", service.key.name, replica.slot, worst.words);
+        let is_out =
+            |replica: &Replica| troubles.iter().any(|(it, trouble)| it.id == replica.id && trouble.is_out);
+        let severity =
+            critical_if(worst.is_out && !self.replicas().any(|it| self.may_serve(it) && !is_out(it)));
+        let mut problem = Problem { since: worst.since, ..self.problem(worst.kind, severity, reason) };
+        if self.view.observed.replica(replica.id).is_some_and(|seen| seen.timeline.started.is_some()) {
+            problem.logs = Some(ProblemLogs { replica: Some(replica.id), ..ProblemLogs::default() });
+        }
+        if worst.is_in_logs {
+            problem.command = format!("wharf logs {} --replica {}", service.key, replica.id);
+        }
+        Some(problem)
+    }
+
+    /// Returns the problem of a slot that stays empty, because its script was removed without having succeeded.
+    fn unfinished_script(&self) -> Option<Problem> {
+        let is_empty = |slot| !self.replicas().any(|it| it.slot == slot && it.fills_slot());
+        let (key, mut spent) = (&self.service.key, self.service.spent_slots().iter());
+        let (slot, _) = spent.find(|(slot, state)| **state == ScriptState::Started && is_empty(**slot))?;
+        let reason = format!(
+            "{}.{slot} has failed or was stopped, and its restart policy starts it only once",
+            key.name
+        );
+        let problem = self.problem(ProblemKind::NotReady, self.severity(), reason);
+        Some(Problem { command: format!("wharf restart {key}"), ..problem })
+    }
+
+    fn replacement(&self, failure: &Event) -> Option<Problem> {
+        let EventKind::ReplicaFailed { replica, reason, .. } = &failure.kind else { return None };
+        let (RolloutPhase::Completed { at } | RolloutPhase::RolledBack { at, .. }) =
+            self.service.rollout.phase
+        else {
+            return None;
+        };
+        let problem =
+            self.problem(ProblemKind::CrashLoop, self.severity(), format!("{reason}, and was replaced"));
+        let logs = Some(ProblemLogs { replica: Some(*replica), ..ProblemLogs::default() });
+        let command = format!("wharf logs {} --replica {replica}", self.service.key);
+        (failure.at > at && !self.service.spec.is_job()).then_some(Problem { logs, command, ..problem })
+    }
+
+    fn trouble(&self, replica: &Replica, seen: &Observed) -> Option<Trouble> {
+        let detail = || seen.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
+        let out = |kind, words, since| Some(Trouble { kind, words, since, is_out: true, is_in_logs: false });
+        if seen.phase <= Phase::Preparing {
+            let is_stuck = seen.message.is_some() && self.now.since(replica.placed_at?) >= PREPARATION;
+            return out(ProblemKind::NotReady, format!("cannot start{}", detail()), replica.placed_at)
+                .filter(|_| is_stuck);
+        }
+        let is_new = self.is_awaited_by_rollout(replica, seen);
+        let is_starting =
+            seen.timeline.started.is_none_or(|started| self.now.since(started) < TOLERATED_EXITS);
+        if replica.run.is_some() || is_new && is_starting {
+            return None;
+        }
+        let crashes = seen.containers.iter().filter_map(|container| self.crash(seen, container));
+        let unready = match seen.phase {
+            _ if is_new => None,
+            Phase::Failed => out(ProblemKind::NotReady, format!("has failed{}", detail()), None),
+            Phase::Running if self.is_overdue(seen) => {
+                let since = seen.timeline.started.filter(|_| seen.timeline.ready.is_none());
+                out(ProblemKind::NotReady, format!("is not ready{}", detail()), since)
+            }
+            _ => None,
+        };
+        crashes.chain(unready).chain(self.killed_process(seen)).min_by_key(|trouble| !trouble.is_out)
+    }
+
+    /// Returns the trouble of a container that has survived an OOM kill, as servers with worker processes do.
+    fn killed_process(&self, seen: &Observed) -> Option<Trouble> {
+        let at =
+            self.view.observed.last_oom_kill(seen.replica).filter(|at| self.now.since(*at) < OOM_NOTICE)?;
+        let memory = seen.containers.iter().map(|container| container.limits.memory).sum();
+        let words =
+            format!("still runs, but {}", LimitHits { memory, ..LimitHits::default() }.descriptions().pop()?);
+        let since = (memory == 1).then_some(at);
+        Some(Trouble { kind: ProblemKind::OutOfMemory, words, since, is_out: false, is_in_logs: false })
+    }
+
+    /// Whether a running rollout has created the replica, and still waits for it.
+    fn is_awaited_by_rollout(&self, replica: &Replica, seen: &Observed) -> bool {
+        let (rollout, update) = (&self.service.rollout, &self.service.spec.update);
+        !rollout.phase.is_over()
+            && update.on_failure != OnFailure::Continue
+            && replica.created_at >= rollout.started_at
+            && !seen.was_ever_ready_for(update.min_ready, self.now)
+    }
+
+    /// Whether a running replica is not ready, although its containers had the time to start.
+    fn is_overdue(&self, seen: &Observed) -> bool {
+        let limit = match seen.timeline.ready {
+            Some(_) => RECOVERY,
+            None => self.service.spec.update.healthy_deadline,
+        };
+        let changes = seen.containers.iter().filter_map(|container| match container.state {
+            ContainerState::Running { since, .. } => Some(since),
+            _ => container.last_exit.as_ref().map(|exit| exit.at),
+        });
+        seen.ready_since.is_none() && changes.max().is_some_and(|last| self.now.since(last) >= limit)
+    }
+
+    fn crash(&self, seen: &Observed, container: &ContainerObserved) -> Option<Trouble> {
+        // The cause is unknown after a restart of the host.
+        let exit = container.last_exit.as_ref().filter(|exit| exit.cause != ExitCause::Unknown)?;
+        let (exits, is_out) = match container.state {
+            ContainerState::Ended if exit.cause.is_success() => return None,
+            ContainerState::Ended => (container.restarts + 1, true),
+            ContainerState::Waiting => (container.restarts, container.restarts >= 2),
+            ContainerState::BackingOff { .. } => {
+                (container.restarts + 1, container.restarts >= 1 && exit.ran_for < LONG_RUN)
+            }
+            ContainerState::Running { since, .. } => {
+                let is_recent = self.now.since(since) < RECOVERY.max(Millis(2 * exit.ran_for.0));
+                let is_loop = container.restarts >= 2 && exit.ran_for < LONG_RUN && is_recent;
+                (container.restarts, is_loop && !self.has_started_after_all(seen))
+            }
+        };
+        let kind = match exit.cause {
+            ExitCause::OutOfMemory { .. } if is_out || self.now.since(exit.at) < OOM_NOTICE => {
+                ProblemKind::OutOfMemory
+            }
+            _ if is_out => ProblemKind::CrashLoop,
+            _ => return None,
+        };
+        let name = &container.name;
+        let part = if name.as_str() == "main" { String::new() } else { format!("(container {name}) ") };
+        let times = if exits > 1 { format!("{exits} times, last ") } else { String::new() };
+        let words = format!("{part}ended {times}after {}: {}", roughly(exit.ran_for), exit.cause);
+        let is_in_logs = matches!(exit.cause, ExitCause::Code(_) | ExitCause::Signal(_));
+        // The beginning of a loop is known only if the replica has never worked.
+        let looping_since = seen.timeline.started.filter(|_| !seen.was_ever_ready_for(STARTED, self.now));
+        let since = if exits <= 1 { Some(exit.at) } else { looping_since };
+        Some(Trouble { kind, words, since, is_out, is_in_logs })
+    }
+
+    /// Whether all exits were before the replica became available. Programs often exit until their database is there.
+    fn has_started_after_all(&self, seen: &Observed) -> bool {
+        let span = self.service.spec.update.min_ready.max(STARTED);
+        seen.longest_ready.is_some_and(|longest| longest < span)
+            && seen.ready_since.is_some_and(|since| since + span <= self.now)
+    }
+}

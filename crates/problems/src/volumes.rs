@@ -1,0 +1,49 @@
+//! The problems of volumes: data that is missing or in doubt, and size limits that are nearly reached.
+
+use manager::{View, explain_conflict};
+use model::{Problem, ProblemKind, Severity, Subject, Volume};
+use store::ReportedCopies;
+
+use super::critical_if;
+
+pub(super) fn problems(view: &View) -> Vec<Problem> {
+    let of_volume = |volume: &Volume| {
+        let (kind, reason) = match missing_data(view, volume) {
+            Some(reason) => (ProblemKind::VolumeData, reason),
+            None => (ProblemKind::DiskFull, nearly_full(view, volume)?),
+        };
+        let affected: Vec<_> = view.state.mounting_services(&volume.key).map(|it| it.key.clone()).collect();
+        let severity = match kind {
+            ProblemKind::VolumeData => critical_if(!affected.is_empty()),
+            _ => Severity::Warning,
+        };
+        let (subject, command) =
+            (Subject::Volume(volume.key.clone()), format!("wharf volume describe {}", volume.key));
+        Some(Problem { affected, ..Problem::new(kind, severity, subject, reason, command) })
+    };
+    view.state.volumes().iter().filter_map(|volume| of_volume(volume)).collect()
+}
+
+fn missing_data(view: &View, volume: &Volume) -> Option<String> {
+    let (key, current) = (&volume.key, volume.current);
+    if let Some(conflict) =
+        explain_conflict(ReportedCopies { state: &view.state, observed: &view.observed }, key)
+    {
+        return Some(conflict);
+    }
+    let Some(node) = view.state.node(current.node) else {
+        return Some(format!(
+            "its node was removed from the cluster; `wharf volume restore {key} FILE --node NODE` restores a backup, \
+             and `wharf join --again` on that host brings back its data"
+        ));
+    };
+    let copies = view.observed.inventory(current.node)?.copies.get(key)?;
+    let problem = copies.iter().find(|held| held.id == current.id)?.problem.as_ref()?;
+    Some(format!("node {} cannot use its data: {problem}", node.info.name))
+}
+
+fn nearly_full(view: &View, volume: &Volume) -> Option<String> {
+    let health = &view.observed.node(volume.current.node)?.usage.as_ref()?.health;
+    let reason = || "it has nearly reached its size limit; raise `size`, or delete files".to_owned();
+    health.full_volumes.contains(&volume.current.id).then(reason)
+}

@@ -1,0 +1,260 @@
+//! The problems of each service and job, without those that are consequences of others. Start at [`problems`].
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use manager::View;
+use model::{
+    Desired, Millis, Mode, Problem, ProblemKind, ProblemLogs, Replica, RevisionStatus, RolloutPhase, Service,
+    ServiceKey, Severity, Subject, Timestamp, Trigger, Unplaceable, WaitingOn,
+};
+
+use super::{critical_if, hosts::LostNodes, replicas, runs};
+
+/// The time for which a new replica may be without a node. Replicas that stop free their resources meanwhile.
+const UNPLACED_AFTER: Millis = Millis::from_secs(5);
+
+/// One service or job at one moment.
+#[derive(Clone, Copy)]
+pub(super) struct Workload<'a> {
+    pub(super) view: &'a View,
+    pub(super) service: &'a Service,
+    pub(super) now: Timestamp,
+}
+
+/// Returns the problems of all services and jobs, and adds those that suffer from lost nodes to the problems of these.
+pub(super) fn problems(
+    view: &View,
+    lost: &mut LostNodes,
+    of_volumes: &[Problem],
+    now: Timestamp,
+) -> Vec<Problem> {
+    let replaced = replicas::recently_replaced(view, now);
+    let (mut problems, mut failed) = (Vec::new(), BTreeMap::new());
+    for service in view.state.services().filter(|service| is_lasting(service)) {
+        let (workload, key) = (Workload { view, service, now }, &service.key);
+        let lacks_node = workload.add_to_lost_nodes(lost);
+        let lacks_data = of_volumes.iter().any(|it| it.kind == ProblemKind::VolumeData && it.is_about(key));
+        let unplaced = workload.unplaced(lost, lacks_node).filter(|_| !lacks_data);
+        let rollout = workload.rollout();
+        let has_failed = rollout.as_ref().is_some_and(|it| it.kind == ProblemKind::RolloutFailed);
+        let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
+        let run = service.spec.is_job().then(|| runs::failed(service)).flatten();
+        match run.or(rollout) {
+            // The rollout completes by itself once its replicas have nodes.
+            Some(_) if has_failed && is_paused && unplaced.is_some() => {}
+            Some(problem) if problem.kind == ProblemKind::RolloutWaiting => problems.push(problem),
+            Some(problem) => drop(failed.insert(key, problem)),
+            None => {}
+        }
+        let failing = (!lacks_data).then(|| workload.failing(lost, has_failed, replaced.get(key).copied()));
+        problems.extend(
+            [unplaced, failing.flatten(), runs::missed(service), workload.maintenance()]
+                .into_iter()
+                .flatten(),
+        );
+    }
+    problems.extend(fold_dependents(view, failed));
+    problems
+}
+
+/// Whether a workload is neither being deleted, nor the job of one `wharf run`.
+fn is_lasting(service: &Service) -> bool {
+    service.deleting_since.is_none()
+        && service.spec.mode.as_job().is_none_or(|job| job.trigger != Trigger::Attach)
+}
+
+/// Lists services that wait for a failed dependency as affected by its problem.
+fn fold_dependents(view: &View, mut failed: BTreeMap<&ServiceKey, Problem>) -> Vec<Problem> {
+    let failed_dependency = |key: &ServiceKey| {
+        view.waiting_on(key).iter().find_map(|waiting| {
+            let WaitingOn::Dependency { service: name } = waiting else { return None };
+            Some(ServiceKey { namespace: key.namespace.clone(), name: name.clone() })
+                .filter(|it| failed.contains_key(it))
+        })
+    };
+    // Dependencies have no cycles. The limit keeps a damaged state from blocking the server.
+    let cause =
+        |key| std::iter::successors(failed_dependency(key), failed_dependency).take(failed.len()).last();
+    let dependents: Vec<_> = failed.keys().filter_map(|key| Some((*key, cause(key)?))).collect();
+    for (dependent, cause) in dependents {
+        if let Some(problem) = failed.get_mut(&cause) {
+            problem.affected.push(dependent.clone());
+            failed.remove(dependent);
+        }
+    }
+    failed.into_values().collect()
+}
+
+impl Workload<'_> {
+    pub(super) fn replicas(&self) -> impl Iterator<Item = &Arc<Replica>> {
+        self.view.state.replicas_of(&self.service.key)
+    }
+
+    /// Whether no successor of a replica has become ready yet. One without a report may have.
+    fn awaits_successor(&self, lost: &Replica) -> bool {
+        let is_missing = |new: &Arc<Replica>| {
+            new.node.is_none()
+                || self.view.observed.replica(new.id).is_some_and(|it| it.timeline.ready.is_none())
+        };
+        let in_slot = || self.replicas().filter(|new| new.fills_slot() && new.slot == lost.slot);
+        in_slot().any(|new| new.revision == lost.revision) && in_slot().all(is_missing)
+    }
+
+    /// Whether a replica is ready, or has not been reported to this leader by a node that may still do so.
+    pub(super) fn may_serve(&self, replica: &Replica) -> bool {
+        let Some(node) = replica.node.and_then(|node| self.view.state.node(node)) else { return false };
+        let is_ready = match self.view.observed.replica(replica.id) {
+            Some(seen) => seen.ready_since.is_some(),
+            None => !self.view.observed.is_ready(node.info.id),
+        };
+        is_ready && replica.fills_slot() && node.down_since.is_none()
+    }
+
+    /// Critical if nothing serves, or if a job cannot run.
+    pub(super) fn severity(&self) -> Severity {
+        let is_wanted =
+            self.service.spec.is_job() || self.view.counts(&self.service.key, self.now).wanted > 0;
+        critical_if(is_wanted && !self.replicas().any(|replica| self.may_serve(replica)))
+    }
+
+    pub(super) fn problem(&self, kind: ProblemKind, severity: Severity, reason: String) -> Problem {
+        let key = self.service.key.clone();
+        let command = format!("wharf describe {key}");
+        let subject = if self.service.spec.is_job() { Subject::Job(key) } else { Subject::Service(key) };
+        Problem::new(kind, severity, subject, reason, command)
+    }
+
+    /// Lists the service as affected by the lost nodes whose replicas are not replaced yet. Returns whether there is one.
+    fn add_to_lost_nodes(&self, lost: &mut LostNodes) -> bool {
+        let mut is_affected = false;
+        for replica in self.replicas() {
+            let Some(problem) = replica.node.and_then(|node| lost.get_mut(&node)) else { continue };
+            if replica.desired != Desired::Stopped || self.awaits_successor(replica) {
+                problem.affected.push(self.service.key.clone());
+                is_affected = true;
+            }
+        }
+        is_affected
+    }
+
+    /// Returns the problem of replicas without a node. Those that only lost nodes could take are added to their problems.
+    fn unplaced(&self, lost: &mut LostNodes, lacks_node: bool) -> Option<Problem> {
+        let waiting = self.view.waiting_on(&self.service.key);
+        let unplaced = self.replicas().filter(|it| it.node.is_none() && it.desired != Desired::Stopped);
+        let (count, oldest) = unplaced.fold((0, None::<&Arc<Replica>>), |(count, oldest), next| {
+            (count + 1, oldest.filter(|it| it.created_at <= next.created_at).or(Some(next)))
+        });
+        let oldest = oldest.filter(|replica| self.now.since(replica.created_at) >= UNPLACED_AFTER)?;
+        let placement = waiting.iter().find_map(|waiting| match waiting {
+            WaitingOn::Placement { reason, .. } => Some(reason),
+            _ => None,
+        });
+        // A global service does not wait for the nodes that it leaves out.
+        let left_out = self
+            .view
+            .observed
+            .refusals()
+            .exhausted(oldest.id)
+            .filter(|_| self.service.spec.mode == Mode::Global);
+        let reason = placement.or(left_out)?;
+        let frees_room = reason.too_little_cpu + reason.too_little_memory > 0
+            && waiting.iter().any(|waiting| matches!(waiting, WaitingOn::Stop { .. }));
+        if frees_room || reason.not_ready > 0 && (lacks_node || self.waits_for_silent_nodes(reason, lost)) {
+            return None;
+        }
+        let reason = match (placement, oldest.target) {
+            (None, Some(node)) => {
+                format!("node {} cannot take its replica: {reason}", self.view.state.node_name(node))
+            }
+            _ if count == 1 => format!("no node can take a replica: {reason}"),
+            _ => format!("no node can take {count} replicas: {reason}"),
+        };
+        Some(Problem {
+            since: Some(oldest.created_at),
+            ..self.problem(ProblemKind::Unplaced, self.severity(), reason)
+        })
+    }
+
+    /// Whether only nodes without a session could take a replica, or one of them may be back in a moment.
+    fn waits_for_silent_nodes(&self, reason: &Unplaceable, lost: &mut LostNodes) -> bool {
+        if reason.not_ready < reason.nodes {
+            let mut nodes = self.view.state.nodes().map(|node| node.info.id);
+            return nodes.any(|node| !self.view.observed.is_ready(node) && !lost.contains_key(&node));
+        }
+        let has_data = |node: &Problem| reason.volumes.iter().all(|bound| bound.node == node.subject.name());
+        for node in lost.values_mut().filter(|node| has_data(node)) {
+            node.affected.push(self.service.key.clone());
+        }
+        true
+    }
+
+    fn rollout(&self) -> Option<Problem> {
+        let (key, rollout) = (&self.service.key, &self.service.rollout);
+        let (to, revision) = (rollout.to, self.view.state.revision(key, rollout.to));
+        let waiting = |reason, since| {
+            let command = format!("wharf rollout status {key}");
+            Some(Problem {
+                since,
+                command,
+                ..self.problem(ProblemKind::RolloutWaiting, Severity::Warning, reason)
+            })
+        };
+        let image = revision.map(|it| format!(" ({})", it.template.main.image.reference)).unwrap_or_default();
+        let (reason, since) = match &rollout.phase {
+            RolloutPhase::Progressing if self.service.awaits_promotion() => {
+                let reason = format!(
+                    "revision {to} awaits promotion; continue with `wharf rollout promote {key}`, or go back with \
+                     `wharf rollout abort {key}`"
+                );
+                return waiting(reason, rollout.stage.and_then(|stage| stage.since));
+            }
+            RolloutPhase::Progressing | RolloutPhase::Completed { .. } => return None,
+            RolloutPhase::Paused { reason, at } if !self.is_paused_by_failure(reason) => {
+                let next =
+                    format!("`wharf rollout resume {key}` continues, `wharf rollout undo {key}` goes back");
+                return waiting(
+                    format!("the rollout of revision {to} is paused ({reason}); {next}"),
+                    Some(*at),
+                );
+            }
+            RolloutPhase::Paused { reason, at } => {
+                let next =
+                    format!("apply a repaired manifest, or try again with `wharf rollout resume {key}`");
+                (format!("{reason}; revision {to}{image} is paused: {next}"), Some(*at))
+            }
+            RolloutPhase::RollingBack { back_to, reason } => {
+                (format!("revision {to}{image} is rolling back to {back_to}: {reason}"), None)
+            }
+            RolloutPhase::RolledBack { back_to, reason, at } => {
+                let next =
+                    format!("deploy again, or accept this with `wharf rollout undo {key} --to {back_to}`");
+                (format!("revision {to}{image} was rolled back to {back_to}: {reason}; {next}"), Some(*at))
+            }
+        };
+        let last_run = self.service.runs.own().next_back().filter(|run| run.revision == to);
+        let run = last_run.filter(|run| run.result().is_some_and(|it| it.is_failure())).map(|run| run.number);
+        let (logs, option) = match run {
+            Some(number) => (ProblemLogs { run, ..ProblemLogs::default() }, format!("--run {number}")),
+            None => {
+                (ProblemLogs { revision: Some(to), ..ProblemLogs::default() }, format!("--revision {to}"))
+            }
+        };
+        let problem = self.problem(ProblemKind::RolloutFailed, self.severity(), reason);
+        Some(Problem { since, logs: Some(logs), command: format!("wharf logs {key} {option}"), ..problem })
+    }
+
+    /// A failure marks its revision, unless that of a rollback or of a change of the number of replicas.
+    fn is_paused_by_failure(&self, reason: &str) -> bool {
+        let rollout = &self.service.rollout;
+        let status = self.view.state.revision(&self.service.key, rollout.to).map(|revision| &revision.status);
+        matches!(status, Some(RevisionStatus::Failed { reason: marked }) if marked == reason)
+            || self.service.revision != rollout.to
+            || rollout.from == Some(rollout.to)
+    }
+
+    fn maintenance(&self) -> Option<Problem> {
+        self.service.maintenance.as_ref()?;
+        let reason = format!("in maintenance mode; end it with `wharf maintenance off {}`", self.service.key);
+        Some(self.problem(ProblemKind::Maintenance, Severity::Warning, reason))
+    }
+}

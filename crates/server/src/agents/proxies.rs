@@ -1,0 +1,62 @@
+//! Asks the nodes what their proxies serve.
+
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use manager::View;
+use model::{FeatureLevel, Node, NodeReadiness};
+use proto::v1::{self, open, relay_frame::Frame};
+use store::State;
+use tokio::time::timeout;
+
+use crate::agents::relay::Relays;
+
+/// How long all nodes together may take to answer.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// What the leader knows about the proxy of a node.
+#[derive(Debug)]
+pub(crate) enum Answer {
+    Status(v1::ProxyStatus),
+    /// The agent has a session, and has not answered in time.
+    Silent,
+    Disconnected,
+    Down,
+    /// The agent has no proxy.
+    TooOld,
+}
+
+fn proxy_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
+    state.nodes().filter(|node| state.routing().settings().runs_on(node))
+}
+
+pub(crate) fn addresses(state: &State) -> BTreeSet<IpAddr> {
+    proxy_nodes(state).map(|node| IpAddr::V4(node.info.address)).collect()
+}
+
+/// Returns the nodes that are to run a proxy, sorted by name. Only connected nodes are asked.
+pub(crate) async fn ask_all(view: &View, relays: &Relays) -> Vec<(Arc<Node>, Answer)> {
+    let mut nodes: Vec<Arc<Node>> = proxy_nodes(&view.state).cloned().collect();
+    nodes.sort_by(|one, other| one.info.name.cmp(&other.info.name));
+    let answers = join_all(nodes.iter().map(|node| ask(view, relays, node))).await;
+    nodes.into_iter().zip(answers).collect()
+}
+
+async fn ask(view: &View, relays: &Relays, node: &Node) -> Answer {
+    let level = view.observed.node(node.info.id).map(|report| report.level);
+    match view.readiness(node) {
+        NodeReadiness::Down => return Answer::Down,
+        NodeReadiness::Unknown => return Answer::Disconnected,
+        NodeReadiness::Ready if level < Some(FeatureLevel::ROUTES) => return Answer::TooOld,
+        NodeReadiness::Ready => {}
+    }
+    let read = |frame| match frame {
+        Frame::ProxyStatus(status) => Some(status),
+        _ => None,
+    };
+    let request = open::Request::GetProxyStatus(open::GetProxyStatus {});
+    match timeout(PATIENCE, relays.request(node.info.id, request, read)).await {
+        Ok(Ok(mut statuses)) => statuses.pop().map_or(Answer::Silent, Answer::Status),
+        Ok(Err(_)) | Err(_) => Answer::Silent,
+    }
+}

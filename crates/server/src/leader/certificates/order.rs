@@ -1,0 +1,263 @@
+//! The steps of an ACME order (RFC 8555, section 7.4).
+//!
+//! Each step follows from the stored order and from its status at the CA. So beginning an order and continuing that of
+//! another leader are the same code.
+
+use std::time::Duration;
+
+use certificates::plan::DAY;
+use instant_acme::{
+    AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus,
+};
+use model::{Challenge, Millis};
+use tokio::time::{Instant, sleep};
+use trust::routes::HostKey;
+
+use super::{
+    account::{Session, identifier, may_mean_lost_account},
+    https::{describe, kind},
+    job::{Job, Setback},
+    names,
+};
+use crate::{
+    agents::proxies::{self, Answer},
+    clock,
+};
+
+/// How long one job polls an order. Afterwards other hosts get their turn.
+const PATIENCE: Duration = Duration::from_secs(120);
+const FIRST_POLL_PAUSE: Duration = Duration::from_millis(250);
+const MAX_POLL_PAUSE: Duration = Duration::from_secs(5);
+/// How long a challenge waits for nodes that are not connected or cannot listen. Agents reconnect to a new leader within
+/// seconds, and one broken node must not prevent the renewals of all others.
+const WAIT_FOR_ABSENT: Duration = Duration::from_secs(10);
+/// How long a challenge waits for running proxies, before the attempt counts as interrupted.
+const WAIT_FOR_RUNNING: Duration = Duration::from_secs(20);
+/// Limit of the URL of an order and of a token, which are stored.
+const MAX_TEXT_BYTES: usize = 1_024;
+
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error(transparent)]
+    Acme(#[from] Error),
+    #[error("{0:?}")]
+    Other(Setback),
+}
+
+impl From<Setback> for StepError {
+    fn from(setback: Setback) -> StepError {
+        StepError::Other(setback)
+    }
+}
+
+fn refused(reason: &str) -> StepError {
+    Setback::Refused(reason.to_owned()).into()
+}
+
+/// The progress of the challenge within one job.
+enum Validation {
+    NotRequested,
+    Requested,
+    /// The CA has refused the request. That is harmless if it has meanwhile finished that of an earlier leader.
+    Refused(Setback),
+}
+
+impl Job {
+    pub(super) async fn order(&mut self) -> Result<(), Setback> {
+        self.record.order.take_if(|order| clock::wall().since(order.started_at) > DAY);
+        let mut session = self.open_account(None).await?;
+        let mut is_new_account = false;
+        loop {
+            let error = match self.complete_order(&session).await {
+                Ok(()) => return Ok(()),
+                Err(StepError::Other(setback)) => return Err(setback),
+                Err(StepError::Acme(error)) => error,
+            };
+            let setback = session.connection.setback(&error);
+            if is_new_account || !may_mean_lost_account(&error) || !self.is_account_lost(&session).await {
+                return Err(setback);
+            }
+            (session, is_new_account) = (self.open_account(Some(&session)).await?, true);
+            self.record.order = None;
+        }
+    }
+
+    async fn complete_order(&mut self, session: &Session) -> Result<(), StepError> {
+        let (mut order, key) = match self.record.order.clone() {
+            Some(stored) => (session.account.order(stored.url).await?, stored.key),
+            None => {
+                let key = HostKey::generate().map_err(Setback::interrupted)?.to_pem();
+                let order = self.new_order(session).await?;
+                if order.url().len() > MAX_TEXT_BYTES {
+                    return Err(refused("the CA sent an order with too long a URL"));
+                }
+                let (url, started_at) = (order.url().to_owned(), clock::wall());
+                self.record.order = Some(model::Order { url, key: key.clone(), challenge: None, started_at });
+                self.save().await?;
+                (order, key)
+            }
+        };
+        let (deadline, mut pause) = (Instant::now() + PATIENCE, FIRST_POLL_PAUSE);
+        let mut validation = Validation::NotRequested;
+        loop {
+            let status = order.state().status;
+            match status {
+                OrderStatus::Pending => validation = self.validate(session, &mut order, validation).await?,
+                OrderStatus::Ready => {
+                    let key = HostKey::from_pem(&key).map_err(Setback::interrupted)?;
+                    order
+                        .finalize_csr(&key.request(&self.record.host).map_err(Setback::interrupted)?)
+                        .await?;
+                    if order.state().status == OrderStatus::Valid {
+                        continue;
+                    }
+                }
+                OrderStatus::Processing => {}
+                OrderStatus::Valid => {
+                    let chain = order.certificate().await?.unwrap_or_default();
+                    return Ok(self.install(chain, key).await?);
+                }
+                OrderStatus::Invalid => return Err(self.explain(&mut order).await),
+            }
+            let demanded = session.connection.retry_after().unwrap_or(Millis::ZERO);
+            let wait = pause.max(Duration::from_millis(demanded.0));
+            if Instant::now() + wait > deadline {
+                let reason = "the CA has not finished the order yet".to_owned();
+                return Err(match demanded {
+                    Millis::ZERO => Setback::Interrupted(reason).into(),
+                    pause => Setback::Throttled { reason, pause }.into(),
+                });
+            }
+            sleep(wait).await;
+            pause = (pause * 3 / 2).min(MAX_POLL_PAUSE);
+            order.refresh().await?;
+        }
+    }
+
+    async fn new_order(&self, session: &Session) -> Result<Order, Error> {
+        let names = [Identifier::Dns(self.record.host.to_string())];
+        if let Some(replaced) = self.issued().and_then(identifier) {
+            // Such an order is exempt from rate limits. The CA refuses it if it lacks ARI, if the certificate is that of
+            // another account, or with `alreadyReplaced`, for example after a backup was restored.
+            match session.account.new_order(&NewOrder::new(&names).replaces(replaced)).await {
+                Err(Error::Unsupported(_)) => {}
+                Err(error) if matches!(session.connection.setback(&error), Setback::Refused(_)) => {}
+                result => return result,
+            }
+        }
+        session.account.new_order(&NewOrder::new(&names)).await
+    }
+
+    /// Gives the challenge to the proxies, and then asks the CA to validate it.
+    async fn validate(
+        &mut self,
+        session: &Session,
+        order: &mut Order,
+        validation: Validation,
+    ) -> Result<Validation, StepError> {
+        if matches!(validation, Validation::Requested) {
+            return Ok(validation);
+        }
+        let mut authorizations = order.authorizations();
+        let mut authorization =
+            authorizations.next().await.ok_or_else(|| refused("the CA sent an empty order"))??;
+        let has_begun =
+            authorization.challenges.iter().any(|offered| offered.status != ChallengeStatus::Pending);
+        if has_begun || authorization.status != AuthorizationStatus::Pending {
+            return Ok(Validation::Requested);
+        } else if let Validation::Refused(setback) = validation {
+            return Err(setback.into());
+        }
+        // Firewalls and CDNs often let only one of the two through.
+        let mut kinds = [ChallengeType::Http01, ChallengeType::TlsAlpn01];
+        kinds.rotate_left(self.failed_orders() as usize % 2);
+        let is_offered = |kind: &ChallengeType| authorization.challenges.iter().any(|it| it.r#type == *kind);
+        let kind = kinds.into_iter().find(is_offered);
+        let Some(mut challenge) = kind.and_then(|kind| authorization.challenge(kind)) else {
+            return Err(refused("the CA offers neither the challenge HTTP-01 nor TLS-ALPN-01"));
+        };
+        let token = challenge.token.clone();
+        let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        if !is_base64url || !(1..=MAX_TEXT_BYTES).contains(&token.len()) {
+            return Err(refused("the CA sent a malformed token"));
+        }
+        if let Some(stored) = &mut self.record.order {
+            let key_authorization = challenge.key_authorization().as_str().to_owned();
+            stored.challenge = Some(Challenge { token: token.clone(), key_authorization });
+        }
+        self.save().await?;
+        wait_for_challenge(self, &token).await.map_err(Setback::Interrupted)?;
+        match challenge.set_ready().await {
+            Ok(()) => Ok(Validation::Requested),
+            Err(error) => match session.connection.setback(&error) {
+                setback @ Setback::Refused(_) => Ok(Validation::Refused(setback)),
+                other @ (Setback::Superseded | Setback::Interrupted(_) | Setback::Throttled { .. }) => {
+                    Err(other.into())
+                }
+            },
+        }
+    }
+
+    /// Returns why an order is invalid.
+    async fn explain(&self, order: &mut Order) -> StepError {
+        let of_order = order.state().error.as_ref().map(describe);
+        let mut authorizations = order.authorizations();
+        let authorization = authorizations.next().await.and_then(Result::ok);
+        let failed =
+            authorization.iter().flat_map(|authorization| &authorization.challenges).find_map(|challenge| {
+                Some((challenge.r#type == ChallengeType::TlsAlpn01, challenge.error.as_ref()?))
+            });
+        let Some((is_tls, problem)) = failed else {
+            return refused(&format!(
+                "the order is invalid: {}",
+                of_order.as_deref().unwrap_or("it has expired")
+            ));
+        };
+        let (kind, detail) = (kind(problem), describe(problem));
+        let addresses = names::resolve(&self.record.host).await;
+        let (state, listeners) = (self.context.event_loop.local_view().state, &self.settings.listeners);
+        let port = if is_tls { listeners.https_port } else { listeners.http_port };
+        let is_about_port = !matches!(kind, "caa" | "dns");
+        let diagnosis = if is_about_port && state.taken_proxy_ports().any(|(taken, _)| taken == port) {
+            // The service may belong to a namespace that the readers of this text cannot see.
+            format!("a service publishes port {port} of the proxy; see `wharf proxy status`")
+        } else {
+            names::diagnose(&self.record.host, kind, &addresses, &proxies::addresses(&state), listeners)
+        };
+        let challenge = if is_tls { "TLS-ALPN-01" } else { "HTTP-01" };
+        refused(&format!("{diagnosis}; the CA reports for {challenge}: {detail}"))
+    }
+}
+
+/// Waits until the proxies answer a challenge, because the CA may connect to any of them. Fails with a reason for users.
+///
+/// A renewal finally goes on without the proxies that lack it. The name may not lead to them, and nobody is watching.
+async fn wait_for_challenge(job: &Job, token: &str) -> Result<(), String> {
+    let (context, is_renewal) = (&job.context, job.issued().is_some());
+    let began = Instant::now();
+    loop {
+        let answers = proxies::ask_all(&context.event_loop.local_view(), &context.relays).await;
+        let has_token = |answer: &Answer| matches!(answer, Answer::Status(status) if status.is_listening && status.challenges.iter().any(|it| it == token));
+        let waits_for_absent = began.elapsed() < WAIT_FOR_ABSENT;
+        let is_awaited = |answer: &Answer| match answer {
+            Answer::Status(status) if !status.is_listening && status.problem.is_some() => waits_for_absent,
+            Answer::Status(_) | Answer::Silent => !has_token(answer),
+            Answer::Disconnected => waits_for_absent,
+            Answer::Down | Answer::TooOld => false,
+        };
+        let missing = answers.iter().find(|(_, answer)| is_awaited(answer));
+        let is_late = began.elapsed() > WAIT_FOR_RUNNING;
+        if (missing.is_none() || (is_late && is_renewal))
+            && answers.iter().any(|(_, answer)| has_token(answer))
+        {
+            return Ok(());
+        } else if is_late {
+            let who = missing.map_or_else(
+                || "no proxy answers".to_owned(),
+                |(node, _)| format!("the proxy of node {} does not answer", node.info.name),
+            );
+            return Err(format!("{who} the challenge of the CA; see `wharf proxy status`"));
+        }
+        sleep((began.elapsed() / 2).clamp(Duration::from_millis(20), Duration::from_secs(1))).await;
+    }
+}

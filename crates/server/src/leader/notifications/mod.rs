@@ -1,0 +1,148 @@
+//! Tells receivers about problems and deploys, while this server leads.
+//!
+//! `courier` is the task of one receiver, and `attempt` is one request. The crate `notifications` decides what they send.
+//!
+//! Invariants:
+//! - A message is stored before it is sent, and removed after it was accepted. So it arrives at least once, with the
+//!   same id from every leader. Only a leader with a full disk sends messages that it could not store.
+//! - Each receiver has its own task and at most one request in flight. So its messages arrive in order, and it delays no
+//!   other receiver.
+//! - The address of a receiver appears in no log, error or stored reason.
+//! - Nothing runs on followers and in clusters without receivers.
+
+mod courier;
+
+mod attempt;
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use model::{Notice, NoticeEvent, Notification, Receiver, ReceiverFormat, ReceiverKey, Subject};
+use notifications::survey::Survey;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    task::{AbortHandle, JoinSet},
+    time::{Instant, timeout},
+};
+
+use crate::{clock, event_loop::EventLoopHandle, problem_finder::Finder};
+use courier::Courier;
+
+/// The pause between two surveys. Problems also depend on the time, so changes of the state do not suffice.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+/// In large clusters, the pause is this multiple of the duration of a survey, up to `MAX_PAUSE`.
+const PAUSE_FACTOR: u32 = 100;
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// The longest time for which the answer to a test waits until its success is stored.
+const MAX_RECORDING: Duration = Duration::from_secs(10);
+
+/// A receiver has accepted a test message.
+#[derive(Debug)]
+struct PassedTest {
+    receiver: Receiver,
+    /// Dropped when the success is stored.
+    stored: oneshot::Sender<()>,
+}
+
+/// The task of a [`Courier`].
+struct Running {
+    receiver: Arc<Receiver>,
+    task: AbortHandle,
+    tested: mpsc::Sender<oneshot::Sender<()>>,
+}
+
+/// A handle to the task that sends notifications.
+#[derive(Clone, Debug)]
+pub(crate) struct Notifier {
+    event_loop: EventLoopHandle,
+    tested: mpsc::Sender<PassedTest>,
+}
+
+impl Notifier {
+    /// Starts the task, which ends with the event loop.
+    pub(crate) fn start(event_loop: EventLoopHandle, finder: Finder) -> Notifier {
+        let (tested, tests) = mpsc::channel(16);
+        let notifier = Notifier { event_loop, tested };
+        tokio::spawn(notifier.clone().run(finder, tests));
+        notifier
+    }
+
+    /// Sends a test message once, and returns the answer or the failure in words. A success is stored, and messages
+    /// that wait for their next attempt are sent at once.
+    pub(crate) async fn send_test(&self, receiver: &Receiver) -> Result<String, String> {
+        let notice = Notice {
+            event: NoticeEvent::Test,
+            problem: String::new(),
+            kind: String::new(),
+            severity: None,
+            subject: Subject::Receiver(receiver.key.clone()).to_string(),
+            service: None,
+            text: "This is a test. Messages about problems will arrive here.".to_owned(),
+            command: "wharf status".to_owned(),
+            author: None,
+        };
+        let message = new_message(vec![notice]).map_err(|error| format!("no random numbers: {error}"))?;
+        let state = self.event_loop.local_view().state;
+        let answer =
+            attempt::attempt(state, receiver, &message).await.map_err(|failure| failure.to_string())?;
+        // The test has succeeded even if that cannot be stored.
+        let (stored, is_stored) = oneshot::channel();
+        let _ = self.tested.try_send(PassedTest { receiver: receiver.clone(), stored });
+        let _ = timeout(MAX_RECORDING, is_stored).await;
+        Ok(answer)
+    }
+
+    async fn run(self, finder: Finder, mut tests: mpsc::Receiver<PassedTest>) {
+        let mut notifies = self.event_loop.notifies();
+        while notifies.wait_for(|notifies| *notifies).await.is_ok() {
+            // Any change means that another server may have led meanwhile, so the couriers start again.
+            tokio::select! {
+                changed = notifies.changed() => if changed.is_err() { return },
+                never = self.lead(&finder, &mut tests) => match never {},
+            }
+        }
+    }
+
+    /// Keeps one courier per receiver, and gives surveys to all. Dropping the future cancels them.
+    async fn lead(&self, finder: &Finder, tests: &mut mpsc::Receiver<PassedTest>) -> Infallible {
+        let surveys = watch::Sender::new(None);
+        let mut tasks = JoinSet::new();
+        let mut couriers: BTreeMap<ReceiverKey, Running> = BTreeMap::new();
+        let mut passed: Option<PassedTest> = None;
+        loop {
+            let (began, view) = (Instant::now(), self.event_loop.local_view());
+            let obsolete = couriers.extract_if(.., |key, it| view.state.receiver(key) != Some(&it.receiver));
+            obsolete.for_each(|(_, courier)| courier.task.abort());
+            while tasks.try_join_next().is_some() {}
+            for receiver in view.state.receivers() {
+                couriers.entry(receiver.key.clone()).or_insert_with(|| {
+                    let (event_loop, (tested, tests)) = (self.event_loop.clone(), mpsc::channel(1));
+                    let courier = Courier::run(event_loop, receiver.clone(), surveys.subscribe(), tests);
+                    Running { receiver: receiver.clone(), task: tasks.spawn(courier), tested }
+                });
+            }
+            // Only now, because a receiver is usually tested right after it was added.
+            if let Some(PassedTest { receiver, stored }) = passed
+                && let Some(courier) = couriers.get(&receiver.key).filter(|it| *it.receiver == receiver)
+            {
+                // If the channel is full, the test before this one has the same effect.
+                let _ = courier.tested.try_send(stored);
+            }
+            let is_ping = |receiver: &Arc<Receiver>| matches!(receiver.format, ReceiverFormat::Ping { .. });
+            let survey = match view.is_leader && !view.state.receivers().all(is_ping) {
+                true => {
+                    let findings = finder.find(&view).await;
+                    Some(Arc::new(Survey::new(view.state, view.observed, findings)))
+                }
+                false => None,
+            };
+            surveys.send_replace(survey);
+            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+            passed = timeout(pause, tests.recv()).await.ok().flatten();
+        }
+    }
+}
+
+/// The id is random, because a counter would be used twice after a backup was restored.
+fn new_message(notices: Vec<Notice>) -> std::io::Result<Notification> {
+    Ok(Notification { id: crate::random()?, at: clock::wall(), notices, omitted: 0 })
+}

@@ -1,0 +1,151 @@
+//! Collects the facts for [`problems::find`], and keeps its result for a moment.
+//!
+//! Open pages and notifications ask several times a second, so no call waits for a silent host, and nothing runs while
+//! nobody asks. Start at [`Finder::find`]. `probes` asks other hosts, and `routes` checks routes and certificates.
+
+mod probes;
+mod routes;
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use manager::View;
+use model::{Bytes, MemberId, Millis, Problem, ProblemKind, Severity, Subject, Usage, Version};
+use parking_lot::Mutex;
+use problems::{Facts, Findings, LOST_AFTER, overdue_certificate};
+use tokio::sync::watch;
+use trust::validity::Validity;
+
+use crate::{agents::relay::Relays, clock, cluster::local_member::LocalMember, event_loop::EventLoopHandle};
+use probes::Probes;
+
+/// The time for which findings are used again, unless the state changes.
+const FINDINGS_LIFETIME: Duration = Duration::from_millis(200);
+/// The same for the problems of certificates, which take cryptography to find and depend on no reports.
+const CERTIFICATES_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Finds the problems of the cluster. Clones share their results.
+#[derive(Clone)]
+pub(crate) struct Finder(Arc<Shared>);
+
+struct Shared {
+    event_loop: EventLoopHandle,
+    /// The id and the certificate of this server; `None` if it is the only one.
+    own: Option<(MemberId, watch::Receiver<Validity>)>,
+    data_dir: PathBuf,
+    probes: Probes,
+    findings: Cache<Arc<Findings>>,
+    of_routes: Cache<Vec<Problem>>,
+}
+
+impl fmt::Debug for Finder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Finder").finish_non_exhaustive()
+    }
+}
+
+impl Finder {
+    pub(crate) fn new(
+        event_loop: EventLoopHandle,
+        relays: Relays,
+        member: Option<&LocalMember>,
+        data_dir: PathBuf,
+    ) -> Finder {
+        Finder(Arc::new(Shared {
+            event_loop,
+            own: member.map(|member| (MemberId(member.id()), member.validity.subscribe())),
+            data_dir,
+            probes: Probes::new(relays, member.map(LocalMember::find_endpoint)),
+            findings: Cache::new(FINDINGS_LIFETIME),
+            of_routes: Cache::new(CERTIFICATES_LIFETIME),
+        }))
+    }
+
+    /// Returns all problems if this server leads. Other servers know only their own, and whether there is a leader.
+    pub(crate) async fn find(&self, view: &View) -> Arc<Findings> {
+        if !view.is_leader {
+            let problems = no_leader(view).into_iter().chain(self.of_this_server(view)).collect();
+            return Arc::new(Findings { problems, is_complete: false });
+        }
+        let (shared, version) = (&self.0, view.state.version());
+        let probed = shared.probes.recent(view).await;
+        shared.findings.get(version, || {
+            let mut others = self.of_this_server(view);
+            others.extend(shared.of_routes.get(version, || routes::problems(&view.state, clock::wall())));
+            others.extend(probed.iter().flat_map(|probed| probed.iter().cloned()));
+            let contacts = shared.event_loop.contacts();
+            let other_members = view.state.members().filter(|member| Some(member.id.0) != view.leader);
+            let silence = |id: MemberId| (id, Millis(contacts.silence_of(id.0).as_millis() as u64));
+            let silences = other_members.map(|member| silence(member.id)).collect();
+            let found =
+                problems::find(view, Facts { now: view.clock.cluster_time(clock::now()), silences, others });
+            // A server that was lost under the previous leader is not yet under this one.
+            let is_awaited = |id| contacts.is_awaited(id, Duration::from_millis(LOST_AFTER.0));
+            let awaits_server = view.membership.members().any(|id| Some(id) != view.leader && is_awaited(id));
+            Arc::new(Findings {
+                is_complete: found.is_complete && probed.is_some() && !awaits_server,
+                ..found
+            })
+        })
+    }
+
+    fn of_this_server(&self, view: &View) -> Vec<Problem> {
+        let member = self.0.own.as_ref().and_then(|(id, _)| view.state.member(*id));
+        let subject =
+            Subject::Server(member.map_or_else(|| "-".to_owned(), |member| member.name.to_string()));
+        let full = self.0.event_loop.disk_full();
+        let full = full.map(|reason| (Severity::Critical, format!("the log cannot be written: {reason}")));
+        // The only server has no name by which its problem could be joined with that of its node, which sees the same disk.
+        let low = || Some((Severity::Warning, low_disk(&self.0.data_dir).filter(|_| member.is_some())?));
+        let full = full.or_else(low).map(|(severity, reason)| {
+            let command = format!("df -h {}", self.0.data_dir.display());
+            Problem::new(ProblemKind::DiskFull, severity, subject.clone(), reason, command)
+        });
+        let end = self.0.own.as_ref().and_then(|(_, validity)| validity.borrow().overdue_end(clock::wall()));
+        full.into_iter().chain(end.map(|end| overdue_certificate(subject, end))).collect()
+    }
+}
+
+/// Returns the reason if a disk has little room, and not merely because it is small.
+fn low_disk(path: &Path) -> Option<String> {
+    let disk = rustix::fs::statvfs(path).ok()?;
+    let free = Bytes(disk.f_bfree * disk.f_frsize);
+    let is_low = free < Usage::LOW_DISK && disk.f_bfree < disk.f_blocks / 10;
+    is_low.then(|| format!("{} free for the log of the server", free.roughly()))
+}
+
+fn no_leader(view: &View) -> Option<Problem> {
+    let needed = view.membership.voters.len() / 2 + 1;
+    let reason = format!(
+        "the server that answers reaches no leader, so nothing can be changed and other problems are unknown; replicas \
+         keep running, and {needed} of the voters must reach each other"
+    );
+    let command = "wharf cluster status".to_owned();
+    (!view.has_leader)
+        .then(|| Problem::new(ProblemKind::NoLeader, Severity::Critical, Subject::Cluster, reason, command))
+}
+
+/// The last result of a computation from one version of the state.
+struct Cache<T> {
+    lifetime: Duration,
+    last: Mutex<Option<(Version, Instant, T)>>,
+}
+
+impl<T: Clone> Cache<T> {
+    fn new(lifetime: Duration) -> Cache<T> {
+        Cache { lifetime, last: Mutex::new(None) }
+    }
+
+    fn get(&self, version: Version, compute: impl FnOnce() -> T) -> T {
+        // The only change is one assignment, so the value is consistent even after a panic.
+        let mut last = self.last.lock();
+        match &*last {
+            Some((known, at, value)) if *known == version && at.elapsed() < self.lifetime => value.clone(),
+            Some(_) | None => last.insert((version, Instant::now(), compute())).2.clone(),
+        }
+    }
+}
