@@ -1,17 +1,37 @@
 //! Converts errors to gRPC statuses, with a message for people and a reason for programs.
 
-use manager::{RequestError, RunError};
+use manager::{Request, RequestError, RunError, View};
 use model::ServiceKey;
 use proto::{reason::with_holder, v1::Reason};
-use store::{Rejected, RouteConflict};
+use store::{Rejected, RouteConflict, TrustChange};
 use tonic::Status;
 
-use crate::event_loop::{LinearizableReadError, Stopped};
+use crate::event_loop::{EventLoopHandle, LinearizableReadError, Stopped};
 
 pub(crate) use proto::reason::refuse;
 
+/// Reads and writes for handlers, whose errors are statuses.
+impl EventLoopHandle {
+    /// Performs a linearizable read.
+    pub(crate) async fn view(&self) -> Result<View, Status> {
+        self.read().await.map_err(read_error)
+    }
+
+    pub(crate) async fn write(&self, request: Request) -> Result<(), Status> {
+        self.request(request).await.map_err(stopped)?.map(drop).map_err(request_error)
+    }
+
+    pub(crate) async fn change_trust(&self, change: TrustChange) -> Result<(), Status> {
+        self.write(Request::Trust(change)).await
+    }
+}
+
 pub(crate) fn invalid(error: impl std::fmt::Display) -> Status {
     refuse(Reason::Invalid, error.to_string())
+}
+
+pub(crate) fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
 }
 
 pub(crate) fn not_found(message: impl Into<String>) -> Status {

@@ -34,6 +34,7 @@ pub mod connections;
 mod control;
 pub mod event_loop;
 mod grpc_errors;
+mod https;
 mod images;
 mod leader;
 pub mod log;
@@ -43,6 +44,7 @@ pub mod peers;
 mod problem_finder;
 mod receivers;
 pub mod recovery;
+mod tasks;
 mod web;
 
 use std::{future::Future, path::PathBuf, time::Duration};

@@ -11,7 +11,7 @@ use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use model::{Member, MemberId, MemberPart};
 use proto::v1::{self, cluster_client::ClusterClient};
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{sync::Semaphore, time::timeout};
 use tonic::{
     Code, Extensions, Request, Status,
     codegen::http::{HeaderMap, header::AUTHORIZATION},
@@ -31,6 +31,7 @@ use crate::{
     connections::forwarding::DIAL_TIMEOUTS,
     grpc_errors::invalid,
     peers::FindEndpoint,
+    tasks::blocking,
 };
 
 const DEFAULT_LIMIT: u32 = 100;
@@ -63,12 +64,12 @@ impl AuditReader {
         let before = Some(&filter.request.before).filter(|before| !before.is_empty());
         let before = before.map(|before| before.parse().map_err(|_| merge::invalid_cursor())).transpose()?;
         let (path, permit) = (self.path.clone(), self.reads.clone().acquire_owned().await);
-        let read = spawn_blocking(move || {
+        let read = blocking(move || {
             let _permit = permit;
             read::page(&path, &filter, before, filter.request.limit as usize)
         });
-        let page = read.await.map_err(|panic| Status::internal(panic.to_string()))?;
-        page.map_err(|error| Status::failed_precondition(format!("its audit log cannot be read: {error}")))
+        read.await?
+            .map_err(|error| Status::failed_precondition(format!("its audit log cannot be read: {error}")))
     }
 }
 

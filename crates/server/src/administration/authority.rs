@@ -78,7 +78,7 @@ impl ClusterService {
             StepError::Rotation(error) => refuse(Reason::Conflict, error.to_string()),
             error => Status::internal(chain(&error)),
         })?;
-        self.change_trust(step).await
+        self.event_loop.change_trust(step).await
     }
 }
 

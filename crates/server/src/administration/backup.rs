@@ -9,7 +9,7 @@ use proto::v1::{self, backup_part::Part};
 use tokio_stream::Stream;
 use tonic::Status;
 
-use crate::{codec::WireCodec, event_loop::EventLoopHandle, grpc_errors::read_error};
+use crate::{codec::WireCodec, event_loop::EventLoopHandle, tasks::blocking};
 
 /// The most bytes of data per message.
 const PART_BYTES: usize = 256 << 10;
@@ -18,10 +18,9 @@ pub(crate) type Parts = Pin<Box<dyn Stream<Item = Result<v1::BackupPart, Status>
 
 /// Returns the state of one moment. The cluster goes on meanwhile, because the state is an immutable clone.
 pub(crate) async fn backup(event_loop: &EventLoopHandle, cluster: ClusterId) -> Result<Parts, Status> {
-    let state = event_loop.read().await.map_err(read_error)?.state;
+    let state = event_loop.view().await?.state;
     let begin = v1::BackupBegin { cluster: cluster.0, version: state.version().0 };
-    let encoded = tokio::task::spawn_blocking(move || WireCodec.encode_snapshot(&state)).await;
-    let data = Bytes::from(encoded.map_err(|error| Status::internal(error.to_string()))?);
+    let data = Bytes::from(blocking(move || WireCodec.encode_snapshot(&state)).await?);
     let end = v1::BackupEnd { length: data.len() as u64 };
     let parts = (0..data.len())
         .step_by(PART_BYTES)

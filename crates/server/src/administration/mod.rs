@@ -34,6 +34,7 @@ use crate::{
     agents::relay::Relays,
     event_loop::EventLoopHandle,
     log::data_keys::DataKeys,
+    tasks::blocking,
 };
 
 #[derive(Clone, Debug)]
@@ -133,9 +134,7 @@ impl ClusterService {
     ) -> Result<v1::RotateDataKeyResponse, Status> {
         let keys = self.keys.clone();
         // Writes a file, and may derive a key from a passphrase.
-        let rotate = move || keys.lock().rotate();
-        let rotated = tokio::task::spawn_blocking(rotate).await;
-        let rotated = rotated.map_err(|error| Status::internal(error.to_string()))?;
+        let rotated = blocking(move || keys.lock().rotate()).await?;
         let key = rotated.map_err(|error| Status::internal(chain(&error)))?;
         Ok(v1::RotateDataKeyResponse { key: key.0 })
     }

@@ -19,10 +19,7 @@ use super::{
     ClusterService,
     proxy_ports::{Obstacles, obstacles},
 };
-use crate::{
-    access::Authorized,
-    grpc_errors::{invalid, request_error, stopped},
-};
+use crate::{access::Authorized, grpc_errors::invalid};
 
 /// The most entries of each list of address ranges, and of the labels of nodes.
 const MAX_ENTRIES: usize = 256;
@@ -70,7 +67,7 @@ impl ClusterService {
         }
         // Unchanged settings are stored too, because that makes the leader retry failed certificates.
         let request = Request::Routing(RoutingChange::Configure(settings));
-        self.event_loop.request(request).await.map_err(stopped)?.map_err(request_error)?;
+        self.event_loop.write(request).await?;
         let all = first_few(for_routes.iter().chain(&others), MAX_LISTED);
         Ok(v1::ConfigureProxyResponse { warnings: Vec::from_iter((!all.is_empty()).then_some(all)) })
     }

@@ -60,7 +60,7 @@ impl ClusterService {
             // An outage of the registry must not keep a login from being renewed.
             Some(Err(status)) => (false, status.message().to_owned()),
         };
-        self.change_trust(TrustChange::PutRegistryLogin { login }).await?;
+        self.event_loop.change_trust(TrustChange::PutRegistryLogin { login }).await?;
         Ok(v1::PutRegistryLoginResponse { registry, verified, unverified_because })
     }
 
@@ -99,7 +99,7 @@ impl ClusterService {
                 format!("namespace {namespace} has no login for {registry}; see `wharf registry ls`");
             return Err(not_found(message));
         }
-        self.change_trust(TrustChange::RemoveRegistryLogin { namespace, registry }).await?;
+        self.event_loop.change_trust(TrustChange::RemoveRegistryLogin { namespace, registry }).await?;
         Ok(v1::RemoveRegistryLoginResponse {})
     }
 }

@@ -7,10 +7,7 @@ use store::State;
 use tonic::Status;
 
 use super::ClusterService;
-use crate::{
-    access::Authorized,
-    grpc_errors::{invalid, request_error, stopped},
-};
+use crate::{access::Authorized, grpc_errors::invalid};
 
 impl ClusterService {
     pub(crate) async fn do_get_settings(
@@ -42,11 +39,11 @@ impl ClusterService {
             }
             // The range comes first, because servers of an older version reject it.
             let asked = Request::SetReplicaRange { range };
-            self.event_loop.request(asked).await.map_err(stopped)?.map_err(request_error)?;
+            self.event_loop.write(asked).await?;
         }
         if let Some(node_lost_after) = after {
             let asked = Request::Configure { node_lost_after };
-            self.event_loop.request(asked).await.map_err(stopped)?.map_err(request_error)?;
+            self.event_loop.write(asked).await?;
         }
         Ok(v1::ChangeSettingsResponse {})
     }

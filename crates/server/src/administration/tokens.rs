@@ -28,7 +28,7 @@ use crate::{
     administration::{ClusterService, members::checked_address},
     clock,
     cluster::join::single_host_error,
-    grpc_errors::{invalid, not_found, read_error, request_error, stopped},
+    grpc_errors::{invalid, not_found},
 };
 
 /// A token is a single word, and more addresses would not help its holder.
@@ -37,13 +37,8 @@ const MAX_ADDRESSES: usize = 16;
 const MAX_NAMESPACES: usize = 256;
 
 impl ClusterService {
-    pub(crate) async fn change_trust(&self, change: TrustChange) -> Result<(), Status> {
-        let asked = self.event_loop.request(manager::Request::Trust(change)).await.map_err(stopped)?;
-        asked.map(|_| ()).map_err(request_error)
-    }
-
     pub(crate) async fn state(&self) -> Result<State, Status> {
-        Ok(self.event_loop.read().await.map_err(read_error)?.state)
+        Ok(self.event_loop.view().await?.state)
     }
 
     pub(crate) async fn do_create_join_token(
@@ -61,11 +56,11 @@ impl ClusterService {
         let uses = uses.map_or(RemainingUses::Unlimited, RemainingUses::Limited);
         let made = join::make(self.cluster, pin, role, expires_at, uses);
         let (text, token) = made.map_err(|error| Status::internal(error.to_string()))?;
-        self.change_trust(TrustChange::PutJoinToken { token, replaces: None }).await?;
+        self.event_loop.change_trust(TrustChange::PutJoinToken { token, replaces: None }).await?;
         if replaces_others {
             let others = state.join_tokens().filter(|token| token.role == role);
             for id in others.map(|token| token.id).collect::<Vec<_>>() {
-                self.change_trust(TrustChange::RemoveJoinToken { id }).await?;
+                self.event_loop.change_trust(TrustChange::RemoveJoinToken { id }).await?;
             }
         }
         Ok(v1::CreateJoinTokenResponse { id: text.id().0, token: text.reveal().to_string() })
@@ -91,7 +86,7 @@ impl ClusterService {
         if self.state().await?.join_token(id).is_none() {
             return Err(not_found(format!("there is no join token {id}; see `wharf cluster token ls`")));
         }
-        self.change_trust(TrustChange::RemoveJoinToken { id }).await?;
+        self.event_loop.change_trust(TrustChange::RemoveJoinToken { id }).await?;
         Ok(v1::RevokeJoinTokenResponse {})
     }
 
@@ -117,7 +112,7 @@ impl ClusterService {
         };
         let made = access::make(self.cluster, pin, wanted);
         let (text, token) = made.map_err(|error| Status::internal(error.to_string()))?;
-        self.change_trust(TrustChange::PutAccessToken { token }).await?;
+        self.event_loop.change_trust(TrustChange::PutAccessToken { token }).await?;
         Ok(v1::CreateAccessTokenResponse { id: text.id().0, token: text.reveal().to_string() })
     }
 
@@ -149,7 +144,7 @@ impl ClusterService {
         // The error does not quote the argument, which may be the token itself.
         let missing = || not_found("there is no access token with this name or id; see `wharf token ls`");
         let AccessToken { id, name, .. } = &**found.ok_or_else(missing)?;
-        self.change_trust(TrustChange::RemoveAccessToken { id: *id }).await?;
+        self.event_loop.change_trust(TrustChange::RemoveAccessToken { id: *id }).await?;
         Ok(v1::RevokeAccessTokenResponse { id: id.0, name: name.to_string() })
     }
 }

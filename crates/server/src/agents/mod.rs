@@ -29,6 +29,7 @@ use proto::{
     v1::{self, agent_message, server_message},
     values_to_wire,
 };
+use supervision::contain;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
     time::timeout,
@@ -153,7 +154,7 @@ impl v1::agents_server::Agents for AgentService {
         };
         let mut from_event_loop = self.event_loop.open_session(session, first).map_err(stopped)?;
         let servers = self.event_loop.server_list();
-        tokio::spawn(async move {
+        tokio::spawn(contain(async move {
             let reason = tokio::select! {
                 reason = outbound::send_messages(&mut from_event_loop, &mut requests, &to_agent, opening) => reason,
                 reason = send_server_list(servers, &to_agent) => reason,
@@ -164,7 +165,7 @@ impl v1::agents_server::Agents for AgentService {
                 // Fails if the queue is full, because the agent does not read.
                 let _ = to_agent.try_send(Err(status));
             }
-        });
+        }));
         let mut answer = Response::new(ReceiverStream::new(outbound));
         let cluster = self.cluster.to_string().parse();
         let cluster = cluster.map_err(|_| Status::internal("the cluster's id does not fit into a header"))?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use manager::View;
-use model::{FeatureLevel, Node, NodeReadiness};
+use model::{FeatureLevel, Node, NodeId, NodeReadiness};
 use proto::v1::{self, open, relay_frame::Frame};
 use store::State;
 use tokio::time::timeout;
@@ -26,7 +26,7 @@ pub(crate) enum Answer {
     TooOld,
 }
 
-fn proxy_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
+pub(crate) fn proxy_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
     state.nodes().filter(|node| state.routing().settings().runs_on(node))
 }
 
@@ -50,13 +50,15 @@ async fn ask(view: &View, relays: &Relays, node: &Node) -> Answer {
         NodeReadiness::Ready if level < Some(FeatureLevel::ROUTES) => return Answer::TooOld,
         NodeReadiness::Ready => {}
     }
+    status(relays, node.info.id, PATIENCE).await.map_or(Answer::Silent, Answer::Status)
+}
+
+/// Returns the status of the proxy of a node; `None` if its agent does not answer in time.
+pub(crate) async fn status(relays: &Relays, node: NodeId, patience: Duration) -> Option<v1::ProxyStatus> {
     let read = |frame| match frame {
         Frame::ProxyStatus(status) => Some(status),
         _ => None,
     };
     let request = open::Request::GetProxyStatus(open::GetProxyStatus {});
-    match timeout(PATIENCE, relays.request(node.info.id, request, read)).await {
-        Ok(Ok(mut statuses)) => statuses.pop().map_or(Answer::Silent, Answer::Status),
-        Ok(Err(_)) | Err(_) => Answer::Silent,
-    }
+    timeout(patience, relays.request(node, request, read)).await.ok()?.ok()?.pop()
 }

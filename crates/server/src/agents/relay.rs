@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use model::{Name, NodeId};
 use parking_lot::Mutex;
 use proto::{
@@ -25,7 +26,6 @@ use proto::{
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    task::JoinSet,
     time::timeout,
 };
 use tonic::{Code, Status, Streaming};
@@ -131,7 +131,7 @@ impl Relays {
     pub async fn open(&self, node: NodeId, request: v1::open::Request) -> Result<Relay, Status> {
         let agent = self.inner.agents.lock().get(&node).and_then(|sessions| sessions.first().cloned());
         let Some(AgentSession { name, to_agent, mut health, .. }) = agent else {
-            return Err(refuse(Reason::NodeSilent, format!("the agent of node {node} has no session")));
+            return Err(no_session(node));
         };
         let stream = self.inner.next_stream.fetch_add(1, Ordering::Relaxed) + 1;
         let (stream_opened, waiting) = oneshot::channel();
@@ -183,23 +183,15 @@ impl Relays {
         within: Duration,
         read: fn(Frame) -> Option<T>,
     ) -> Vec<(Name, T)> {
-        let mut asking = JoinSet::new();
         // Fails only if there are no nodes.
-        for (node, name) in self.nodes(None).unwrap_or_default() {
-            let (relays, request) = (self.clone(), request.clone());
-            asking.spawn(async move { (name, timeout(within, relays.request(node, request, read)).await) });
-        }
+        let nodes = self.nodes(None).unwrap_or_default();
+        let asked = nodes.iter().map(|(node, _)| timeout(within, self.request(*node, request.clone(), read)));
         let mut found = Vec::new();
-        while let Some(answered) = asking.join_next().await {
-            match answered {
-                Ok((node, Ok(Ok(answers)))) => {
-                    found.extend(answers.into_iter().map(|answer| (node.clone(), answer)))
-                }
-                Ok((node, Ok(Err(status)))) => {
-                    tracing::debug!(%node, %status, "a node answered with an error")
-                }
-                Ok((node, Err(_))) => tracing::debug!(%node, "a node did not answer in time"),
-                Err(error) => tracing::warn!(%error, "a request to a node failed"),
+        for (answer, (_, node)) in join_all(asked).await.into_iter().zip(nodes) {
+            match answer {
+                Ok(Ok(answers)) => found.extend(answers.into_iter().map(|answer| (node.clone(), answer))),
+                Ok(Err(status)) => tracing::debug!(%node, %status, "a node answered with an error"),
+                Err(_) => tracing::debug!(%node, "a node did not answer in time"),
             }
         }
         found.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -242,6 +234,10 @@ async fn wait_until_hanging(health: &mut watch::Receiver<AgentHealth>) {
     if health.wait_for(|health| *health == AgentHealth::Hanging).await.is_err() {
         std::future::pending::<()>().await;
     }
+}
+
+pub(crate) fn no_session(node: impl std::fmt::Display) -> Status {
+    refuse(Reason::NodeSilent, format!("the agent of node {node} has no session"))
 }
 
 fn code(kind: Kind) -> Code {

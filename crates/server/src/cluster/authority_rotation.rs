@@ -20,10 +20,7 @@ use trust::{
     validity,
 };
 
-use crate::{
-    event_loop::EventLoopHandle,
-    grpc_errors::{request_error, stopped},
-};
+use crate::event_loop::EventLoopHandle;
 
 /// The pause after a failed write. There may be no leader, or no free space on its disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -172,6 +169,5 @@ pub(crate) async fn record_report(
     if !needs_report(&event_loop.local_view().state, host, belief) {
         return Ok(());
     }
-    let asked = Request::Trust(TrustChange::ReportHost { host, trust: belief });
-    event_loop.request(asked).await.map_err(stopped)?.map(drop).map_err(request_error)
+    event_loop.change_trust(TrustChange::ReportHost { host, trust: belief }).await
 }

@@ -30,7 +30,7 @@ use crate::{
     cluster::authority_rotation,
     connections::{forwarding::check_is_leader, identity::ConnectionIdentity},
     event_loop::EventLoopHandle,
-    grpc_errors::{invalid, read_error, request_error, stopped},
+    grpc_errors::{invalid, request_error, stopped},
     random,
 };
 
@@ -62,7 +62,7 @@ impl JoinService {
     /// Checks that the version of a joining server supports the feature level of the cluster. Agents may be older,
     /// because they get no assignments that they do not support.
     async fn check_level(&self, role: HostRole, level: FeatureLevel) -> Result<(), Status> {
-        let in_use = self.event_loop.read().await.map_err(read_error)?.state.level();
+        let in_use = self.event_loop.view().await?.state.level();
         match role {
             HostRole::Server if level < in_use => Err(refuse(
                 Reason::Conflict,
@@ -87,7 +87,7 @@ impl JoinService {
     ) -> Result<State, Status> {
         let _lock = self.redeeming.lock().await;
         for _ in 0..MAX_REDEEM_ATTEMPTS {
-            let state = self.event_loop.read().await.map_err(read_error)?.state;
+            let state = self.event_loop.view().await?.state;
             check_has_server(&state)?;
             let known = state.join_token(presented.id()).map(|token| JoinToken::clone(token));
             let redeemed = redeem(known.as_ref(), presented, role, now)

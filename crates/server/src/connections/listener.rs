@@ -24,6 +24,7 @@ use rustls::{
     ServerConfig,
     server::{Acceptor, ClientHello},
 };
+use supervision::{Panicked, contain};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream, UnixStream},
@@ -201,7 +202,7 @@ async fn accept(listener: TcpListener, configs: TlsConfigs, queues: ConnectionQu
 /// The handshakes in progress, the oldest first.
 #[derive(Default)]
 struct Handshakes {
-    tasks: JoinSet<()>,
+    tasks: JoinSet<Result<(), Panicked>>,
     begun: VecDeque<(Instant, AbortHandle)>,
 }
 
@@ -226,7 +227,7 @@ impl Handshakes {
 
     fn begin(&mut self, handshake: impl Future<Output = ()> + Send + 'static) {
         self.begun.retain(|(_, handshake)| !handshake.is_finished());
-        self.begun.push_back((Instant::now(), self.tasks.spawn(handshake)));
+        self.begun.push_back((Instant::now(), self.tasks.spawn(contain(handshake))));
     }
 }
 

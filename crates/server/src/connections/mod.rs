@@ -10,7 +10,7 @@
 //! 4. [`forwarding`] sends requests that only the leader can answer to the leader, and [`forwarded_response`] ends
 //!    their responses if it is lost.
 //!
-//! [`client_limits`] bounds the concurrent operations of each client.
+//! [`client_limits`] bounds the concurrent operations of each client. [`panics`] keeps a bug from ending the server.
 //!
 //! Start reading at `services::Services::serve`.
 
@@ -22,5 +22,6 @@ pub mod identity;
 pub(crate) mod listener;
 pub(crate) mod local_socket;
 pub(crate) mod middleware;
+mod panics;
 pub(crate) mod services;
 pub(crate) mod unauthenticated;

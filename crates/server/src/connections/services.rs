@@ -25,7 +25,7 @@ use tonic::{
     service::Routes,
     transport::{Error, Server},
 };
-use tower::util::MapRequestLayer;
+use tower::{layer::layer_fn, util::MapRequestLayer};
 
 use crate::{
     MAX_MESSAGE_BYTES,
@@ -38,6 +38,7 @@ use crate::{
         host_authorization::HostAuthorizer,
         listener::Connection,
         middleware::Middleware as _,
+        panics::ContainPanics,
     },
     control::Control,
     event_loop::EventLoopHandle,
@@ -105,7 +106,9 @@ impl Services<'_> {
             let server = Server::builder();
             let server =
                 server.http2_keepalive_interval(Some(KEEPALIVE)).http2_keepalive_timeout(Some(KEEPALIVE));
-            server.layer(MapRequestLayer::new(fail_reset_streams))
+            server
+                .layer(layer_fn(|inner| ContainPanics.wrap(inner)))
+                .layer(MapRequestLayer::new(fail_reset_streams))
         };
         let for_hosts = server()
             .max_concurrent_streams(MAX_HOST_CALLS)

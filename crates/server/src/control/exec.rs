@@ -6,6 +6,7 @@ use manager::{Request, RunRequest, View};
 use model::{AccessRole, FeatureLevel, Name, NodeId, Phase, Replica, ReplicaId, RunNumber, ServiceKey};
 use proto::v1::{self, relay_frame::Frame};
 use store::TrustChange;
+use supervision::contain;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -58,12 +59,12 @@ impl Control {
         let relay = self.relays.open(node, v1::open::Request::Exec(wanted)).await?;
         let (to_user, outbound) = mpsc::channel(QUEUE);
         let control = self.clone();
-        tokio::spawn(async move {
+        tokio::spawn(contain(async move {
             let is_abandoned = pump(relay, input, to_user).await == End::Abandoned;
             if let Some(run) = attached.filter(|_| is_abandoned) {
                 control.cancel_abandoned(chosen.key().clone(), run).await;
             }
-        });
+        }));
         Ok(Box::pin(ReceiverStream::new(outbound)))
     }
 

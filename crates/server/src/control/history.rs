@@ -5,19 +5,20 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
+use futures_util::future::join_all;
 use manager::View;
 use model::{EventKind, FeatureLevel, Millis, Node, Service, ServiceKey};
 use proto::{
     history::{COARSE_INTERVAL_MS, FINE_FOR_MS, INTERVAL_MS, MAX_POINTS, MAX_RANGE_MS, MIN_RANGE_MS},
     v1::{self, get_history_request::Subject, open, relay_frame::Frame},
 };
-use tokio::{task::JoinSet, time::timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 use super::{Control, chosen::Chosen};
 use crate::{
     access::Authorized,
-    grpc_errors::{invalid, not_found, read_error},
+    grpc_errors::{invalid, not_found},
 };
 
 /// The limit of the answer of a node. Slower ones are reported as missing.
@@ -59,7 +60,7 @@ impl Control {
             let range = Millis(asked.range_ms);
             return Err(invalid(format!("there is no history for {range}; choose a time from 1m to 24h")));
         }
-        let view = self.event_loop.read().await.map_err(read_error)?;
+        let view = self.event_loop.view().await?;
         let now_ms = view.clock.cluster_time(crate::clock::now()).0;
         let steps = Steps::of(asked.range_ms, now_ms);
         let (service, nodes) = resolve(&view, asked.subject.as_ref())?;
@@ -92,7 +93,7 @@ impl Control {
             has_routes,
             ..Default::default()
         };
-        let mut asking = JoinSet::new();
+        let mut asking = Vec::new();
         for node in nodes {
             let (id, name) = (node.info.id, node.info.name.to_string());
             // A leader does not know the level of a node that has never had a session with it.
@@ -101,14 +102,14 @@ impl Control {
                 response.outdated_nodes.push(name);
                 continue;
             }
-            let (relays, request) = (self.relays.clone(), open::Request::ReadHistory(request.clone()));
-            asking.spawn(async move {
+            let (relays, request) = (&self.relays, open::Request::ReadHistory(request.clone()));
+            asking.push(async move {
                 let read = |frame| if let Frame::History(history) = frame { Some(history) } else { None };
                 let answer = timeout(ANSWER_TIMEOUT, relays.request(id, request, read)).await;
                 (name, answer.ok().and_then(Result::ok).and_then(|mut answers| answers.pop()))
             });
         }
-        for (name, answer) in asking.join_all().await {
+        for (name, answer) in join_all(asking).await {
             match answer {
                 Some(history) if hides_traffic => merge(&mut response, &without_traffic(history)),
                 Some(history) => merge(&mut response, &history),

@@ -5,13 +5,10 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use model::{Digest, Name, NodeId};
 use proto::v1::{self, load_image_request::Part, open, relay_frame::Frame};
-use tokio::{
-    sync::mpsc,
-    task::{JoinError, JoinSet},
-    time::timeout,
-};
+use tokio::{sync::mpsc, time::timeout};
 use tonic::{Status, Streaming};
 
 use super::{
@@ -22,6 +19,7 @@ use crate::{
     access::Authorized,
     agents::relay::{Relay, Relays},
     grpc_errors::{invalid, not_found, stopped},
+    tasks::Subtasks,
 };
 
 /// The parts of an archive that are queued for a slow node before the other nodes have to wait for it.
@@ -48,7 +46,7 @@ impl Control {
             return Err(invalid("an image begins with start"));
         };
         self.view_with_agents(|_, _| true).await?;
-        let (mut uploads, mut nodes) = (JoinSet::new(), Vec::new());
+        let (mut uploads, mut nodes) = (Subtasks::new(), Vec::new());
         for (node, name) in self.relays.nodes(start.node.as_deref())? {
             let wanted = open::LoadImage { name: start.name.clone() };
             let relay = self.relays.open(node, open::Request::LoadImage(wanted)).await?;
@@ -70,7 +68,7 @@ impl Control {
             let message = tokio::select! {
                 message = input.message() => message?,
                 Some(ended) = uploads.join_next() => {
-                    add(ended.map_err(panicked)?)?;
+                    add(ended)?;
                     continue;
                 }
             };
@@ -90,7 +88,7 @@ impl Control {
             }
         }
         while let Some(ended) = uploads.join_next().await {
-            add(ended.map_err(panicked)?)?;
+            add(ended)?;
         }
         if let Some(refusal) = other_platform.filter(|_| images.is_empty()) {
             return Err(refusal);
@@ -106,7 +104,8 @@ impl Control {
     ) -> Result<v1::ListImagesResponse, Status> {
         self.view_with_agents(|_, _| true).await?;
         let node = request.node.as_deref();
-        let found = self.ask(node, || open::Request::ListImages(open::ListImages { all: true })).await?;
+        let wanted = open::Request::ListImages(open::ListImages { all: true });
+        let found = self.ask(&self.relays.nodes(node)?, wanted).await?;
         let (view, may_read) = (self.event_loop.local_view(), request.visible_namespaces());
         let users = ImageServices::of(&view.state, may_read.as_ref());
         let mut images: Vec<v1::Image> =
@@ -131,8 +130,8 @@ impl Control {
             return Ok(v1::RemoveImageResponse { images });
         }
         self.check_loaded_unused(&reference, &uses)?;
-        let wanted = || open::Request::RemoveImage(open::RemoveImage { reference: reference.clone() });
-        let images = self.ask(request.node.as_deref(), wanted).await?;
+        let wanted = open::Request::RemoveImage(open::RemoveImage { reference: reference.clone() });
+        let images = self.ask(&self.relays.nodes(request.node.as_deref())?, wanted).await?;
         if images.is_empty() {
             let message = format!(
                 "image {reference:?} is on none of these nodes, or kept there only so that services can go back to it; see `wharf image ls`"
@@ -143,18 +142,10 @@ impl Control {
         Ok(v1::RemoveImageResponse { images })
     }
 
-    /// Sends a request to all selected nodes at once. Returns their images, sorted by reference and node.
-    async fn ask(&self, node: Option<&str>, request: impl Fn() -> open::Request) -> Answer {
-        let mut asked = JoinSet::new();
-        for (id, name) in self.relays.nodes(node)? {
-            let relays = self.relays.clone();
-            let request = request();
-            asked.spawn(async move { answered(&relays, id, &name, request).await });
-        }
-        let mut images = Vec::new();
-        while let Some(answered) = asked.join_next().await {
-            images.extend(answered.map_err(panicked)??);
-        }
+    /// Sends a request to all these nodes at once. Returns their images, sorted by reference and node.
+    pub(super) async fn ask(&self, nodes: &[(NodeId, Name)], request: open::Request) -> Answer {
+        let asked = nodes.iter().map(|(id, name)| answered(&self.relays, *id, name, request.clone()));
+        let mut images = try_join_all(asked).await?.concat();
         images.sort_by(|a, b| (&a.reference, &a.node_name).cmp(&(&b.reference, &b.node_name)));
         Ok(images)
     }
@@ -185,7 +176,7 @@ impl Control {
 }
 
 /// Sends a request to a node, and returns the images in its answer.
-pub(super) async fn answered(relays: &Relays, node: NodeId, name: &Name, request: open::Request) -> Answer {
+async fn answered(relays: &Relays, node: NodeId, name: &Name, request: open::Request) -> Answer {
     let mut relay = relays.open(node, request).await?;
     let mut images = Vec::new();
     while let Some(frame) = relay.next().await.map_err(|status| on_node(name, status))? {
@@ -212,10 +203,6 @@ async fn upload(mut relay: Relay, mut parts: mpsc::Receiver<Frame>, node: NodeId
             },
         }
     }
-}
-
-fn panicked(panic: JoinError) -> Status {
-    Status::internal(panic.to_string())
 }
 
 fn images_in(frame: Frame, node: NodeId, name: &Name) -> Vec<v1::Image> {

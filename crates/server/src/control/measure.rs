@@ -7,7 +7,7 @@ use proto::v1::{self, open, relay_frame::Frame};
 use tonic::Status;
 
 use super::Control;
-use crate::{access::Authorized, grpc_errors::read_error};
+use crate::access::Authorized;
 
 /// How long nodes may take; a measurement takes a second. Replicas on slower nodes are left out.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -17,7 +17,7 @@ impl Control {
         &self,
         asked: Authorized<v1::MeasureRequest>,
     ) -> Result<v1::MeasureResponse, Status> {
-        let view = self.event_loop.read().await.map_err(read_error)?;
+        let view = self.event_loop.view().await?;
         let is_meant = |namespace: &str| {
             asked.namespaces.is_empty() || asked.namespaces.iter().any(|meant| meant == namespace)
         };

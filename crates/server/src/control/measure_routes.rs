@@ -4,16 +4,17 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::future::join_all;
 use model::NodeId;
-use proto::v1::{self, open, relay_frame::Frame};
-use tokio::{
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use proto::v1;
+use tokio::time::sleep;
 use tonic::Status;
 
 use super::Control;
-use crate::{access::Authorized, agents::relay::Relays, grpc_errors::read_error};
+use crate::{
+    access::Authorized,
+    agents::{proxies, relay::Relays},
+};
 
 const PERIOD: Duration = Duration::from_secs(2);
 /// The limit of one answer. Slower nodes are left out.
@@ -27,7 +28,7 @@ impl Control {
         &self,
         asked: Authorized<v1::MeasureRoutesRequest>,
     ) -> Result<v1::MeasureRoutesResponse, Status> {
-        let view = self.event_loop.read().await.map_err(read_error)?;
+        let view = self.event_loop.view().await?;
         let visible = asked.visible_namespaces();
         let is_selected = |namespace: &str| {
             (asked.namespaces.is_empty() || asked.namespaces.iter().any(|one| one == namespace))
@@ -42,18 +43,13 @@ impl Control {
                 ..v1::RouteTraffic::default()
             })
             .collect();
-        let mut asking = JoinSet::new();
-        let has_proxy =
-            |node: &model::Node| !unused.is_empty() && view.state.routing().settings().runs_on(node);
-        for node in view.state.nodes().filter(|node| has_proxy(node)) {
-            let (relays, id, name) = (self.relays.clone(), node.info.id, node.info.name.to_string());
-            asking.spawn(async move { measure(&relays, id).await.ok_or(name) });
-        }
+        let nodes: Vec<_> = proxies::proxy_nodes(&view.state).filter(|_| !unused.is_empty()).collect();
+        let measured = join_all(nodes.iter().map(|node| measure(&self.relays, node.info.id))).await;
         let (mut counted, mut missing_nodes) = (Vec::new(), Vec::new());
-        for measured in asking.join_all().await {
-            match measured {
-                Ok(traffic) => counted.extend(traffic),
-                Err(name) => missing_nodes.push(name),
+        for (node, traffic) in nodes.iter().zip(measured) {
+            match traffic {
+                Some(traffic) => counted.extend(traffic),
+                None => missing_nodes.push(node.info.name.to_string()),
             }
         }
         counted.retain(|one| one.service.as_ref().is_some_and(|service| is_selected(&service.namespace)));
@@ -65,18 +61,10 @@ impl Control {
 
 /// Returns the responses of one node within the period. `None` if it does not answer.
 async fn measure(relays: &Relays, node: NodeId) -> Option<Vec<v1::RouteTraffic>> {
-    let counted = || async {
-        let read = |frame| match frame {
-            Frame::ProxyStatus(status) => Some(status.traffic),
-            _ => None,
-        };
-        let request = open::Request::GetProxyStatus(open::GetProxyStatus {});
-        timeout(ANSWER_TIMEOUT, relays.request(node, request, read)).await.ok()?.ok()?.pop()
-    };
     let period = sleep(PERIOD);
-    let before = counted().await?;
+    let before = proxies::status(relays, node, ANSWER_TIMEOUT).await?.traffic;
     period.await;
-    Some(since(&before, counted().await?))
+    Some(since(&before, proxies::status(relays, node, ANSWER_TIMEOUT).await?.traffic))
 }
 
 fn key(traffic: &v1::RouteTraffic) -> Key {

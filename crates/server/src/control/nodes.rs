@@ -15,7 +15,7 @@ use super::Control;
 use crate::{
     access::Authorized,
     agents::text_limits::{check_label_count, check_reason},
-    grpc_errors::{invalid, not_found, read_error, refuse},
+    grpc_errors::{invalid, not_found, refuse},
 };
 
 impl Control {
@@ -25,7 +25,7 @@ impl Control {
     ) -> Result<v1::ChangeNodeResponse, Status> {
         let request = asked.into_inner();
         let asked = read(request.change.ok_or_else(|| invalid("the request names no change"))?)?;
-        let view = self.event_loop.read().await.map_err(read_error)?;
+        let view = self.event_loop.view().await?;
         // The client retries a removal whose answer was lost.
         if matches!(asked, NodeRequest::Remove { .. })
             && let Some(gone) = removed(&view, &request.node)

@@ -3,10 +3,9 @@
 use model::ImageRef;
 use proto::v1::{self, open};
 use reference::Reference;
-use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::{Control, images::answered, login_for, pushed::check_namespaces};
+use super::{Control, login_for, pushed::check_namespaces};
 use crate::{access::Authorized, grpc_errors::invalid};
 
 impl Control {
@@ -31,7 +30,6 @@ impl Control {
             login,
             namespace: namespace.to_string(),
         };
-        let mut asked = JoinSet::new();
         let mut nodes = self.relays.nodes(None)?;
         nodes.retain(|(node, _)| state.platform_of(*node).is_none_or(|own| platforms.contains(own)));
         if nodes.is_empty() {
@@ -39,15 +37,7 @@ impl Control {
                 "the image exists only for {platforms}, and no ready node has such a platform; see `wharf get nodes -o wide`"
             )));
         }
-        for (node, name) in nodes {
-            let (relays, wanted) = (self.relays.clone(), wanted.clone());
-            asked
-                .spawn(async move { answered(&relays, node, &name, open::Request::PullImage(wanted)).await });
-        }
-        let mut images = Vec::new();
-        while let Some(answer) = asked.join_next().await {
-            images.extend(answer.map_err(|panic| Status::internal(panic.to_string()))??);
-        }
+        let mut images = self.ask(&nodes, open::Request::PullImage(wanted)).await?;
         images.sort_by(|a, b| a.node_name.cmp(&b.node_name));
         Ok(v1::PullImageResponse { images })
     }

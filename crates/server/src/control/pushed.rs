@@ -10,6 +10,7 @@ use proto::{
 };
 use reference::{Reference, normal_name};
 use store::{PushChange, PushedImageLookup, State};
+use supervision::contain;
 use tonic::Status;
 
 use super::Control;
@@ -182,10 +183,10 @@ impl Control {
         for (node, _) in self.relays.nodes(None).unwrap_or_default() {
             let (relays, released) = (self.relays.clone(), image.digest.to_string());
             // A node that is not reached collects garbage by itself within ten minutes.
-            tokio::spawn(async move {
+            tokio::spawn(contain(async move {
                 let asked = open::Request::CollectGarbage(open::CollectGarbage { released });
                 relays.open(node, asked).await.map(drop)
-            });
+            }));
         }
         Ok(Some(vec![nowhere(&image)]))
     }

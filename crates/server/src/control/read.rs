@@ -20,7 +20,8 @@ use super::{Control, Outbound};
 use crate::{
     access::Authorized,
     event_loop::Stopped,
-    grpc_errors::{invalid, read_error, refuse, stopped},
+    grpc_errors::{invalid, refuse, stopped},
+    tasks::spawn_stream,
 };
 
 /// The most events in one answer.
@@ -97,7 +98,7 @@ impl Control {
     /// Only the leader knows the observed state of replicas and nodes, so a server that has lost the leadership returns
     /// a retryable error.
     pub(super) async fn leaders_view(&self) -> Result<View, Status> {
-        let view = self.event_loop.read().await.map_err(read_error)?;
+        let view = self.event_loop.view().await?;
         if view.is_leader { Ok(view) } else { Err(leadership_lost()) }
     }
 
@@ -146,30 +147,21 @@ impl Control {
         let mut view = self.view(&wanted).await?;
         let control = self.clone();
         let (to_user, outbound) = mpsc::channel(1);
-        tokio::spawn(async move {
+        spawn_stream(to_user.clone(), async move {
             let mut last = None;
             loop {
                 let again = Instant::now() + WATCH_INTERVAL;
                 let next = control.status(&view, &wanted);
                 if last.as_ref().is_none_or(|last| differs(last, &next)) {
-                    if to_user.send(Ok(next.clone())).await.is_err() {
-                        return;
-                    }
+                    // Fails if the client has disconnected, which ends this task.
+                    let _ = to_user.send(Ok(next.clone())).await;
                     last = Some(next);
                 }
-                tokio::select! {
-                    changed = views.changed() => if changed.is_err() {
-                        // Fails if the client has disconnected.
-                        let _ = to_user.send(Err(stopped(Stopped))).await;
-                        return;
-                    },
-                    () = to_user.closed() => return,
-                }
+                views.changed().await.map_err(|_| stopped(Stopped))?;
                 tokio::time::sleep_until(again).await;
                 view = views.borrow_and_update().clone();
                 if !view.is_leader && !wanted.allows_stale {
-                    let _ = to_user.send(Err(leadership_lost())).await;
-                    return;
+                    return Err(leadership_lost());
                 }
             }
         });

@@ -23,11 +23,10 @@ use proto::{
     },
 };
 use reference::Reference;
-use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::Control;
-use crate::{agents::relay::Relays, grpc_errors::invalid};
+use crate::{agents::relay::Relays, grpc_errors::invalid, tasks::Subtasks};
 
 /// How long an apply may reuse the digests of its dry run. A person may read the plan in the meantime.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(300);
@@ -106,7 +105,7 @@ impl Control {
             return Ok(false);
         }
         let state = self.event_loop.local_view().state;
-        let mut asked = JoinSet::new();
+        let mut asked = Subtasks::new();
         let mut found: BTreeMap<Wanted, Digest> = BTreeMap::new();
         for (name, (service, container)) in wanted {
             // A dry run always asks, because it shows the current state.
@@ -133,7 +132,7 @@ impl Control {
         }
         let mut failures = BTreeSet::new();
         while let Some(answer) = asked.join_next().await {
-            match answer.map_err(|error| Status::internal(error.to_string()))? {
+            match answer {
                 Ok(Some((name, digest))) => {
                     self.answers.digests.put(name.clone(), digest.clone());
                     found.insert(name, digest);

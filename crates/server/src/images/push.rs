@@ -32,7 +32,7 @@ use crate::{
     agents::relay::{Relay, Relays},
     control::on_node,
     event_loop::EventLoopHandle,
-    grpc_errors::{invalid, request_error, stopped},
+    grpc_errors::invalid,
 };
 
 /// The size of the messages in which a manifest is sent to the node, in bytes.
@@ -146,25 +146,14 @@ impl Pushes {
                 }
             }
         };
-        tokio::pin!(send);
-        let mut is_sent = false;
-        let stored = part(&mut relay);
-        tokio::pin!(stored);
-        loop {
-            tokio::select! {
-                sent = &mut send, if !is_sent => {
-                    sent?;
-                    is_sent = true;
-                }
-                stored = &mut stored => {
-                    let stored = stored.inspect_err(|status| self.note_failure(&repository, status))?;
-                    if !cancel {
-                        self.uploads().insert(repository, (node, Instant::now()));
-                    }
-                    return Ok(v1::PushPartResponse { size_bytes: stored.size_bytes.unwrap_or_default() });
-                }
-            }
+        let stored = tokio::select! {
+            Err(status) = send => return Err(status),
+            stored = part(&mut relay) => stored.inspect_err(|status| self.note_failure(&repository, status))?,
+        };
+        if !cancel {
+            self.uploads().insert(repository, (node, Instant::now()));
         }
+        Ok(v1::PushPartResponse { size_bytes: stored.size_bytes.unwrap_or_default() })
     }
 
     /// Waits until the node reports the image, so that a following apply finds it there, and the second copy starts at
@@ -219,8 +208,7 @@ impl Pushes {
             // The leader sets the time.
             pushed_at: Timestamp(0),
         });
-        let named = event_loop.request(Asked::PushImage(change)).await.map_err(stopped)?;
-        named.map_err(request_error)?;
+        event_loop.write(Asked::PushImage(change)).await?;
         self.wait_until_reported(node, &digest).await;
         // Until now the node kept the image only for this stream; this message says that the name is committed. If the
         // node is gone, the name is committed all the same.

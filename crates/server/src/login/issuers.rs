@@ -16,17 +16,18 @@ use hyper::{Request, Uri, header::ACCEPT};
 use model::{Millis, OidcIssuer, OidcKeys};
 use oidc::{Claims, KeySet, Unverified};
 use parking_lot::Mutex;
-use registry::{ConnectError, Http, Problem};
+use registry::Http;
 use serde_json::Value as Json;
 use store::OidcChange;
+use supervision::contain;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
 use tonic::Status;
 
-use super::{read, unauthenticated, write};
-use crate::{clock, event_loop::EventLoopHandle};
+use super::{unauthenticated, write};
+use crate::{clock, event_loop::EventLoopHandle, https};
 
 /// The age from which a login fetches the keys again. A key that the issuer has removed works at most this long.
 const FRESH_FOR: Millis = Millis::from_secs(300);
@@ -93,7 +94,7 @@ impl Issuers {
 
     /// Returns the stored keys with their age. Fails for an issuer without a rule.
     async fn usable_keys(&self, url: &str) -> Result<Option<(KeySet, Millis)>, Status> {
-        let state = read(&self.event_loop).await?;
+        let state = self.event_loop.view().await?.state;
         let issuer = state.oidc().issuer(url).ok_or_else(|| {
             unauthenticated(format!(
                 "no rule trusts the issuer {:?}; an admin adds one with `wharf oidc add`",
@@ -135,7 +136,7 @@ impl Issuers {
         let start = || {
             let (sender, receiver) = watch::channel(None);
             let (event_loop, fetches, url) = (self.event_loop.clone(), fetches.clone(), url.to_owned());
-            tokio::spawn(async move {
+            tokio::spawn(contain(async move {
                 let mut turn = fetches.turn.lock().await;
                 sleep_until(*turn).await;
                 *turn = Instant::now() + MIN_INTERVAL;
@@ -149,7 +150,7 @@ impl Issuers {
                     );
                 }
                 sender.send_replace(Some(fetched));
-            });
+            }));
             receiver
         };
         next.get_or_insert_with(start).clone()
@@ -168,7 +169,7 @@ fn usable(keys: &OidcKeys, now: model::Timestamp) -> Option<(KeySet, Millis)> {
 
 async fn fetch_and_store(event_loop: &EventLoopHandle, url: &str) -> Fetched {
     let message = |status: Status| status.message().to_owned();
-    let state = read(event_loop).await.map_err(message)?;
+    let state = event_loop.view().await.map_err(message)?.state;
     let issuer = state.oidc().issuer(url).ok_or("the issuer has no rule any more")?;
     let fetched = timeout(FETCH_TIMEOUT, fetch(issuer)).await;
     let json = fetched.map_err(|_| format!("no answer within {FETCH_TIMEOUT:?}"))??.to_json();
@@ -182,18 +183,7 @@ async fn fetch_and_store(event_loop: &EventLoopHandle, url: &str) -> Fetched {
 
 /// Returns a client that trusts the CAs of the system and those in `ca`.
 pub(super) fn client(ca: Option<&str>) -> Result<Http, String> {
-    let proxies = registry::Proxies::from_variables(|name| std::env::var(name).ok());
-    let config = registry::Config {
-        extra_authorities: ca.unwrap_or_default().into(),
-        proxies: proxies.map_err(|error| chain(&error))?,
-        ..registry::Config::default()
-    };
-    Http::new(&config).map_err(|error| match error {
-        registry::ConfigError::Authorities(_) => {
-            "the CA of the issuer is not a certificate in PEM".to_owned()
-        }
-        other => chain(&other),
-    })
+    https::client(registry::Config::default(), ca, "the CA of the issuer is not a certificate in PEM")
 }
 
 async fn fetch(issuer: &OidcIssuer) -> Result<KeySet, String> {
@@ -215,23 +205,10 @@ async fn get(http: &Http, url: &str) -> Result<Bytes, String> {
     let uri = uri.ok_or_else(|| format!("{shown} is not an HTTPS URL"))?;
     let request = Request::get(uri).header(ACCEPT, "application/json").body(Bytes::new());
     let response = http.send(request.map_err(|error| chain(&error))?, MAX_BODY_BYTES).await;
-    let response = response.map_err(|problem| describe(&problem))?;
+    let response = response.map_err(|problem| https::describe(&problem, "wharf oidc add --ca"))?;
     match response.status() {
         status if status.is_success() => Ok(response.into_body()),
         status => Err(format!("{shown} answered {status}")),
-    }
-}
-
-/// Describes a request without a response. The advice of the crate `registry` would name options of agents.
-fn describe(problem: &Problem) -> String {
-    let Problem::Connect { server, source } = problem else { return one_line(&chain(problem)) };
-    match &**source {
-        ConnectError::Certificate(cause) => format!(
-            "the certificate of {server} is not accepted ({}); for a private CA, use `wharf oidc add --ca`",
-            one_line(&cause.to_string())
-        ),
-        ConnectError::NotTls => format!("{server} does not speak TLS"),
-        _ => one_line(&chain(problem)),
     }
 }
 

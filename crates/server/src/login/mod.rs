@@ -37,7 +37,7 @@ use crate::{
     },
     clock,
     event_loop::EventLoopHandle,
-    grpc_errors::{invalid, read_error, refuse, request_error, stopped},
+    grpc_errors::{invalid, refuse},
     random,
 };
 
@@ -90,7 +90,7 @@ impl LoginService {
         let claims = self.issuers.verify(&token).await?;
         attempt.job = Some(claims.job());
 
-        let state = read(&self.event_loop).await?;
+        let state = self.event_loop.view().await?.state;
         let (_, bundle) = trust_of(&state)?;
         let names_cluster = |audience: &str| {
             let is_own = |named: Locator| bundle.cas().iter().any(|ca| ca.pin() == named.pin);
@@ -113,7 +113,7 @@ impl LoginService {
         attempt: &Attempt,
     ) -> Result<v1::LogInResponse, Status> {
         let _lock = self.issuing.lock().await;
-        let (state, now) = (read(&self.event_loop).await?, clock::wall());
+        let (state, now) = (self.event_loop.view().await?.state, clock::wall());
         let (trust, bundle) = trust_of(&state)?;
         let (job, of_job, pin) = (Some(claims.job()), claims.of_job(), bundle.signer().pin());
         let text_of = |id| AccessTokenText {
@@ -194,7 +194,7 @@ pub(crate) async fn upkeep(event_loop: EventLoopHandle, issuers: Issuers, own: O
 }
 
 async fn refresh_and_prune(event_loop: &EventLoopHandle, issuers: &Issuers) -> Result<(), Status> {
-    let state = read(event_loop).await?;
+    let state = event_loop.view().await?.state;
     state.oidc().issuers().for_each(|issuer| issuers.refresh_if_old(issuer));
     let at = Timestamp(clock::wall().0.saturating_sub(KEEP_EXPIRED.0));
     let is_over = |token: &AccessToken| token.job.is_some() && token.expires_at.is_some_and(|end| end <= at);
@@ -204,13 +204,8 @@ async fn refresh_and_prune(event_loop: &EventLoopHandle, issuers: &Issuers) -> R
     Ok(())
 }
 
-async fn read(event_loop: &EventLoopHandle) -> Result<State, Status> {
-    Ok(event_loop.read().await.map_err(read_error)?.state)
-}
-
 async fn write(event_loop: &EventLoopHandle, change: OidcChange) -> Result<(), Status> {
-    let asked = event_loop.request(manager::Request::Trust(TrustChange::Oidc(change))).await;
-    asked.map_err(stopped)?.map(drop).map_err(request_error)
+    event_loop.change_trust(TrustChange::Oidc(change)).await
 }
 
 fn trust_of(state: &State) -> Result<(&ClusterTrust, TrustBundle), Status> {

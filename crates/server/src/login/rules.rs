@@ -6,7 +6,7 @@ use store::OidcChange;
 use tonic::{Request, Response, Status};
 use trust::token::login::Locator;
 
-use super::{Issuers, issuers, read, write};
+use super::{Issuers, issuers, write};
 use crate::{
     access::{Authorized, Authorizer, authorized_calls},
     administration::tokens::{check_scope, server_addresses, signer},
@@ -55,7 +55,7 @@ impl RuleService {
         if let Some(ca) = &ca {
             check_ca(ca)?;
         }
-        let state = read(&self.event_loop).await?;
+        let state = self.event_loop.view().await?.state;
         signer(self.own, &state)?;
         let (name, now) = (&rule.name, clock::wall());
         rule.created_at = match state.oidc().rule(name) {
@@ -84,7 +84,7 @@ impl RuleService {
         &self,
         _: Authorized<v1::ListOidcRulesRequest>,
     ) -> Result<v1::ListOidcRulesResponse, Status> {
-        let (state, now) = (read(&self.event_loop).await?, clock::wall());
+        let (state, now) = (self.event_loop.view().await?.state, clock::wall());
         let listed = |rule: &OidcRule| {
             let keys = state.oidc().issuer(&rule.issuer).and_then(|issuer| issuer.keys.as_ref());
             Listed {
@@ -101,7 +101,7 @@ impl RuleService {
         asked: Authorized<v1::RemoveOidcRuleRequest>,
     ) -> Result<v1::RemoveOidcRuleResponse, Status> {
         let name = Name::new(&asked.name).map_err(invalid)?;
-        if read(&self.event_loop).await?.oidc().rule(&name).is_none() {
+        if self.event_loop.view().await?.state.oidc().rule(&name).is_none() {
             return Err(not_found(format!("there is no rule {name}; see `wharf oidc ls`")));
         }
         write(&self.event_loop, OidcChange::RemoveRule { name }).await?;
@@ -112,7 +112,7 @@ impl RuleService {
         &self,
         asked: Authorized<v1::GetLocatorRequest>,
     ) -> Result<v1::GetLocatorResponse, Status> {
-        let state = read(&self.event_loop).await?;
+        let state = self.event_loop.view().await?.state;
         let pin = signer(self.own, &state)?;
         let addresses = server_addresses(&state, asked.into_inner().addresses)?;
         Ok(v1::GetLocatorResponse { locator: Locator { cluster: self.cluster, pin, addresses }.to_string() })

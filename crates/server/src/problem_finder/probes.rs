@@ -12,6 +12,7 @@ use futures_util::future::{join, join_all};
 use manager::View;
 use model::{Member, MemberPart, Node, Problem, ProblemKind, Severity, Subject};
 use proto::v1::{self, control_client::ControlClient};
+use supervision::contain;
 use tokio::{
     sync::{Semaphore, watch},
     time::timeout,
@@ -67,11 +68,11 @@ impl Probes {
         if is_due && let Ok(turn) = self.turn.clone().try_acquire_owned() {
             let round = ask_all(view.clone(), self.relays.clone(), self.find_endpoint.clone());
             let last = self.last.clone();
-            tokio::spawn(async move {
+            tokio::spawn(contain(async move {
                 let problems = round.await.into();
                 last.send_replace(Some(Round { at: Instant::now(), problems }));
                 drop(turn);
-            });
+            }));
         }
         let mut rounds = self.last.subscribe();
         let round =

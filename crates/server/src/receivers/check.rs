@@ -70,9 +70,7 @@ pub(super) fn check(state: &State, receiver: &Receiver) -> Result<(), Invalid> {
     match &receiver.ca {
         Some(ca) if ca.len() > MAX_CA_BYTES => Err(Invalid::LargeCa),
         Some(ca) if ca.contains("PRIVATE KEY") => Err(Invalid::PrivateKey),
-        Some(_) => {
-            reach::client(state, receiver, registry::Timeouts::default()).map(drop).map_err(Invalid::Client)
-        }
+        Some(_) => reach::client(state, receiver).map(drop).map_err(Invalid::Client),
         None => Ok(()),
     }
 }

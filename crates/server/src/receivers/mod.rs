@@ -20,7 +20,7 @@ use crate::{
     access::{Authorized, Authorizer, authorized_calls},
     clock,
     event_loop::EventLoopHandle,
-    grpc_errors::{invalid, not_found, read_error, request_error, stopped},
+    grpc_errors::{invalid, not_found},
     leader::notifications::Notifier,
 };
 
@@ -60,7 +60,7 @@ impl ReceiverService {
         }
         check_previews(asked.binding(), &receiver)?;
         receiver.dashboard = receiver.dashboard.map(|url| url.trim_end_matches('/').to_owned());
-        let state = self.view().await?.state;
+        let state = self.event_loop.view().await?.state;
         let known = state.receiver(&receiver.key).map(|known| &**known);
         if let ReceiverFormat::Webhook { signing_secret } = &mut receiver.format
             && let Some(ReceiverFormat::Webhook { signing_secret: stored }) = known.map(|known| &known.format)
@@ -72,7 +72,7 @@ impl ReceiverService {
         let is_same =
             |known: &&Receiver| **known == Receiver { declared_at: known.declared_at, ..receiver.clone() };
         receiver.declared_at = known.filter(is_same).map_or_else(clock::wall, |known| known.declared_at);
-        self.write(TrustChange::PutReceiver { receiver: Box::new(receiver) }).await?;
+        self.event_loop.change_trust(TrustChange::PutReceiver { receiver: Box::new(receiver) }).await?;
         Ok(v1::PutReceiverResponse { replaced: known.is_some() })
     }
 
@@ -87,7 +87,7 @@ impl ReceiverService {
             )));
         }
         let namespace = asked.namespace.as_deref().map(Name::new).transpose().map_err(invalid)?;
-        let view = self.view().await?;
+        let view = self.event_loop.view().await?;
         let is_meant = |key: &ReceiverKey| {
             (namespace.is_none() || namespace == key.namespace) && manages(caller, key.namespace.as_ref())
         };
@@ -99,8 +99,8 @@ impl ReceiverService {
         &self,
         asked: Authorized<v1::RemoveReceiverRequest>,
     ) -> Result<v1::RemoveReceiverResponse, Status> {
-        let key = find(&self.view().await?.state, asked.into_inner().key)?.key;
-        self.write(TrustChange::RemoveReceiver { key }).await?;
+        let key = find(&self.event_loop.view().await?.state, asked.into_inner().key)?.key;
+        self.event_loop.change_trust(TrustChange::RemoveReceiver { key }).await?;
         Ok(v1::RemoveReceiverResponse {})
     }
 
@@ -108,7 +108,7 @@ impl ReceiverService {
         &self,
         asked: Authorized<v1::TestReceiverRequest>,
     ) -> Result<v1::TestReceiverResponse, Status> {
-        let receiver = find(&self.view().await?.state, asked.key.clone())?;
+        let receiver = find(&self.event_loop.view().await?.state, asked.key.clone())?;
         let shown = |answer| shown_to(asked.binding(), &receiver, answer);
         match self.notifier.send_test(&receiver).await {
             Ok(answer) => Ok(v1::TestReceiverResponse { answer: shown(answer) }),
@@ -118,15 +118,6 @@ impl ReceiverService {
                 shown(reason)
             ))),
         }
-    }
-
-    async fn view(&self) -> Result<View, Status> {
-        self.event_loop.read().await.map_err(read_error)
-    }
-
-    async fn write(&self, change: TrustChange) -> Result<(), Status> {
-        let answer = self.event_loop.request(manager::Request::Trust(change)).await;
-        answer.map_err(stopped)?.map(drop).map_err(request_error)
     }
 }
 

@@ -5,31 +5,25 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use error_chain::chain;
 use model::{AddressRange, Reach, Receiver, is_link_local};
-use registry::{AddressFilter, Config, ConfigError, Http, Proxies, Timeouts};
+use registry::{AddressFilter, Config, Http};
 use store::State;
 
+use crate::https;
+
 /// Returns a client that trusts the CA of a receiver, and connects only within its reach.
-pub(crate) fn client(state: &State, receiver: &Receiver, timeouts: Timeouts) -> Result<Http, String> {
-    let extra_authorities = receiver.ca.clone().unwrap_or_default().into();
-    let mut config = Config { extra_authorities, timeouts, ..Config::default() };
-    match receiver.reach {
-        Reach::Anywhere => {
-            let proxies = Proxies::from_variables(|name| std::env::var(name).ok());
-            config.proxies = proxies.map_err(|error| chain(&error))?;
-        }
-        // Without a proxy, which would resolve the name itself.
+pub(crate) fn client(state: &State, receiver: &Receiver) -> Result<Http, String> {
+    let address_filter = match receiver.reach {
+        Reach::Anywhere => None,
         Reach::Public => {
             let cluster = ranges_of(state);
-            let allows = move |address| is_outside(&cluster, address) && !is_of_this_host(address);
-            config.address_filter = Some(AddressFilter::new(allows));
+            Some(AddressFilter::new(move |address| {
+                is_outside(&cluster, address) && !is_of_this_host(address)
+            }))
         }
-    }
-    Http::new(&config).map_err(|error| match error {
-        ConfigError::Authorities(_) => "the CA of the receiver is not a certificate in PEM".to_owned(),
-        other => chain(&other),
-    })
+    };
+    let config = Config { address_filter, ..Config::default() };
+    https::client(config, receiver.ca.as_deref(), "the CA of the receiver is not a certificate in PEM")
 }
 
 /// Returns the addresses of the hosts and replicas of a cluster, which may be public ones.

@@ -11,15 +11,10 @@ use proto::{
     position::LogPosition,
     v1::{self, relay_frame::Frame},
 };
-use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::reader::Reader;
-use crate::{
-    control::{chosen::Chosen, read::leadership_lost},
-    event_loop::Stopped,
-    grpc_errors::{invalid, stopped},
-};
+use super::{next_view, reader::Reader};
+use crate::{agents::relay::no_session, control::chosen::Chosen, grpc_errors::invalid, tasks::Subtasks};
 
 /// Returns the service of a request for an access log.
 pub(super) fn select(request: &v1::LogsRequest, view: &View) -> Result<ServiceKey, Status> {
@@ -43,10 +38,10 @@ pub(super) fn select(request: &v1::LogsRequest, view: &View) -> Result<ServiceKe
     Ok(chosen.key().clone())
 }
 
-pub(super) async fn read_all(reader: Reader, service: ServiceKey, mut view: View) {
+pub(super) async fn read_all(reader: Reader, service: ServiceKey, mut view: View) -> Result<(), Status> {
     let (mut views, follows) = (reader.views.clone(), reader.request.follow);
-    let (mut reading, mut known) = (JoinSet::new(), BTreeSet::new());
-    let ended = loop {
+    let (mut reading, mut known) = (Subtasks::new(), BTreeSet::new());
+    loop {
         for node in view.state.nodes().filter(|node| view.state.routing().settings().runs_on(node)) {
             let (id, name) = (node.info.id, node.info.name.clone());
             if known.insert(id) {
@@ -54,28 +49,13 @@ pub(super) async fn read_all(reader: Reader, service: ServiceKey, mut view: View
             }
         }
         tokio::select! {
-            ended = reading.join_next(), if !follows || !reading.is_empty() => match ended {
-                Some(Ok(())) => {}
-                Some(Err(panic)) => break Status::internal(panic.to_string()),
-                None => return,
-            },
-            changed = views.changed(), if follows => {
-                if changed.is_err() {
-                    break stopped(Stopped);
-                }
-                view = views.borrow_and_update().clone();
-                if !view.is_leader {
-                    break leadership_lost();
-                }
-                if view.state.service(&service).is_none() {
-                    return;
-                }
-            }
-            () = reader.to_user.closed() => return,
+            ended = reading.join_next(), if !follows || !reading.is_empty() => if ended.is_none() { return Ok(()) },
+            next = next_view(&mut views), if follows => view = next?,
         }
-    };
-    // Fails if the client has disconnected.
-    let _ = reader.to_user.send(Err(ended)).await;
+        if view.state.service(&service).is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// The access log of a service on one node.
@@ -108,6 +88,8 @@ impl NodeLog {
     async fn read_on(&self, position: &mut LogPosition) -> Result<(), Status> {
         let (service, request) = (Some((&self.service).into()), Some(self.reader.request.clone()));
         let wanted = v1::open::Request::AccessLog(v1::open::AccessLog { service, request });
+        // Relays know the name of a node only while it has a session.
+        self.reader.relays.session_of(self.id).ok_or_else(|| no_session(&self.name))?;
         let mut relay = self.reader.relays.open(self.id, wanted).await?;
         let mut again = position.clone();
         while let Some(frame) = relay.next().await? {
@@ -125,8 +107,7 @@ impl NodeLog {
     }
 
     async fn send_error(&self, status: &Status) {
-        // Relays know the name of a node only while it has a session.
-        let reason = status.message().replace(&format!("node {}", self.id), &format!("node {}", self.name));
+        let reason = status.message();
         let line = v1::LogLine {
             // Differs from that of the node's own lines, so that readers do not resume at the time of this one.
             replica: 1,

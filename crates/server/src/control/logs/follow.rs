@@ -9,34 +9,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use manager::View;
 use model::{NodeId, ReplicaId};
 use proto::v1;
-use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::{
-    of_task,
+    next_view,
     reader::Reader,
     selection::Selection,
     sources::{self, Kept, Source, source},
 };
 use crate::{
     clock,
-    control::{
-        chosen::{Unobserved, has_started},
-        read::leadership_lost,
-    },
-    event_loop::Stopped,
-    grpc_errors::stopped,
+    control::chosen::{Unobserved, has_started},
+    tasks::Subtasks,
 };
 
 /// Added to the age of `since_unix_ms`, which is a time of another clock.
 const CLOCK_MARGIN_MS: u64 = 60_000;
 
-pub(super) async fn follow_all(mut reader: Reader, selection: Selection, mut view: View) {
-    let (mut views, to_user) = (reader.views.clone(), reader.to_user.clone());
-    let mut removed = RemovedLogs { reader: reader.clone(), asked: BTreeSet::new(), answers: JoinSet::new() };
+pub(super) async fn follow_all(
+    mut reader: Reader,
+    selection: Selection,
+    mut view: View,
+) -> Result<(), Status> {
+    let mut views = reader.views.clone();
+    let mut removed =
+        RemovedLogs { reader: reader.clone(), asked: BTreeSet::new(), answers: Subtasks::new() };
     removed.reader.request.follow = false;
-    let (mut reading, mut known) = (JoinSet::new(), BTreeSet::new());
-    let ended = loop {
+    let (mut reading, mut known) = (Subtasks::new(), BTreeSet::new());
+    loop {
         for (replica, (slot, source)) in started(&selection, &view) {
             if known.insert(replica) {
                 reading.spawn(read_or_explain(reader.clone(), source, slot));
@@ -46,29 +46,18 @@ pub(super) async fn follow_all(mut reader: Reader, selection: Selection, mut vie
         // All lines of replicas that start later are new.
         reader.request.tail = None;
         if reading.is_empty() && removed.answers.is_empty() && !selection.may_grow(&view) {
-            return;
+            return Ok(());
         }
         tokio::select! {
-            Some(ended) = reading.join_next() => if let Err(status) = of_task(ended) { break status },
-            Some(kept) = removed.next() => for Kept { source, slot, .. } in kept {
+            Some(()) = reading.join_next() => {}
+            Some(kept) = removed.answers.join_next() => for Kept { source, slot, .. } in kept {
                 if view.state.replica(source.replica).is_none() && known.insert(source.replica) {
                     reading.spawn(read_or_explain(removed.reader.clone(), source, slot));
                 }
             },
-            changed = views.changed() => match changed {
-                Ok(()) => {
-                    view = views.borrow_and_update().clone();
-                    if !view.is_leader {
-                        break leadership_lost();
-                    }
-                }
-                Err(_) => break stopped(Stopped),
-            },
-            () = to_user.closed() => return,
+            next = next_view(&mut views) => view = next?,
         }
-    };
-    // Fails if the client has disconnected.
-    let _ = to_user.send(Err(ended)).await;
+    }
 }
 
 /// Finds the logs of removed replicas.
@@ -76,7 +65,7 @@ struct RemovedLogs {
     reader: Reader,
     /// The sessions in which nodes were asked.
     asked: BTreeSet<(NodeId, u64)>,
-    answers: JoinSet<Vec<Kept>>,
+    answers: Subtasks<Vec<Kept>>,
 }
 
 impl RemovedLogs {
@@ -99,11 +88,6 @@ impl RemovedLogs {
             }
         }
     }
-
-    /// Returns the answer of the next node, or `None` if none is awaited. Cancel safe.
-    async fn next(&mut self) -> Option<Vec<Kept>> {
-        Some(self.answers.join_next().await?.unwrap_or_default())
-    }
 }
 
 /// The selected replicas that are known to have started, with their slots.
@@ -120,9 +104,8 @@ fn started(selection: &Selection, view: &View) -> BTreeMap<ReplicaId, (u32, Sour
 }
 
 /// Reads the log of a replica. An error becomes a line of the stream, so that the other logs continue.
-async fn read_or_explain(reader: Reader, source: Source, slot: u32) -> Result<(), Status> {
+async fn read_or_explain(reader: Reader, source: Source, slot: u32) {
     if let Err(status) = reader.clone().read(source.clone()).await {
         reader.send_error(&source, slot, &status).await;
     }
-    Ok(())
 }

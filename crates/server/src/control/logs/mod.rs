@@ -17,14 +17,16 @@ mod selection;
 mod silent;
 mod sources;
 
+use futures_util::future::join_all;
+use manager::View;
 use proto::v1;
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use self::{reader::Reader, run::RunLogs, selection::Selection, sources::Source};
-use super::{Control, Outbound};
-use crate::access::Authorized;
+use super::{Control, Outbound, read::leadership_lost};
+use crate::{access::Authorized, event_loop::Stopped, grpc_errors::stopped, tasks::spawn_stream};
 
 const QUEUE: usize = 256;
 
@@ -37,7 +39,7 @@ impl Control {
         let selection = Selection::read(&request)?;
         let views = self.event_loop.views();
         // A stream that follows adds each node when it connects.
-        let is_needed = |view: &manager::View, node: &model::Node| {
+        let is_needed = |view: &View, node: &model::Node| {
             !request.follow
                 && (request.access || selection.chosen(view).iter().any(|it| it.is_on(view, node)))
         };
@@ -47,44 +49,32 @@ impl Control {
         let accessed = request.access.then(|| access::select(&request, &view)).transpose()?;
         let run = if request.access { None } else { RunLogs::select(&request, &view)? };
         let (follow, previous) = (request.follow, request.previous);
-        let reader = Reader { relays, views, request, names_services, to_user };
+        let reader = Reader { relays, views, request, names_services, to_user: to_user.clone() };
         let is_removed = selection.chosen(&view).iter().any(|chosen| sources::is_removed(chosen, &view));
         silent::report(&reader, &selection, &view);
         if let Some(service) = accessed {
-            tokio::spawn(access::read_all(reader, service, view));
+            spawn_stream(to_user, access::read_all(reader, service, view));
         } else if let Some(run) = run {
             selection.check_container(&view, &selection.chosen(&view))?;
-            tokio::spawn(run.read(reader, view));
+            spawn_stream(to_user, run.read(reader, view));
         } else if follow && !previous && !is_removed {
             selection.check_to_follow(&view)?;
-            tokio::spawn(follow::follow_all(reader, selection, view));
+            spawn_stream(to_user, follow::follow_all(reader, selection, view));
         } else {
             let sources = sources::find(&selection, previous, &view, &self.relays).await?;
-            tokio::spawn(read_all(reader, sources));
+            spawn_stream(to_user, read_all(reader, sources));
         }
         Ok(Box::pin(ReceiverStream::new(outbound)))
     }
 }
 
-async fn read_all(reader: Reader, sources: Vec<Source>) {
-    let to_user = reader.to_user.clone();
-    let mut reading: JoinSet<_> = sources.into_iter().map(|source| reader.clone().read(source)).collect();
-    let mut failed = None;
-    loop {
-        tokio::select! {
-            ended = reading.join_next() => match ended {
-                Some(ended) => failed = failed.or(of_task(ended).err()),
-                None => break,
-            },
-            () = to_user.closed() => return,
-        }
-    }
-    if let Some(status) = failed {
-        // Fails if the client has disconnected.
-        let _ = to_user.send(Err(status)).await;
-    }
+async fn read_all(reader: Reader, sources: Vec<Source>) -> Result<(), Status> {
+    join_all(sources.into_iter().map(|source| reader.clone().read(source))).await.into_iter().collect()
 }
 
-fn of_task(ended: Result<Result<(), Status>, tokio::task::JoinError>) -> Result<(), Status> {
-    ended.unwrap_or_else(|panic| Err(Status::internal(panic.to_string())))
+/// Waits for the next view. Fails if this server stops or does not lead any more. Cancel safe.
+async fn next_view(views: &mut watch::Receiver<View>) -> Result<View, Status> {
+    views.changed().await.map_err(|_| stopped(Stopped))?;
+    let view = views.borrow_and_update().clone();
+    if view.is_leader { Ok(view) } else { Err(leadership_lost()) }
 }

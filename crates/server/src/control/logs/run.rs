@@ -9,14 +9,14 @@ use std::{collections::BTreeSet, time::Duration};
 use manager::View;
 use model::{Attempt, NodeId, ReplicaId, RevisionNumber, Run, RunNumber, ServiceKey};
 use proto::{position::LogPosition, v1};
-use tokio::{sync::watch, task::JoinSet, time::timeout};
+use tokio::{sync::watch, time::timeout};
 use tonic::Status;
 
-use super::{of_task, reader::Reader, sources::Source};
+use super::{next_view, reader::Reader, sources::Source};
 use crate::{
     control::{chosen::Chosen, read::leadership_lost},
-    event_loop::Stopped,
-    grpc_errors::{invalid, not_found, stopped},
+    grpc_errors::{invalid, not_found},
+    tasks::Subtasks,
 };
 
 /// Attempts that end sooner are only read after their end, which costs their node much less than following.
@@ -66,10 +66,10 @@ impl RunLogs {
     }
 
     /// Sends the lines of all attempts. With `follow`, returns after the end of the run.
-    pub(super) async fn read(self, reader: Reader, mut view: View) {
-        let (mut views, to_user) = (reader.views.clone(), reader.to_user.clone());
-        let (mut reading, mut known, mut failed) = (JoinSet::new(), BTreeSet::new(), None);
-        let failed = loop {
+    pub(super) async fn read(self, reader: Reader, mut view: View) -> Result<(), Status> {
+        let mut views = reader.views.clone();
+        let (mut reading, mut known, mut result) = (Subtasks::new(), BTreeSet::new(), Ok(()));
+        loop {
             let room = self.concurrency(&view).saturating_sub(reading.len());
             let new = self.readable(&view).filter(|(attempt, _)| !known.contains(&attempt.replica));
             for (attempt, node) in new.take(room).collect::<Vec<_>>() {
@@ -78,23 +78,15 @@ impl RunLogs {
             }
             let may_grow = self.follow && self.run(&view).is_some_and(|run| run.end.is_none());
             if reading.is_empty() && !may_grow {
-                break failed;
+                return result;
             }
             tokio::select! {
-                Some(ended) = reading.join_next() => failed = failed.or(of_task(ended).err()),
-                changed = views.changed(), if may_grow => match changed {
-                    Ok(()) => view = views.borrow_and_update().clone(),
-                    Err(_) => break Some(stopped(Stopped)),
-                },
-                () = to_user.closed() => return,
+                Some(ended) = reading.join_next() => result = result.and(ended),
+                next = next_view(&mut views), if may_grow => view = next?,
             }
-            if !view.is_leader || self.follow && failed.is_some() {
-                break failed.or(Some(leadership_lost()));
+            if self.follow && result.is_err() {
+                return result;
             }
-        };
-        if let Some(status) = failed {
-            // Fails if the client has disconnected.
-            let _ = to_user.send(Err(status)).await;
         }
     }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use manager::View;
 use model::NodeId;
 use proto::v1;
+use supervision::contain;
 
 use super::{reader::Reader, selection::Selection};
 use crate::agents::relay::Relays;
@@ -29,7 +30,7 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
     }
     // A weak sender lets the stream end with its last line.
     let (selection, to_user, mut reported) = (selection.clone(), to_user.downgrade(), Vec::new());
-    tokio::spawn(async move {
+    tokio::spawn(contain(async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let Some(to_user) = to_user.upgrade().filter(|to_user| !to_user.is_closed()) else { return };
@@ -39,7 +40,7 @@ pub(super) fn report(reader: &Reader, selection: &Selection, view: &View) {
                 reported = names;
             }
         }
-    });
+    }));
 }
 
 /// Returns the sorted names of the nodes that do not answer and may have selected lines. Any node may keep the logs of

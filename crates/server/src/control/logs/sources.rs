@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use manager::View;
 use model::{EventKind, NodeId, ReplicaId, ServiceKey, Timestamp};
 use proto::v1::{self, open, relay_frame::Frame};
-use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::selection::Selection;
@@ -213,23 +213,20 @@ fn is_beside_service(source: &Source, view: &View) -> bool {
 async fn list(services: Vec<ServiceKey>, view: &View, relays: &Relays) -> Listed {
     let services: Vec<v1::ServiceKey> = services.iter().map(Into::into).collect();
     let mut listed = Listed::default();
-    let mut asked = JoinSet::new();
+    let mut asked = Vec::new();
     for node in view.state.nodes() {
         let (id, name) = (node.info.id, node.info.name.clone());
         if relays.session_of(id).is_none() {
             listed.unanswered.push(format!("node {name} is not connected and was not asked"));
             continue;
         }
-        let (relays, services) = (relays.clone(), services.clone());
-        asked.spawn(async move { (name, list_of(id, services, &relays).await) });
+        let answer = list_of(id, services.clone(), relays);
+        asked.push(async move { (name, answer.await) });
     }
-    while let Some(answered) = asked.join_next().await {
-        match answered {
-            Ok((_, Ok(kept))) => listed.kept.extend(kept),
-            Ok((name, Err(status))) => {
-                listed.unanswered.push(format!("node {name}: {}", status.message()));
-            }
-            Err(panic) => listed.unanswered.push(panic.to_string()),
+    for (name, answer) in join_all(asked).await {
+        match answer {
+            Ok(kept) => listed.kept.extend(kept),
+            Err(status) => listed.unanswered.push(format!("node {name}: {}", status.message())),
         }
     }
     listed.unanswered.sort();

@@ -8,6 +8,7 @@ use manager::{Request, RequestError, View, VolumeError, VolumeRequest, explain_c
 use model::{FeatureLevel, VolumeCopy, VolumeKey};
 use proto::v1::{self, Reason, open, relay_frame::Frame};
 use store::Rejected;
+use supervision::contain;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -18,6 +19,7 @@ use crate::{
     agents::relay::Relay,
     control::{Control, Outbound},
     grpc_errors::{refuse, request_error},
+    tasks::spawn_stream,
 };
 
 const QUEUED_CHUNKS: usize = 16;
@@ -59,7 +61,7 @@ impl Control {
         let (to_user, outbound) = mpsc::channel(QUEUED_CHUNKS);
         let (control, (opened, is_open)) = (self.clone(), oneshot::channel());
         // A task of its own also discards the snapshot if the user disconnects.
-        tokio::spawn(async move {
+        tokio::spawn(contain(async move {
             let snapshot = match needs_snapshot {
                 true => control.make_snapshot(&key).await.map(Some),
                 false => Ok(None),
@@ -73,7 +75,7 @@ impl Control {
             match control.relays.open(copy.node, open::Request::ReadVolume(read)).await {
                 Ok(relay) => {
                     drop(opened.send(Ok(())));
-                    send_archive(relay, to_user).await;
+                    spawn_stream(to_user.clone(), send_archive(relay, to_user)).await.ok();
                 }
                 Err(status) => drop(opened.send(Err(status))),
             }
@@ -82,7 +84,7 @@ impl Control {
             {
                 tracing::debug!(%status, "the snapshot of a backup is removed later");
             }
-        });
+        }));
         is_open.await.map_err(|_| Status::internal("the backup has ended unexpectedly"))??;
         Ok(Box::pin(ReceiverStream::new(outbound)))
     }
@@ -105,22 +107,15 @@ impl Control {
 }
 
 /// Forwards an archive from a node to the user.
-async fn send_archive(mut relay: Relay, to_user: mpsc::Sender<Result<v1::BackupVolumeResponse, Status>>) {
-    loop {
-        let frame = tokio::select! {
-            frame = relay.next() => frame,
-            // The node sends nothing while it copies the volume, and has to stop that as well.
-            () = to_user.closed() => return,
-        };
-        let message = match frame {
-            Ok(Some(Frame::LoadChunk(chunk))) => Ok(v1::BackupVolumeResponse { chunk }),
-            Ok(Some(_)) => continue,
-            Ok(None) => return,
-            Err(status) => Err(status),
-        };
-        let is_last = message.is_err();
-        if to_user.send(message).await.is_err() || is_last {
-            return;
+async fn send_archive(
+    mut relay: Relay,
+    to_user: mpsc::Sender<Result<v1::BackupVolumeResponse, Status>>,
+) -> Result<(), Status> {
+    while let Some(frame) = relay.next().await? {
+        if let Frame::LoadChunk(chunk) = frame {
+            // Fails if the client has disconnected, which ends this task.
+            let _ = to_user.send(Ok(v1::BackupVolumeResponse { chunk })).await;
         }
     }
+    Ok(())
 }

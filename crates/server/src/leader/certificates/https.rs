@@ -13,10 +13,11 @@ use hyper::{Method, Request, StatusCode, header::RETRY_AFTER};
 use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 use model::{Millis, ProxySettings};
 use parking_lot::Mutex;
-use registry::ConnectError;
 
 use super::job::Setback;
+use crate::https;
 
+const CA_OPTION: &str = "wharf proxy configure --acme-ca";
 /// Limit of a response. The largest one is a chain of certificates, which is stored.
 const MAX_BODY_BYTES: usize = 64 << 10;
 /// The longest `Retry-After` that is believed. The limits of Let's Encrypt refer to at most a week.
@@ -39,19 +40,10 @@ struct Head {
 
 impl Connection {
     pub(super) fn new(settings: &ProxySettings) -> Result<Connection, Setback> {
-        let proxies = registry::Proxies::from_variables(|name| std::env::var(name).ok());
-        let config = registry::Config {
-            extra_authorities: settings.acme_roots.clone().unwrap_or_default().into_bytes(),
-            proxies: proxies.map_err(Setback::interrupted)?,
-            ..registry::Config::default()
-        };
-        let http = registry::Http::new(&config).map_err(|error| match error {
-            registry::ConfigError::Authorities(_) => Setback::Interrupted(
-                "the CAs of the ACME server are not certificates in PEM; set them with `wharf proxy configure --acme-ca`"
-                    .to_owned(),
-            ),
-            other => Setback::interrupted(other),
-        })?;
+        let invalid_ca =
+            format!("the CAs of the ACME server are not certificates in PEM; set them with `{CA_OPTION}`");
+        let http = https::client(registry::Config::default(), settings.acme_roots.as_deref(), &invalid_ca)
+            .map_err(Setback::Interrupted)?;
         Ok(Connection { http: Arc::new(http), latest: Arc::default() })
     }
 
@@ -61,20 +53,12 @@ impl Connection {
 
     /// Returns the `Retry-After` of the latest response.
     pub(super) fn retry_after(&self) -> Option<Millis> {
-        self.latest()?.retry_after
-    }
-
-    fn latest(&self) -> Option<Head> {
-        *self.latest.lock()
-    }
-
-    fn set_latest(&self, head: Option<Head>) {
-        *self.latest.lock() = head;
+        self.latest.lock().as_ref()?.retry_after
     }
 
     /// Interprets the error of the latest request.
     pub(super) fn setback(&self, error: &Error) -> Setback {
-        let Some(Head { status, retry_after }) = self.latest() else {
+        let Some(Head { status, retry_after }) = *self.latest.lock() else {
             return Setback::Interrupted(format!("the CA did not answer: {}", unanswered(error)));
         };
         let reason = match error {
@@ -96,7 +80,7 @@ impl Connection {
     }
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Error> {
-        self.set_latest(None);
+        *self.latest.lock() = None;
         let (head, body) = request.into_parts();
         if head.uri.scheme_str() != Some("https") {
             return Err(Error::Other("ACME needs a URL that begins with https://".into()));
@@ -113,7 +97,7 @@ impl Connection {
         if let Some(pause) = retry_after.or(is_get.then_some(RENEWAL_CHECK_INTERVAL)) {
             parts.headers.insert(RETRY_AFTER, (pause.0 / 1_000).into());
         }
-        self.set_latest(Some(Head { status: parts.status, retry_after }));
+        *self.latest.lock() = Some(Head { status: parts.status, retry_after });
         Ok(BytesResponse { parts, body: Box::new(body) })
     }
 }
@@ -127,18 +111,10 @@ impl HttpClient for Connection {
     }
 }
 
-/// Describes a request without a response. The advice of the crate `registry` would name options of agents.
+/// Describes a request without a response.
 fn unanswered(error: &Error) -> String {
     let problem = if let Error::Other(cause) = error { cause.downcast_ref() } else { None };
-    let Some(registry::Problem::Connect { server, source }) = problem else { return one_line(&chain(error)) };
-    match &**source {
-        ConnectError::Certificate(cause) => format!(
-            "the certificate of {server} is not accepted ({}); for a private CA, use `wharf proxy configure --acme-ca`",
-            one_line(&cause.to_string())
-        ),
-        ConnectError::NotTls => format!("{server} does not speak TLS"),
-        _ => one_line(&chain(error)),
-    }
+    problem.map_or_else(|| one_line(&chain(error)), |problem| https::describe(problem, CA_OPTION))
 }
 
 /// Whether the error is a problem of this type (RFC 8555, section 6.7).

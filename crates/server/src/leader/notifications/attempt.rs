@@ -8,7 +8,7 @@ use notifications::{
     answer::{Cause, Failure, judge},
     formats,
 };
-use registry::{ConnectError, Problem, Timeouts};
+use registry::{ConnectError, Problem};
 use store::State;
 
 use crate::{clock, receivers::reach};
@@ -27,7 +27,7 @@ pub(super) async fn attempt(
     let refused = |reason: String| Failure::new(Cause::Refused, reason);
     let request =
         formats::request(receiver, message, clock::wall()).map_err(|invalid| refused(invalid.to_string()))?;
-    let http = reach::client(&state, receiver, Timeouts::default()).map_err(refused)?;
+    let http = reach::client(&state, receiver).map_err(refused)?;
     drop(state);
     match tokio::time::timeout(DEADLINE, http.send(request, MAX_BODY_BYTES)).await {
         Ok(Ok(response)) => {
