@@ -436,6 +436,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "control/volumes.rs",
     "monitoring/cluster.rs",
     "leader/notifications/courier.rs",
+    "leader/image_copies.rs",
     "leader/preview_expiry.rs",
     "problem_finder/mod.rs",
     "receivers/mod.rs",

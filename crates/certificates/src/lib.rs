@@ -1,4 +1,13 @@
 //! Decides when certificates are ordered, renewed and removed. Pure: `server/src/leader` talks to the CAs.
+//!
+//! - [`plan`]: what is due for the host of a route, and when. Start reading there.
+//! - [`scheduler`]: which of these tasks run now. `queue`: which host comes first.
+//! - [`status`]: the state of a certificate, for users and metrics.
+//! - [`authority_rotation`]: the steps that replace the CA of the cluster's own hosts.
 
 pub mod plan;
-pub mod queue;
+mod queue;
+pub mod scheduler;
+pub mod status;
+
+pub mod authority_rotation;

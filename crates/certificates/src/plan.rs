@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | 5 failed validations of a name | one in 12 minutes | [`backoff`], [`earliest_retry`] |
 //! | 1,152 of them in a row | one a day | [`backoff`] reaches a day; [`MAX_WATCHED_FAILURES`] |
-//! | 300 orders of an account | one in 36 seconds | [`super::queue`]; renewals are exempt |
+//! | 300 orders of an account | one in 36 seconds | `queue`; renewals are exempt |
 //! | 5 certificates for a name | one in 34 hours | [`removals`] keeps certificates without routes |
 
 use std::collections::BTreeMap;
@@ -85,6 +85,16 @@ pub fn wanted(state: &State) -> BTreeMap<HostName, Wanted> {
 pub fn issuer_of(state: &State, host: &HostName) -> Option<Issuer> {
     let (_, route) = state.routes().find(|(_, route)| route.host == *host)?;
     route.issuer(state.routing().settings())
+}
+
+/// Returns the hosts that have or need a certificate of the local CA.
+pub fn local_hosts(state: &State) -> Vec<HostName> {
+    let wanted = wanted(state).into_iter().filter(|(_, wanted)| wanted.issuer == Issuer::Local);
+    let issued = state
+        .routing()
+        .certificates()
+        .filter(|stored| stored.issued.as_ref().is_some_and(|issued| issued.issuer == Issuer::Local));
+    wanted.map(|(host, _)| host).chain(issued.map(|stored| stored.host.clone())).collect()
 }
 
 /// Returns the next task for a host, and its time.

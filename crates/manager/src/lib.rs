@@ -17,6 +17,7 @@
 
 pub mod codec;
 pub mod event;
+pub mod upkeep;
 mod view;
 
 mod applies;

@@ -24,6 +24,8 @@ pub struct View {
     /// Converts between the times in this view and the server's own clock.
     pub clock: ClockMapping,
     pub is_leader: bool,
+    /// The Raft term in which this server leads.
+    pub term_led: Option<u64>,
     pub leader: Option<u64>,
     /// The current Raft configuration; `state` contains the desired one.
     pub membership: Membership,
@@ -157,6 +159,7 @@ impl<C: Codec> Manager<C> {
             waiting_on: self.leader.waiting_on.clone(),
             clock: self.clock.mapping(),
             is_leader: self.leader.leads(),
+            term_led: self.leader.term,
             leader: status.leader,
             membership: status.membership,
             members_waiting: self.membership.waiting().clone(),

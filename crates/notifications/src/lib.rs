@@ -1,10 +1,12 @@
 //! Decides what receivers are told about problems and deploys, and when. Pure: `server/src/leader/notifications` stores
 //! and sends the messages.
 //!
-//! - `survey`: the problems and deploys of one moment. `plan`: which message is due.
+//! - [`delivery`]: the outbox of one receiver, and the time of the next attempt. Start reading there.
+//! - [`survey`]: the problems and deploys of one moment. `plan`: which message is due.
 //! - [`formats`]: the request for each kind of receiver. `text`: its words. [`answer`]: the meaning of the response.
 
-pub mod plan;
+pub mod delivery;
+mod plan;
 pub mod survey;
 
 pub mod answer;

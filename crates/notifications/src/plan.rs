@@ -39,29 +39,28 @@ const MAX_NOTICES_PER_MESSAGE: usize = 50;
 
 /// Separates the identity of a problem from the number of its occurrence. Each occurrence has its own beginning, and
 /// only the last one has an end.
-pub const OCCURRENCE: char = '\t';
+pub(super) const OCCURRENCE: char = '\t';
 
 /// Returns the identity of a problem without the number of its occurrence.
-pub fn identity(problem: &str) -> &str {
+pub(super) fn identity(problem: &str) -> &str {
     problem.split_once(OCCURRENCE).map_or(problem, |(identity, _)| identity)
 }
 
 /// The cluster at one moment, as it concerns one receiver.
-#[expect(missing_debug_implementations)]
-pub struct Facts<'a> {
+pub(super) struct Facts<'a> {
     /// By the monotonic clock.
-    pub now: Timestamp,
+    pub(super) now: Timestamp,
     /// All problems of the cluster, the most urgent first.
-    pub problems: Vec<(Cow<'a, Notice>, Interest)>,
+    pub(super) problems: Vec<(Cow<'a, Notice>, Interest)>,
     /// The deploys after the cursor of the outbox, oldest first.
-    pub deploys: Vec<(DeployCursor, Notice)>,
+    pub(super) deploys: Vec<(DeployCursor, Notice)>,
     /// Whether a problem that is not listed may still exist.
-    pub is_in_doubt: &'a dyn Fn(&Notice) -> bool,
-    pub is_deleted: &'a dyn Fn(&ServiceKey) -> bool,
+    pub(super) is_in_doubt: &'a dyn Fn(&Notice) -> bool,
+    pub(super) is_deleted: &'a dyn Fn(&ServiceKey) -> bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interest {
+pub(super) enum Interest {
     Wanted,
     /// A rollout is under way, whose failure will be the one message about it.
     AfterRollout,
@@ -74,7 +73,7 @@ pub enum Interest {
 
 /// What a leader remembers about one receiver beyond its outbox.
 #[derive(Debug, Default)]
-pub struct Memory {
+pub(super) struct Memory {
     /// The problems that are not announced yet, since when they exist, and their latest notice for this receiver.
     waiting: BTreeMap<String, (Timestamp, Notice)>,
     /// For open problems.
@@ -93,7 +92,7 @@ struct Gathering {
 }
 
 /// Adds a message with this id and time of day to the outbox, if one is due.
-pub fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (id, at): (u64, Timestamp)) {
+pub(super) fn plan(outbox: &mut Outbox, memory: &mut Memory, facts: Facts<'_>, (id, at): (u64, Timestamp)) {
     let begun = memory.begun(outbox, &facts);
     let ended = memory.ended(outbox, &facts, &begun);
     let is_complete = memory.has_gathered(begun.len() + ended.len() + facts.deploys.len(), facts.now);

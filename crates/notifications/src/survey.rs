@@ -58,7 +58,7 @@ impl Survey {
     }
 
     /// The receiver of a namespace gets the texts that `wharf status` shows to the users of that namespace.
-    pub fn problems(&self, receiver: &Receiver) -> Vec<(Cow<'_, Notice>, Interest)> {
+    pub(super) fn problems(&self, receiver: &Receiver) -> Vec<(Cow<'_, Notice>, Interest)> {
         let problems = self.notices.iter().zip(&self.findings.problems).map(|(whole, problem)| {
             let shown = match receiver.key.namespace {
                 None => Some(Cow::Borrowed(whole)),
@@ -92,7 +92,7 @@ impl Survey {
     }
 
     /// Returns whether a problem that is not listed may still exist.
-    pub fn is_in_doubt(&self, open: &Notice) -> bool {
+    pub(super) fn is_in_doubt(&self, open: &Notice) -> bool {
         let Survey { state, observed, .. } = self;
         let mut silent = state.nodes().filter(|node| !observed.is_ready(node.info.id));
         let is_in_doubt = match &open.service {
@@ -111,17 +111,21 @@ impl Survey {
         is_in_doubt || !self.findings.is_complete
     }
 
-    pub fn is_deleted(&self, key: &ServiceKey) -> bool {
+    pub(super) fn is_deleted(&self, key: &ServiceKey) -> bool {
         self.state.service(key).is_none_or(|service| service.deleting_since.is_some())
     }
 
     /// Returns the position of the last deploy before a time of the cluster.
-    pub fn cursor_before(&self, time: Timestamp) -> DeployCursor {
+    pub(super) fn cursor_before(&self, time: Timestamp) -> DeployCursor {
         let last = self.deploys.iter().rfind(|(at, ..)| *at < time);
         last.map(|(at, key, _)| DeployCursor { at: *at, service: Some(key.clone()) }).unwrap_or_default()
     }
 
-    pub fn deploys_after(&self, receiver: &Receiver, cursor: &DeployCursor) -> Vec<(DeployCursor, Notice)> {
+    pub(super) fn deploys_after(
+        &self,
+        receiver: &Receiver,
+        cursor: &DeployCursor,
+    ) -> Vec<(DeployCursor, Notice)> {
         // The position is better than the time, which a leader may set back.
         let is_cursor = |at: &Timestamp, key| *at == cursor.at && Some(key) == cursor.service.as_ref();
         let position = self.deploys.iter().rposition(|(at, key, _)| is_cursor(at, key));

@@ -1,11 +1,11 @@
 //! The problems of nodes and servers. Their reasons name no services, because users of single namespaces see them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use manager::View;
 use model::{
-    Bytes, Member, MemberId, MemberPart, Millis, Node, NodeId, Problem, ProblemKind, Replica, Scheduling,
-    ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, schedule::utc,
+    Bytes, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem, ProblemKind, Replica,
+    Scheduling, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, schedule::utc,
 };
 
 use super::critical_if;
@@ -115,7 +115,7 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
 }
 
 /// Returns the problem of a node or server whose certificate expires at `end`, because it is not renewed.
-pub fn overdue_certificate(host: Subject, end: Timestamp) -> Problem {
+fn overdue_certificate(host: Subject, end: Timestamp) -> Problem {
     let program = if matches!(host, Subject::Server(_)) { "server" } else { "agent" };
     let reason = format!("the certificate of the {program} expires at {}, and its renewal fails", utc(end));
     let command = format!("journalctl -u wharf-{program}");
@@ -135,4 +135,48 @@ pub fn network_obstacle(view: &View, node: &Node) -> Option<String> {
         ))
     });
     conflict.or_else(|| view.observed.node(node.info.id)?.usage.as_ref()?.obstacle.clone())
+}
+
+/// The facts that only a server knows about itself.
+#[derive(Debug)]
+pub struct ServerFacts<'a> {
+    /// `None` for the server of a single host.
+    pub name: Option<&'a Name>,
+    pub data_dir: &'a Path,
+    /// The reason why the log cannot be written.
+    pub write_failure: Option<String>,
+    /// The space of the disk with the log.
+    pub free_and_total: Option<[Bytes; 2]>,
+    /// The end of the server's certificate, if its renewal is overdue.
+    pub overdue_end: Option<Timestamp>,
+}
+
+pub fn of_server(facts: ServerFacts<'_>) -> Vec<Problem> {
+    let ServerFacts { name, data_dir, write_failure, free_and_total, overdue_end } = facts;
+    let subject = Subject::Server(name.map_or("-", Name::as_str).to_owned());
+    let disk = match (write_failure, free_and_total) {
+        (Some(reason), _) => Some((Severity::Critical, format!("the log cannot be written: {reason}"))),
+        // Without a name, the problem could not be joined with that of the node, which sees the same disk. A disk that is
+        // merely small is no problem.
+        (None, Some([free, total])) if name.is_some() && free < Usage::LOW_DISK && free.0 < total.0 / 10 => {
+            Some((Severity::Warning, format!("{} free for the log of the server", free.roughly())))
+        }
+        (None, _) => None,
+    };
+    let disk = disk.map(|(severity, reason)| {
+        let command = format!("df -h {}", data_dir.display());
+        Problem::new(ProblemKind::DiskFull, severity, subject.clone(), reason, command)
+    });
+    disk.into_iter().chain(overdue_end.map(|end| overdue_certificate(subject, end))).collect()
+}
+
+pub fn no_leader(view: &View) -> Option<Problem> {
+    let needed = view.membership.voters.len() / 2 + 1;
+    let reason = format!(
+        "the server that answers reaches no leader, so nothing can be changed and other problems are unknown; replicas \
+         keep running, and {needed} of the voters must reach each other"
+    );
+    let command = "wharf cluster status".to_owned();
+    (!view.has_leader)
+        .then(|| Problem::new(ProblemKind::NoLeader, Severity::Critical, Subject::Cluster, reason, command))
 }

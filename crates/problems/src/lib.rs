@@ -7,9 +7,11 @@
 //!   listed as affected by that problem.
 //!
 //! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `hosts`, `volumes` and `tokens`.
+//! `server/src/problem_finder` collects the [`Facts`], with the results of [`routes`] and [`of_server`].
 
 mod hosts;
 mod replicas;
+pub mod routes;
 mod runs;
 mod tokens;
 mod volumes;
@@ -20,7 +22,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use manager::View;
 use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp};
 
-pub use hosts::{LOST_AFTER, network_obstacle, overdue_certificate};
+pub use hosts::{LOST_AFTER, ServerFacts, network_obstacle, no_leader, of_server};
 
 /// The knowledge of the leader that is not in its view.
 #[derive(Debug, Default)]

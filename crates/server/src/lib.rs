@@ -50,15 +50,16 @@ mod web;
 use std::{future::Future, path::PathBuf, time::Duration};
 
 use consensus::Recovered;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use manager::{Manager, MemberError, MemberRequest};
 use model::{ClusterId, FeatureLevel, MemberId, Millis};
 use supervision::Watchdog;
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinSet};
 use trust::identity::Identity;
 
 use crate::{
     access::audit::AuditLog,
+    agents::relay::Relays,
     cluster::{
         id::CreateError,
         local_member::{LocalMember, LocalMemberError, MemberConfig, StartMode},
@@ -66,10 +67,12 @@ use crate::{
     codec::WireCodec,
     connections::{listener::IncomingConnections, local_socket::LocalSocket, services::Services},
     event_loop::{EventLoopHandle, Started},
+    leader::Leader,
     log::{
         HostDisk, Log, SegmentSizes,
         data_keys::{DataKeys, DataKeysError, UnlockSource},
     },
+    problem_finder::Finder,
 };
 
 pub use proto::MAX_MESSAGE_BYTES;
@@ -138,6 +141,8 @@ pub enum Error {
     Serve(#[from] tonic::transport::Error),
     #[error("the server stopped unexpectedly")]
     Ended,
+    #[error("the task for {0} ended unexpectedly")]
+    TaskEnded(&'static str),
     #[error("this server is no longer a member of the cluster: {reason}")]
     Removed { reason: String },
 }
@@ -153,7 +158,6 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
         open(data_dir.clone(), unlock, seed, member.as_ref(), loopback)?;
     let (local, bound) = local.unzip();
     let member = member.or(local);
-    let folder = data_dir.clone();
     let socket = LocalSocket::listen(&path).map_err(|source| Error::Listen { path: path.clone(), source })?;
     let (hosts, unauthenticated, web) = match &member {
         Some(member) => {
@@ -174,30 +178,18 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     let Started { event_loop, thread, removed } =
         event_loop::start(manager, log, log_owner, connect).map_err(Error::Thread)?;
     let _stops = StopOnDrop(event_loop.clone());
-    if let Some(member) = &member {
-        tokio::spawn(cluster::certificate_renewal::keep_valid(
-            member.certificate_renewal(),
-            event_loop.clone(),
-        ));
-        let (tls, names) = (member.web.clone(), member.config.web_names());
-        tokio::spawn(web::certificate::keep_valid(tls, names, event_loop.clone()));
-        tokio::spawn(member.announcer().run(event_loop.clone()));
-        tokio::spawn(cluster::authority_rotation::run(MemberId(member.id()), event_loop.clone()));
-        match member.config.start_mode {
-            StartMode::Bootstrap => {
-                drop(tokio::spawn(cluster::bootstrap::commit_initial_state(data_dir, event_loop.clone())))
-            }
-            StartMode::Join => {}
-        }
+    let relays = Relays::default();
+    let finder = Finder::new(event_loop.clone(), relays.clone(), member.as_ref(), data_dir.clone());
+    let leader = Leader::new(event_loop.clone(), relays, audit, finder);
+    let mut tasks = start_lasting_tasks(&leader, member.as_ref());
+    if member.as_ref().is_some_and(|member| matches!(member.config.start_mode, StartMode::Bootstrap)) {
+        tokio::spawn(cluster::bootstrap::commit_initial_state(data_dir.clone(), event_loop.clone()));
     }
     tracing::info!(socket = %path.display(), listen = ?member.as_ref().map(|member| member.config.listen), "serving");
     supervision::ready();
-    tokio::spawn(leader::preview_expiry::run(event_loop.clone(), audit.clone()));
-    tokio::spawn(notify_watchdog(event_loop.clone()));
     let (close, closed) = oneshot::channel::<()>();
     let hosts = stream::select(Box::pin(socket.incoming()), hosts);
-    let serving =
-        Services { event_loop: &event_loop, cluster, keys, audit, data_dir: folder, member: member.as_ref() };
+    let serving = Services { leader, cluster, keys, data_dir, member: member.as_ref() };
     let serve = serving.serve(hosts, unauthenticated, web, async { drop(closed.await) });
     tokio::pin!(serve);
     let shutdown = async {
@@ -208,10 +200,14 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
         }
     };
     let ended = tokio::select! {
+        // A removal also ends the event loop, and with it the tasks.
+        biased;
+        Ok(reason) = removed => Err(Error::Removed { reason }),
+        Some(Ok(task)) = tasks.join_next() => Err(Error::TaskEnded(task)),
         served = &mut serve => Err(served.map_or_else(Error::Serve, |()| Error::Ended)),
         () = shutdown => Ok(()),
-        Ok(reason) = removed => Err(Error::Removed { reason }),
     };
+    tasks.shutdown().await;
     event_loop.stop();
     // Fails only if the thread panicked, which aborts the process.
     let _ = tokio::task::spawn_blocking(move || thread.join()).await;
@@ -223,6 +219,21 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
         Ok(served) => Ok(served?),
         Err(_) => Ok(()),
     }
+}
+
+/// Starts the tasks without which the server must not continue. One that ends returns its purpose.
+fn start_lasting_tasks(leader: &Leader, member: Option<&LocalMember>) -> JoinSet<&'static str> {
+    let (mut tasks, event_loop) = (JoinSet::new(), || leader.event_loop.clone());
+    tasks.spawn(leader.clone().run().map(|()| "the loops of the leader"));
+    tasks.spawn(notify_watchdog(event_loop()).map(|()| "the watchdog"));
+    if let Some(member) = member {
+        let renewal = cluster::certificate_renewal::keep_valid(member.certificate_renewal(), event_loop());
+        tasks.spawn(renewal.map(|()| "the certificate of this server"));
+        let web = web::certificate::keep_valid(member.web.clone(), member.config.web_names(), event_loop());
+        tasks.spawn(web.map(|()| "the certificate for HTTP clients"));
+        tasks.spawn(member.announcer().run(event_loop()).map(|()| "announcements"));
+    }
+    tasks
 }
 
 /// Notifies the systemd watchdog as long as the event loop responds.

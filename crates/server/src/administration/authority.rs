@@ -1,5 +1,6 @@
 //! The cluster's CA, and its rotation.
 
+use certificates::authority_rotation::{self, StepError};
 use error_chain::chain;
 use model::{ClusterTrust, MemberId, NodeId};
 use proto::{
@@ -10,18 +11,12 @@ use store::{State, TrustChange};
 use tonic::Status;
 use trust::{
     bundle::{Stage, TrustBundle},
+    ca::CertificateAuthority,
     certificate::CaCertificate,
+    validity::CA_LIFETIME,
 };
 
-use crate::{
-    access::Authorized,
-    administration::ClusterService,
-    clock,
-    cluster::{
-        authority_rotation::{self, StepError},
-        join::single_host_error,
-    },
-};
+use crate::{access::Authorized, administration::ClusterService, clock, cluster::join::single_host_error};
 
 impl ClusterService {
     pub(crate) async fn do_get_authority(
@@ -56,7 +51,8 @@ impl ClusterService {
         &self,
         _: Authorized<v1::RotateAuthorityRequest>,
     ) -> Result<v1::RotateAuthorityResponse, Status> {
-        self.rotate(|known| authority_rotation::begin(known, self.cluster, clock::wall())).await?;
+        let next = CertificateAuthority::make(self.cluster, clock::wall(), CA_LIFETIME);
+        self.rotate(|known| authority_rotation::begin(known, &next?)).await?;
         Ok(v1::RotateAuthorityResponse {})
     }
 

@@ -40,38 +40,16 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct ClusterService {
     pub(crate) event_loop: EventLoopHandle,
-    relays: Relays,
+    pub(crate) relays: Relays,
     pub(crate) cluster: ClusterId,
     /// `None` in a cluster of one host.
     pub(crate) own: Option<MemberId>,
-    keys: Arc<Mutex<DataKeys>>,
-    authorizer: Authorizer,
-    audit: AuditReader,
+    pub(crate) keys: Arc<Mutex<DataKeys>>,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) audit: AuditReader,
 }
 
 type Answer<T> = Result<Response<T>, Status>;
-
-impl ClusterService {
-    pub(crate) fn new(
-        event_loop: EventLoopHandle,
-        relays: Relays,
-        cluster: ClusterId,
-        own: Option<MemberId>,
-        keys: DataKeys,
-        authorizer: Authorizer,
-        audit: AuditReader,
-    ) -> ClusterService {
-        ClusterService {
-            event_loop,
-            relays,
-            cluster,
-            own,
-            keys: Arc::new(Mutex::new(keys)),
-            authorizer,
-            audit,
-        }
-    }
-}
 
 authorized_calls! {
     impl v1::cluster_server::Cluster => ClusterService;

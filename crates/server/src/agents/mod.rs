@@ -39,7 +39,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     agents::relay::{AgentHealth, AgentSession, Relays},
-    cluster::authority_rotation,
+    cluster::announcement::record_report,
     connections::{client_limits::PerClientLimit, forwarding::check_is_leader, identity::ConnectionIdentity},
     event_loop::{EventLoopHandle, FirstMessage, RequestPermit, ServerList, Stopped},
     grpc_errors::{invalid, stopped},
@@ -401,8 +401,7 @@ async fn handle_message(
         // Waits for the write, so that reports cannot overtake each other. If it fails, the session ends, and the agent
         // reports again in the next one.
         AgentMessage::TrustReport(_, belief) => {
-            return authority_rotation::record_report(&session_guard.event_loop, session_guard.node, belief)
-                .await;
+            return record_report(&session_guard.event_loop, session_guard.node, belief).await;
         }
         AgentMessage::DirectoryApplied { version } => Event::SessionDirectoryApplied { session, version },
         AgentMessage::Volumes(mut report) => {

@@ -5,18 +5,18 @@
 
 use std::time::Duration;
 
+use certificates::authority_rotation;
 use dial::{ServerEndpoint, dial};
 use error_chain::chain;
 use manager::View;
 use model::{FeatureLevel, HostTrust, Member, MemberId, MemberPart, NodeId};
 use proto::{LEADER_HEADER, trust::belief_of, v1};
+use store::TrustChange;
 use tokio::sync::watch;
 use tonic::Status;
 
 use crate::{
-    cluster::{authority_rotation, local_member::MemberConfig},
-    connections::forwarding::DIAL_TIMEOUTS,
-    event_loop::EventLoopHandle,
+    cluster::local_member::MemberConfig, connections::forwarding::DIAL_TIMEOUTS, event_loop::EventLoopHandle,
 };
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -112,4 +112,16 @@ impl Announcer {
         v1::join_client::JoinClient::new(channel).announce(request).await?;
         Ok(())
     }
+}
+
+/// Records which CAs a host trusts, if a rotation needs it. After an error the host must report again.
+pub(crate) async fn record_report(
+    event_loop: &EventLoopHandle,
+    host: NodeId,
+    belief: HostTrust,
+) -> Result<(), Status> {
+    if !authority_rotation::needs_report(&event_loop.local_view().state, host, belief) {
+        return Ok(());
+    }
+    event_loop.change_trust(TrustChange::ReportHost { host, trust: belief }).await
 }

@@ -27,7 +27,7 @@ use trust::{
 use crate::{
     administration::members::{checked_address, member_error},
     clock,
-    cluster::authority_rotation,
+    cluster::announcement::record_report,
     connections::{forwarding::check_is_leader, identity::ConnectionIdentity},
     event_loop::EventLoopHandle,
     grpc_errors::{invalid, request_error, stopped},
@@ -182,7 +182,7 @@ impl v1::join_server::Join for JoinService {
         }
         if let Some(belief) = believes {
             let (_, belief) = read_belief(belief).map_err(invalid)?;
-            authority_rotation::record_report(&self.event_loop, NodeId(id.0), belief).await?;
+            record_report(&self.event_loop, NodeId(id.0), belief).await?;
         }
         Ok(Response::new(v1::AnnounceResponse {}))
     }

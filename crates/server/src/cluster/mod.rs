@@ -7,12 +7,10 @@
 //! - `loopback`: makes the server of a single host a member, so that tokens work on that host.
 //! - [`announcement`]: reports name, address and trusted CAs of this server to the leader.
 //! - [`certificate_renewal`]: renews this server's certificate before it expires.
-//! - [`authority_rotation`]: replaces the cluster's CA while the cluster serves.
 //!
 //! Start reading at [`local_member::MemberConfig`].
 
 pub(crate) mod announcement;
-pub(crate) mod authority_rotation;
 pub mod bootstrap;
 pub(crate) mod certificate_renewal;
 pub(crate) mod id;

@@ -6,7 +6,7 @@
 //!
 //! Start reading at [`Services::serve`].
 
-use std::{future::Future, io, path::PathBuf, time::Duration};
+use std::{future::Future, io, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, Stream, future::try_join3};
 use http_body_util::BodyExt as _;
@@ -17,7 +17,6 @@ use proto::v1::{
     metrics_server::MetricsServer, notifications_server::NotificationsServer, oidc_server::OidcServer,
     peers_server::PeersServer,
 };
-use tokio::sync::mpsc;
 use tonic::{
     Status,
     body::Body,
@@ -29,9 +28,9 @@ use tower::{layer::layer_fn, util::MapRequestLayer};
 
 use crate::{
     MAX_MESSAGE_BYTES,
-    access::{Authenticator, Authorizer, audit::AuditLog},
+    access::{Authenticator, Authorizer},
     administration::{ClusterService, audit::AuditReader},
-    agents::{AgentService, relay::Relays},
+    agents::AgentService,
     cluster::{join::JoinService, local_member::LocalMember},
     connections::{
         forwarding::{ForwardToLeader, LeaderClient},
@@ -41,14 +40,12 @@ use crate::{
         panics::ContainPanics,
     },
     control::Control,
-    event_loop::EventLoopHandle,
     images::push::Pushes,
-    leader::{image_copies, notifications::Notifier},
+    leader::Leader,
     log::data_keys::DataKeys,
-    login::{self, Issuers, LoginService, rules::RuleService},
+    login::{LoginService, rules::RuleService},
     monitoring::{Monitoring, Requests},
     peers::Incoming,
-    problem_finder::Finder,
     receivers::ReceiverService,
     web::Web,
 };
@@ -77,10 +74,9 @@ const MAX_USER_CONNECTION_AGE: Duration = Duration::from_secs(600);
 
 /// The dependencies of the services.
 pub(crate) struct Services<'a> {
-    pub(crate) event_loop: &'a EventLoopHandle,
+    pub(crate) leader: Leader,
     pub(crate) cluster: ClusterId,
     pub(crate) keys: DataKeys,
-    pub(crate) audit: AuditLog,
     pub(crate) data_dir: PathBuf,
     /// `None` in a cluster of one host.
     pub(crate) member: Option<&'a LocalMember>,
@@ -128,7 +124,8 @@ impl Services<'_> {
     }
 
     fn services(self) -> Routes {
-        let Services { event_loop, cluster, keys, audit, data_dir, member } = self;
+        let Services { leader, cluster, keys, data_dir, member } = self;
+        let Leader { event_loop, relays, audit, finder, issuers, notifier, pushed } = leader;
         let own = member.map(|member| MemberId(member.id()));
         let to_leader = || {
             ForwardToLeader(
@@ -138,14 +135,22 @@ impl Services<'_> {
         };
         // Joins and announcements have their own connection to the leader, so that they do not delay users.
         let (users_to_leader, joins_to_leader) = (to_leader(), to_leader());
-        let relays = Relays::default();
         let host_authorizer = HostAuthorizer::new();
         let authenticator = Authenticator::new(event_loop.clone(), cluster, own, audit.clone());
         let authorizer = Authorizer::new(audit.clone());
         let audit_reader = AuditReader::new(audit.path(), member.map(LocalMember::find_endpoint));
-        let (logins, rules) = login_services(event_loop, cluster, own, audit, authorizer.clone());
-        let finder = Finder::new(event_loop.clone(), relays.clone(), member, data_dir.clone());
-        let receivers = receiver_service(event_loop, authorizer.clone(), finder.clone());
+        let logins = LoginService::new(event_loop.clone(), cluster, issuers.clone(), audit);
+        let logins = LoginServer::new(logins).max_decoding_message_size(MAX_JOIN_BYTES);
+        let rules = RuleService {
+            event_loop: event_loop.clone(),
+            cluster,
+            own,
+            issuers,
+            authorizer: authorizer.clone(),
+        };
+        let receivers =
+            ReceiverService { event_loop: event_loop.clone(), notifier, authorizer: authorizer.clone() };
+        let (rules, receivers) = (OidcServer::new(rules), NotificationsServer::new(receivers));
         let requests = Requests::new();
         let name = member.map(|member| member.config.name.clone());
         let monitoring = Monitoring::new(
@@ -162,20 +167,17 @@ impl Services<'_> {
         let control = ControlServer::new(control);
         let control =
             control.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let (pushed, to_copy) = mpsc::unbounded_channel();
-        tokio::spawn(image_copies::keep_enough(event_loop.clone(), relays.clone(), to_copy));
-        tokio::spawn(crate::leader::certificates::run(event_loop.clone(), relays.clone()));
         let pushes = Pushes::new(event_loop.clone(), relays.clone(), authorizer.clone(), pushed);
         let pushes = ImageRegistryServer::new(pushes).max_decoding_message_size(MAX_PUSH_BYTES);
-        let members = ClusterServer::new(ClusterService::new(
-            event_loop.clone(),
-            relays.clone(),
+        let members = ClusterServer::new(ClusterService {
+            event_loop: event_loop.clone(),
+            relays: relays.clone(),
             cluster,
             own,
-            keys,
+            keys: Arc::new(keys.into()),
             authorizer,
-            audit_reader,
-        ));
+            audit: audit_reader,
+        });
         let agents = AgentsServer::new(AgentService::new(event_loop.clone(), relays, cluster, own));
         let agents =
             agents.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -202,21 +204,6 @@ impl Services<'_> {
     }
 }
 
-/// Returns the services for CI jobs that log in and for their rules, and starts their upkeep.
-fn login_services(
-    event_loop: &EventLoopHandle,
-    cluster: ClusterId,
-    own: Option<MemberId>,
-    audit: AuditLog,
-    authorizer: Authorizer,
-) -> (LoginServer<LoginService>, OidcServer<RuleService>) {
-    let issuers = Issuers::new(event_loop.clone());
-    tokio::spawn(login::upkeep(event_loop.clone(), issuers.clone(), own));
-    let logins = LoginService::new(event_loop.clone(), cluster, issuers.clone(), audit);
-    let rules = RuleService { event_loop: event_loop.clone(), cluster, own, issuers, authorizer };
-    (LoginServer::new(logins).max_decoding_message_size(MAX_JOIN_BYTES), OidcServer::new(rules))
-}
-
 /// Wraps the services for HTTP/1.1.
 fn web(services: Routes) -> Routes {
     let mut routes = Routes::default();
@@ -231,14 +218,4 @@ fn fail_reset_streams(request: http::Request<Body>) -> http::Request<Body> {
     let reset =
         |status: Status| Status::aborted(format!("the client reset the stream: {}", status.message()));
     request.map(|body| Body::new(body.map_err(reset)))
-}
-
-/// Returns the service for the receivers of notifications, and starts sending their messages.
-fn receiver_service(
-    event_loop: &EventLoopHandle,
-    authorizer: Authorizer,
-    finder: Finder,
-) -> NotificationsServer<ReceiverService> {
-    let notifier = Notifier::start(event_loop.clone(), finder);
-    NotificationsServer::new(ReceiverService { event_loop: event_loop.clone(), notifier, authorizer })
 }

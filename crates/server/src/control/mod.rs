@@ -25,7 +25,7 @@ mod read;
 mod rebalance;
 mod registries;
 mod route_secrets;
-pub(crate) mod routes;
+mod routes;
 mod runs;
 mod traffic;
 mod value_sets;

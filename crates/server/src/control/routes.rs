@@ -5,12 +5,11 @@ use std::{
     sync::Arc,
 };
 
+use certificates::status::{self, Phase, Source};
 use manager::View;
-use model::{
-    ContentId, Name, Node, RolloutPhase, Route, Service, Timestamp, ValueSetKey, ValueSetKind, basic_auth,
-};
-use proto::v1;
-use store::State;
+use model::{ContentId, Name, Node, Service, Timestamp};
+use problems::routes::{AGENT_TOO_OLD, NO_PROXY, TakenPort, missing_port, taken_ports, users};
+use proto::v1::{self, certificate_status::State as WirePhase};
 use tonic::Status;
 
 use super::Control;
@@ -18,11 +17,7 @@ use crate::{
     access::Authorized,
     agents::proxies::{self, Answer},
     clock,
-    leader::certificates,
 };
-
-pub(crate) const NO_PROXY: &str =
-    "no node runs a proxy; compare the labels of the nodes with those in `wharf proxy status`";
 
 impl Control {
     pub(super) async fn do_list_routes(
@@ -45,7 +40,9 @@ impl Control {
         if visible.is_some() {
             proxies.iter_mut().zip(&answers).for_each(|(proxy, (_, answer))| hide_details(proxy, answer));
         }
-        add_taken_ports(&view.state, visible.as_ref(), &mut proxies);
+        for taken in taken_ports(&view.state, visible.as_ref()) {
+            proxies.iter_mut().for_each(|proxy| add_taken_port(proxy, &taken));
+        }
         let listeners = &view.state.routing().settings().listeners;
         let narrowed_to = visible.filter(|_| asked.namespaces.is_empty());
         Ok(v1::ListRoutesResponse {
@@ -93,10 +90,10 @@ fn route_statuses<'a>(
     for service in services {
         let (namespace, ready_replicas) = (&service.key.namespace, view.counts(&service.key, now).ready);
         for (index, route) in service.spec.all_routes().enumerate() {
-            let (certificate, content) = certificates
+            let certificate = certificates
                 .entry(route.host.clone())
-                .or_insert_with(|| certificates::of_route(&view.state, namespace, &route, now))
-                .clone();
+                .or_insert_with(|| status::of_route(&view.state, namespace, &route, now));
+            let content = certificate.as_ref().and_then(|it| it.content.filter(|_| it.phase == Phase::Valid));
             let users = users(&view.state, namespace, &route);
             let needed: Vec<ContentId> = content.into_iter().chain(users.clone().ok().flatten()).collect();
             let name = format!("{}{}", route.host, route.path);
@@ -110,7 +107,7 @@ fn route_statuses<'a>(
                 service: Some((&service.key).into()),
                 route: Some((&route).into()),
                 is_preview,
-                certificate: Some(certificate),
+                certificate: Some(certificate.as_ref().map(certificate_to_wire).unwrap_or_default()),
                 ready_replicas: if missing_port.is_some() { 0 } else { ready_replicas },
                 is_in_maintenance: service.maintenance.is_some() && !is_preview,
                 pending_nodes: running.iter().filter(lacks_it).map(|proxy| proxy.node.to_string()).collect(),
@@ -122,74 +119,32 @@ fn route_statuses<'a>(
     found.into_values().collect()
 }
 
-/// Describes a route whose port does not exist in the revision that gets the requests.
-pub(crate) fn missing_port(
-    state: &State,
-    service: &Service,
-    route: &Route,
-    is_preview: bool,
-) -> Option<String> {
-    let unreleased = service.split().filter(|split| split.percent == 0 && !is_preview);
-    let serving = unreleased.map_or(service.revision, |split| split.old);
-    let ports = &state.revision(&service.key, serving)?.template.ports;
-    if route.redirect.is_some() || route.port_in(&service.spec.template.ports, ports).is_some() {
-        return None;
-    }
-    let remedy = match serving == service.revision {
-        true => "deploy a revision that has the port, or remove the route".to_owned(),
-        false => format!("that ends when revision {} gets traffic", service.revision),
+fn certificate_to_wire(status: &status::Status) -> v1::CertificateStatus {
+    let state = match status.phase {
+        Phase::Pending => WirePhase::Pending,
+        Phase::Valid => WirePhase::Valid,
+        Phase::Failed => WirePhase::Failed,
+        Phase::Expired => WirePhase::Expired,
     };
-    Some(format!("revision {serving} lacks the port of this route, so requests get status 503; {remedy}"))
-}
-
-/// Reports the ports of the proxies that a service still publishes, like ports that another program has. While a rollout
-/// or a deletion is about to free the port, the proxies count as listening.
-pub(crate) fn add_taken_ports(
-    state: &State,
-    visible: Option<&model::NamespaceSet>,
-    proxies: &mut [v1::NodeProxy],
-) {
-    let settings = state.routing().settings();
-    for (port, key) in state.taken_proxy_ports() {
-        let Some(service) = state.service(key) else { continue };
-        let who = match visible.is_none_or(|visible| visible.contains(&key.namespace)) {
-            true => format!("service {key}"),
-            false => "a service of another namespace".to_owned(),
-        };
-        let is_passing =
-            service.deleting_since.is_some() || service.rollout.phase == RolloutPhase::Progressing;
-        let remedy = match is_passing {
-            true => "that ends when its rollout or deletion is complete",
-            false => "deploy it successfully without that `publish`, or delete it",
-        };
-        let problem = format!(
-            "{who} still publishes port {port} and gets its connections instead of the proxy; {remedy}"
-        );
-        let is_needed =
-            state.routes().any(|(_, route)| route.needed_ports(&settings.listeners).contains(&port));
-        for proxy in proxies.iter_mut() {
-            if !is_passing {
-                proxy.is_listening &= !is_needed;
-                proxy.open_ports.retain(|open| *open != u32::from(port));
-            }
-            proxy.problem =
-                Some(proxy.problem.take().map_or_else(|| problem.clone(), |own| format!("{own}; {problem}")));
-        }
-    }
-}
-
-/// Returns the content with the users of a route, or why nobody can log in.
-pub(crate) fn users(state: &State, namespace: &Name, route: &Route) -> Result<Option<ContentId>, String> {
-    let Some(name) = &route.basic_auth else { return Ok(None) };
-    let key = ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
-    let problem = match state.value_sets().current(&key) {
-        Some(content) => match basic_auth::credentials(&content.values) {
-            Ok(_) => return Ok(Some(content.id)),
-            Err(error) => error.to_string(),
+    v1::CertificateStatus {
+        state: state.into(),
+        source: match &status.source {
+            Source::Secret(name) => format!("secret {name}"),
+            Source::Acme | Source::Local => status.source.kind().to_owned(),
         },
-        None => "it does not exist".to_owned(),
-    };
-    Err(format!("basicAuth cannot use the secret {name}: {problem}; see `wharf secret set --help`"))
+        not_after_unix_ms: status.not_after.map(|at| at.0),
+        renew_at_unix_ms: status.renew_at.map(|at| at.0),
+        reason: status.reason.clone(),
+        retry_at_unix_ms: status.retry_at.map(|at| at.0),
+    }
+}
+
+/// Reports a port that a service still publishes like one that another program has.
+fn add_taken_port(proxy: &mut v1::NodeProxy, TakenPort { lost_port, breaks_routes, reason }: &TakenPort) {
+    proxy.is_listening &= !breaks_routes;
+    proxy.open_ports.retain(|open| Some(*open) != *lost_port);
+    proxy.problem =
+        Some(proxy.problem.take().map_or_else(|| reason.clone(), |own| format!("{own}; {reason}")));
 }
 
 fn proxy(node: &Node, answer: &Answer) -> v1::NodeProxy {
@@ -203,7 +158,7 @@ fn proxy(node: &Node, answer: &Answer) -> v1::NodeProxy {
         Answer::Silent => (true, "the agent did not answer in time"),
         Answer::Disconnected => (true, "the agent is not connected"),
         Answer::Down => (true, "the node is down"),
-        Answer::TooOld => (false, "the agent is too old to run a proxy; upgrade it"),
+        Answer::TooOld => (false, AGENT_TOO_OLD),
     };
     v1::NodeProxy { is_unknown, problem: Some(problem.to_owned()), ..named }
 }

@@ -346,9 +346,9 @@ impl EventLoopHandle {
         self.published.routes.clone()
     }
 
-    /// Subscribes to whether this server leads, and receivers of notifications exist.
-    pub(crate) fn notifies(&self) -> watch::Receiver<bool> {
-        self.published.notifies.clone()
+    /// Subscribes to the term in which this server leads.
+    pub(crate) fn term_led(&self) -> watch::Receiver<Option<u64>> {
+        self.published.term_led.clone()
     }
 
     /// Completes when this server does not follow `leader`, which may be at once. It may not know another one yet.

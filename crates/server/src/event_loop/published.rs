@@ -19,17 +19,17 @@ pub(super) fn published(view: View) -> (Publisher, Published) {
     let (to_servers, servers) = watch::channel(ServerList::of(&view));
     let (to_leader, leader) = watch::channel(view.leader);
     let (to_routes, routes) = watch::channel(routes_version(&view));
-    let (to_notifies, notifies) = watch::channel(has_to_notify(&view));
+    let (to_term_led, term_led) = watch::channel(view.term_led);
     let (to_views, views) = watch::channel(view);
     let publisher = Publisher {
         views: to_views,
         servers: to_servers,
         leader: to_leader,
         routes: to_routes,
-        notifies: to_notifies,
+        term_led: to_term_led,
         health: Arc::clone(&health),
     };
-    (publisher, Published { views, servers, leader, routes, notifies, health })
+    (publisher, Published { views, servers, leader, routes, term_led, health })
 }
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) struct Publisher {
     servers: watch::Sender<ServerList>,
     leader: watch::Sender<Option<MemberId>>,
     routes: watch::Sender<Option<Version>>,
-    notifies: watch::Sender<bool>,
+    term_led: watch::Sender<Option<u64>>,
     health: Arc<Mutex<Health>>,
 }
 
@@ -51,8 +51,8 @@ pub(super) struct Published {
     pub(super) leader: watch::Receiver<Option<MemberId>>,
     /// Never changes on followers and in clusters without routes, so that their writes wake no task.
     pub(super) routes: watch::Receiver<Option<Version>>,
-    /// Whether this server leads and receivers exist.
-    pub(super) notifies: watch::Receiver<bool>,
+    /// The term in which this server leads.
+    pub(super) term_led: watch::Receiver<Option<u64>>,
     health: Arc<Mutex<Health>>,
 }
 
@@ -95,8 +95,8 @@ impl Publisher {
         self.leader.send_if_modified(|leader| std::mem::replace(leader, view.leader) != view.leader);
         let version = routes_version(&view);
         self.routes.send_if_modified(|known| std::mem::replace(known, version) != version);
-        let notifies = has_to_notify(&view);
-        self.notifies.send_if_modified(|known| std::mem::replace(known, notifies) != notifies);
+        let term_led = view.term_led;
+        self.term_led.send_if_modified(|known| std::mem::replace(known, term_led) != term_led);
         self.servers.send_if_modified(|known| {
             let has_changed = !known.matches(&view);
             if has_changed {
@@ -168,10 +168,6 @@ fn routes_version(view: &View) -> Option<Version> {
     let is_used =
         || state.routed_services().next().is_some() || state.routing().certificates().next().is_some();
     (view.is_leader && is_used()).then(|| state.version())
-}
-
-fn has_to_notify(view: &View) -> bool {
-    view.is_leader && view.state.receivers().next().is_some()
 }
 
 fn addresses(view: &View) -> impl Iterator<Item = &str> {

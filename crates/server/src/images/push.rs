@@ -23,7 +23,7 @@ use proto::{
     v1::{self, Reason, open, push_part_request::Part, relay_frame::Frame},
 };
 use store::{PushChange, push_target};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{sync::broadcast, time::timeout};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::limits::{Room, check_planned, recorded_layers};
@@ -48,7 +48,7 @@ pub(crate) struct Pushes {
     relays: Relays,
     authorizer: Authorizer,
     /// Sends new images, which need a second copy, to `image_copies`.
-    copies: mpsc::UnboundedSender<Digest>,
+    copies: broadcast::Sender<Digest>,
     uploads: Arc<Mutex<Uploads>>,
 }
 
@@ -62,7 +62,7 @@ impl Pushes {
         event_loop: EventLoopHandle,
         relays: Relays,
         authorizer: Authorizer,
-        copies: mpsc::UnboundedSender<Digest>,
+        copies: broadcast::Sender<Digest>,
     ) -> Pushes {
         Pushes { event_loop, relays, authorizer, copies, uploads: Arc::default() }
     }
@@ -213,7 +213,7 @@ impl Pushes {
         // Until now the node kept the image only for this stream; this message says that the name is committed. If the
         // node is gone, the name is committed all the same.
         let _ = relay.send(Frame::LoadEnd(v1::relay_frame::LoadEnd {})).await;
-        // Fails only while the server stops.
+        // Fails if this server does not lead any more.
         let _ = self.copies.send(digest);
         let image = v1::Image { reference, node: node.0, ..accepted };
         let node_platforms = self.event_loop.local_view().state.node_platforms();

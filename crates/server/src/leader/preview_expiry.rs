@@ -4,41 +4,34 @@
 
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
-use manager::{Request, View};
-use model::{Name, ObjectKey, Timestamp};
+use manager::{
+    Request,
+    upkeep::{Expiries, preview_expiries},
+};
+use model::{Name, ObjectKey};
 use serde_json::json;
+use tokio::time::sleep;
 
+use super::Leader;
 use crate::{access::audit::AuditLog, clock, event_loop::EventLoopHandle};
 
 /// The shortest time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Ends with the event loop.
-pub(crate) async fn run(event_loop: EventLoopHandle, audit: AuditLog) {
+pub(super) async fn run(Leader { event_loop, audit, .. }: Leader) {
     let mut views = event_loop.views();
     loop {
-        let view = views.borrow_and_update().clone();
-        let now = view.clock.cluster_time(clock::now());
-        let expiries = expiries(view);
-        for (_, name) in expiries.iter().filter(|(at, _)| *at <= now) {
-            delete(&event_loop, &audit, name.clone()).await;
+        let Expiries { due, next_in } = preview_expiries(&views.borrow_and_update(), clock::now());
+        for name in due {
+            delete(&event_loop, &audit, name).await;
         }
-        let next = expiries.iter().map(|(at, _)| Duration::from_millis(at.since(now).0)).min();
-        let next = OptionFuture::from(next.map(tokio::time::sleep));
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        let next = sleep(next_in.map_or(Duration::MAX, |left| Duration::from_millis(left.0)));
+        sleep(CHECK_INTERVAL).await;
         tokio::select! {
-            Some(()) = next => {}
-            changed = views.changed() => if changed.is_err() {
-                return;
-            },
+            () = next => {}
+            Ok(()) = views.changed() => {}
         }
     }
-}
-
-fn expiries(view: View) -> Vec<(Timestamp, Name)> {
-    let previews = view.state.previews().filter(|_| view.is_leader);
-    previews.filter_map(|preview| Some((view.state.expiry_of(preview)?, preview.name.clone()))).collect()
 }
 
 async fn delete(event_loop: &EventLoopHandle, audit: &AuditLog, name: Name) {

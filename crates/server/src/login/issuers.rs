@@ -111,7 +111,7 @@ impl Issuers {
     }
 
     /// Starts a fetch if the keys are due for one without a login.
-    pub(super) fn refresh_if_old(&self, issuer: &OidcIssuer) {
+    pub(crate) fn refresh_if_old(&self, issuer: &OidcIssuer) {
         if issuer.keys.as_ref().is_none_or(|keys| age(keys, clock::wall()) >= RENEW_AFTER) {
             self.schedule(&issuer.url);
         }

@@ -10,9 +10,8 @@
 mod issuers;
 pub(crate) mod rules;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use manager::View;
 use model::{AccessToken, ClusterId, ClusterTrust, Millis, Name, OidcRule, Timestamp, TokenId};
 use oidc::{Claims, Refusal, Unverified};
 use proto::v1::{self, Reason};
@@ -46,10 +45,6 @@ const MAX_LOGINS_PER_RULE: usize = 1_000;
 /// The age from which a token is replaced instead of extended. With some issuers all jobs have the same claims, so they
 /// would keep a stolen token alive.
 const EXTEND_FOR: Millis = Millis::from_secs(24 * 3_600);
-/// The interval in which the leader looks for expired tokens and old keys.
-const UPKEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// The time for which an expired token is kept, so that its holder learns that it has expired.
-const KEEP_EXPIRED: Millis = Millis::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub(crate) struct LoginService {
@@ -178,30 +173,6 @@ impl v1::login_server::Login for LoginService {
         }
         result.map(Response::new)
     }
-}
-
-/// Removes expired tokens and keeps the keys of issuers fresh, from the moment at which this server leads. Ends with the
-/// event loop.
-pub(crate) async fn upkeep(event_loop: EventLoopHandle, issuers: Issuers, own: Option<model::MemberId>) {
-    let mut views = event_loop.views();
-    let leads = |view: &View| own.is_none_or(|own| view.leader == Some(own.0));
-    while views.has_changed().is_ok() && views.wait_for(leads).await.is_ok() {
-        if let Err(status) = refresh_and_prune(&event_loop, &issuers).await {
-            tracing::debug!(error = status.message(), "expired logins were not removed");
-        }
-        tokio::time::sleep(UPKEEP_INTERVAL).await;
-    }
-}
-
-async fn refresh_and_prune(event_loop: &EventLoopHandle, issuers: &Issuers) -> Result<(), Status> {
-    let state = event_loop.view().await?.state;
-    state.oidc().issuers().for_each(|issuer| issuers.refresh_if_old(issuer));
-    let at = Timestamp(clock::wall().0.saturating_sub(KEEP_EXPIRED.0));
-    let is_over = |token: &AccessToken| token.job.is_some() && token.expires_at.is_some_and(|end| end <= at);
-    if state.access_tokens().any(|token| is_over(token)) {
-        write(event_loop, OidcChange::Prune { at }).await?;
-    }
-    Ok(())
 }
 
 async fn write(event_loop: &EventLoopHandle, change: OidcChange) -> Result<(), Status> {

@@ -1,22 +1,21 @@
 //! Collects the facts for [`problems::find`], and keeps its result for a moment.
 //!
 //! Open pages and notifications ask several times a second, so no call waits for a silent host, and nothing runs while
-//! nobody asks. Start at [`Finder::find`]. `probes` asks other hosts, and `routes` checks routes and certificates.
+//! nobody asks. Start at [`Finder::find`]. `probes` asks other hosts.
 
 mod probes;
-mod routes;
 
 use std::{
     fmt,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use manager::View;
-use model::{Bytes, MemberId, Millis, Problem, ProblemKind, Severity, Subject, Usage, Version};
+use model::{Bytes, MemberId, Millis, Problem, Version};
 use parking_lot::Mutex;
-use problems::{Facts, Findings, LOST_AFTER, overdue_certificate};
+use problems::{Facts, Findings, LOST_AFTER, ServerFacts, no_leader, routes};
 use tokio::sync::watch;
 use trust::validity::Validity;
 
@@ -94,39 +93,17 @@ impl Finder {
     }
 
     fn of_this_server(&self, view: &View) -> Vec<Problem> {
-        let member = self.0.own.as_ref().and_then(|(id, _)| view.state.member(*id));
-        let subject =
-            Subject::Server(member.map_or_else(|| "-".to_owned(), |member| member.name.to_string()));
-        let full = self.0.event_loop.disk_full();
-        let full = full.map(|reason| (Severity::Critical, format!("the log cannot be written: {reason}")));
-        // The only server has no name by which its problem could be joined with that of its node, which sees the same disk.
-        let low = || Some((Severity::Warning, low_disk(&self.0.data_dir).filter(|_| member.is_some())?));
-        let full = full.or_else(low).map(|(severity, reason)| {
-            let command = format!("df -h {}", self.0.data_dir.display());
-            Problem::new(ProblemKind::DiskFull, severity, subject.clone(), reason, command)
-        });
-        let end = self.0.own.as_ref().and_then(|(_, validity)| validity.borrow().overdue_end(clock::wall()));
-        full.into_iter().chain(end.map(|end| overdue_certificate(subject, end))).collect()
+        let Shared { event_loop, own, data_dir, .. } = &*self.0;
+        let disk = rustix::fs::statvfs(data_dir).ok();
+        problems::of_server(ServerFacts {
+            name: own.as_ref().and_then(|(id, _)| Some(&view.state.member(*id)?.name)),
+            data_dir,
+            write_failure: event_loop.disk_full(),
+            free_and_total: disk
+                .map(|it| [it.f_bfree, it.f_blocks].map(|blocks| Bytes(blocks * it.f_frsize))),
+            overdue_end: own.as_ref().and_then(|(_, validity)| validity.borrow().overdue_end(clock::wall())),
+        })
     }
-}
-
-/// Returns the reason if a disk has little room, and not merely because it is small.
-fn low_disk(path: &Path) -> Option<String> {
-    let disk = rustix::fs::statvfs(path).ok()?;
-    let free = Bytes(disk.f_bfree * disk.f_frsize);
-    let is_low = free < Usage::LOW_DISK && disk.f_bfree < disk.f_blocks / 10;
-    is_low.then(|| format!("{} free for the log of the server", free.roughly()))
-}
-
-fn no_leader(view: &View) -> Option<Problem> {
-    let needed = view.membership.voters.len() / 2 + 1;
-    let reason = format!(
-        "the server that answers reaches no leader, so nothing can be changed and other problems are unknown; replicas \
-         keep running, and {needed} of the voters must reach each other"
-    );
-    let command = "wharf cluster status".to_owned();
-    (!view.has_leader)
-        .then(|| Problem::new(ProblemKind::NoLeader, Severity::Critical, Subject::Cluster, reason, command))
 }
 
 /// The last result of a computation from one version of the state.

@@ -10,7 +10,8 @@ use std::{
 
 use futures_util::future::{join, join_all};
 use manager::View;
-use model::{Member, MemberPart, Node, Problem, ProblemKind, Severity, Subject};
+use model::{Member, MemberPart, Node, Problem, Subject};
+use problems::routes::{AGENT_TOO_OLD, failed_proxy, impaired_proxy};
 use proto::v1::{self, control_client::ControlClient};
 use supervision::contain;
 use tokio::{
@@ -23,7 +24,6 @@ use tonic::{
     metadata::MetadataMap,
 };
 
-use super::routes::of_proxy;
 use crate::{
     access::ForwardedCaller,
     agents::{
@@ -94,23 +94,15 @@ async fn ask_all(view: View, relays: Relays, find_endpoint: Option<FindEndpoint>
 }
 
 fn proxy_problem(view: &View, node: &Node, answer: &Answer) -> Option<Problem> {
-    let (is_listening, open_ports, reason) = match answer {
+    match answer {
         // Without a problem, a proxy that does not listen is starting.
-        Answer::Status(status) => (status.is_listening, &status.open_ports[..], status.problem.as_deref()?),
-        Answer::TooOld => (false, &[][..], "the agent is too old to run a proxy; upgrade it"),
-        Answer::Silent | Answer::Disconnected | Answer::Down => return None,
-    };
-    let subject = Subject::Proxy(Some(node.info.name.clone()));
-    Some(match is_listening {
-        false => {
-            let state = if open_ports.is_empty() { "not listening" } else { "lacks a port" };
-            of_proxy(&view.state, subject, format!("{state}: {reason}"), open_ports)
+        Answer::Status(status) if status.is_listening => Some(impaired_proxy(node, status.problem.clone()?)),
+        Answer::Status(status) => {
+            Some(failed_proxy(&view.state, node, &status.open_ports, status.problem.as_ref()?))
         }
-        true => {
-            let command = "wharf proxy status".to_owned();
-            Problem::new(ProblemKind::ProxyFailed, Severity::Warning, subject, reason.to_owned(), command)
-        }
-    })
+        Answer::TooOld => Some(failed_proxy(&view.state, node, &[], AGENT_TOO_OLD)),
+        Answer::Silent | Answer::Disconnected | Answer::Down => None,
+    }
 }
 
 /// Returns the problems that a follower lists about itself in a stale overview. Older servers do not know the call.

@@ -1,8 +1,7 @@
 //! Certificates from the cluster's local CA, which is created when the first route needs it.
 
 use certificates::plan;
-use model::{HostName, Issuer, IssuerAccount};
-use store::State;
+use model::{Issuer, IssuerAccount};
 use trust::routes::{HostKey, LocalAuthority};
 
 use super::{
@@ -25,7 +24,7 @@ impl Context {
     pub(super) async fn local_authority(&self) -> Result<LocalAuthority, Setback> {
         let _only_writer = self.local_account.lock().await;
         let (state, now) = (self.read().await?.state, clock::wall());
-        let hosts = local_hosts(&state);
+        let hosts = plan::local_hosts(&state);
         let stored = state.routing().account(&Issuer::Local);
         let known = stored.map(|stored| LocalAuthority::from_pem(&stored.public, &stored.secret));
         let authority = match known.transpose().map_err(Setback::interrupted)? {
@@ -38,14 +37,4 @@ impl Context {
         self.put_account(IssuerAccount { issuer: Issuer::Local, public, secret }, stored).await?;
         Ok(authority)
     }
-}
-
-/// Returns the hosts that have or need a certificate of the local CA.
-fn local_hosts(state: &State) -> Vec<HostName> {
-    let wanted = plan::wanted(state).into_iter().filter(|(_, wanted)| wanted.issuer == Issuer::Local);
-    let issued = state
-        .routing()
-        .certificates()
-        .filter(|stored| stored.issued.as_ref().is_some_and(|issued| issued.issuer == Issuer::Local));
-    wanted.map(|(host, _)| host).chain(issued.map(|stored| stored.host.clone())).collect()
 }

@@ -1,41 +1,31 @@
-//! The task of one receiver: it plans its messages, stores them, and delivers them in order.
+//! The task of one receiver: it stores the messages of its [`Delivery`], and sends them in order.
 
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, RequestError};
-use model::{DeliveryFailure, Notification, Outbox, Receiver, ReceiverFormat, Timestamp};
+use model::{Outbox, Receiver};
 use notifications::{
-    answer::{Cause, Failure},
-    plan::{Facts, Memory, plan},
+    answer::Failure,
+    delivery::{Delivery, Now},
     survey::Survey,
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    task::JoinSet,
-    time::{Instant, sleep, sleep_until},
+    time::sleep,
 };
 
 use super::{attempt::attempt, new_message};
-use crate::{clock, event_loop::EventLoopHandle};
+use crate::{clock, event_loop::EventLoopHandle, tasks::Subtasks};
 
-/// The pause between two messages. Slack accepts one per second.
-const SPACING: Duration = Duration::from_secs(1);
 /// The pause after a read or write of the state has failed.
 const STATE_PAUSE: Duration = Duration::from_secs(1);
-/// The number of rejections after which a message makes way for a later one.
-const MAX_REJECTIONS: u32 = 3;
 
 pub(super) struct Courier {
     event_loop: EventLoopHandle,
     receiver: Arc<Receiver>,
-    outbox: Outbox,
+    delivery: Delivery,
     /// The outbox in the replicated state. `None` if the result of a write is unknown.
     stored: Option<Outbox>,
-    memory: Memory,
-    /// The number of consecutive failed attempts, and that of the rejections of the first message.
-    failures: u32,
-    rejections: u32,
-    not_before: Instant,
 }
 
 enum Event {
@@ -55,31 +45,34 @@ impl Courier {
         mut tested: mpsc::Receiver<oneshot::Sender<()>>,
     ) {
         let mut courier = Courier::load(event_loop, receiver).await;
-        let mut attempts = JoinSet::new();
+        let mut attempts = Subtasks::new();
         loop {
             if attempts.is_empty() {
-                courier.skip_rejected();
+                courier.delivery.skip_rejected(courier.now());
             }
             let may_send = courier.save().await;
-            let is_waiting = attempts.is_empty() && (courier.is_ping() || !courier.outbox.queue.is_empty());
-            let due = if may_send { courier.not_before } else { Instant::now() + STATE_PAUSE };
+            let next = courier.delivery.next_attempt_in(clock::now()).filter(|_| attempts.is_empty());
+            let pause = next.map_or(Duration::MAX, |pause| Duration::from_millis(pause.0));
             let event = tokio::select! {
-                Ok(()) = surveys.changed(), if !courier.is_ping() => match surveys.borrow_and_update().clone() {
+                Ok(()) = surveys.changed(), if !courier.delivery.is_ping() => match surveys.borrow_and_update().clone() {
                     Some(survey) => Event::Surveyed(survey),
                     None => continue,
                 },
-                Some(ended) = attempts.join_next() => Event::Attempted(ended.ok().flatten()),
+                Some(ended) = attempts.join_next() => Event::Attempted(ended),
                 Some(stored) = tested.recv() => Event::TestPassed(stored),
-                () = sleep_until(due), if is_waiting || !may_send => Event::Due,
-                else => return,
+                () = sleep(if may_send { pause } else { STATE_PAUSE }) => Event::Due,
             };
+            let now = courier.now();
             match event {
-                Event::Surveyed(survey) => courier.plan(&survey),
-                Event::Attempted(Some(Ok(_))) => courier.succeeded(),
-                Event::Attempted(Some(Err(failure))) => courier.failed(failure),
-                Event::Attempted(None) => courier.not_before = Instant::now() + STATE_PAUSE,
+                Event::Surveyed(survey) => match new_message(Vec::new()) {
+                    Ok(message) => courier.delivery.plan(&survey, message.id, now),
+                    Err(error) => tracing::error!(%error, "a notification cannot get a random id"),
+                },
+                Event::Attempted(Some(Ok(_))) => courier.delivery.succeeded(now),
+                Event::Attempted(Some(Err(failure))) => courier.delivery.failed(failure, now),
+                Event::Attempted(None) => sleep(STATE_PAUSE).await,
                 Event::TestPassed(_stored) => {
-                    courier.passed_test();
+                    courier.delivery.passed_test(now);
                     courier.save().await;
                 }
                 Event::Due if may_send => drop(attempts.spawn(courier.attempt())),
@@ -97,57 +90,23 @@ impl Courier {
             }
         };
         let stored = stored.unwrap_or_else(|| Outbox::new(receiver.key.clone()));
-        let (outbox, stored, memory) = (stored.clone(), Some(stored), Memory::default());
-        let not_before = Instant::now();
-        let mut courier =
-            Courier { event_loop, receiver, outbox, stored, memory, failures: 0, rejections: 0, not_before };
-        // The receiver may have been declared again with other settings.
-        if courier.is_ping() {
-            (courier.outbox.open, courier.outbox.queue) = Default::default();
-        } else if courier.outbox.queue.is_empty() {
-            courier.outbox.failure = None;
-        }
-        if !courier.receiver.announces_deploys {
-            courier.outbox.deploys = None;
-        }
-        courier
+        let delivery = Delivery::new(receiver.clone(), stored.clone());
+        Courier { event_loop, receiver, delivery, stored: Some(stored) }
     }
 
-    fn is_ping(&self) -> bool {
-        matches!(self.receiver.format, ReceiverFormat::Ping { .. })
-    }
-
-    fn cluster_time(&self) -> Timestamp {
-        self.event_loop.local_view().clock.cluster_time(clock::now())
-    }
-
-    fn plan(&mut self, survey: &Survey) {
-        let Ok(Notification { id, at, .. }) = new_message(Vec::new()) else { return };
-        let receiver = &*self.receiver;
-        if receiver.announces_deploys && self.outbox.deploys.is_none() {
-            let age = clock::wall().since(receiver.declared_at);
-            let declared_at = Timestamp(self.cluster_time().0.saturating_sub(age.0));
-            self.outbox.deploys = Some(survey.cursor_before(declared_at));
-        }
-        let deploys = self.outbox.deploys.as_ref().map(|cursor| survey.deploys_after(receiver, cursor));
-        let facts = Facts {
-            now: clock::now(),
-            problems: survey.problems(receiver),
-            deploys: deploys.unwrap_or_default(),
-            is_in_doubt: &|open| survey.is_in_doubt(open),
-            is_deleted: &|key| survey.is_deleted(key),
-        };
-        plan(&mut self.outbox, &mut self.memory, facts, (id, at));
+    fn now(&self) -> Now {
+        let (monotonic, wall) = (clock::now(), clock::wall());
+        Now { monotonic, wall, cluster: self.event_loop.local_view().clock.cluster_time(monotonic) }
     }
 
     /// Stores the outbox if it has changed. Returns whether its messages may be sent.
     async fn save(&mut self) -> bool {
-        if self.stored.as_ref() == Some(&self.outbox) {
+        if self.stored.as_ref() == Some(&self.delivery.outbox) {
             return true;
         }
         self.stored = None;
-        match self.event_loop.request(Request::PutOutbox(self.outbox.clone())).await {
-            Ok(Ok(_)) => self.stored = Some(self.outbox.clone()),
+        match self.event_loop.request(Request::PutOutbox(self.delivery.outbox.clone())).await {
+            Ok(Ok(_)) => self.stored = Some(self.delivery.outbox.clone()),
             // The disk is full. A message about that matters more than the risk that a restart repeats it.
             Ok(Err(RequestError::CannotWrite { .. } | RequestError::WriteDelayed { .. })) => return true,
             Ok(Err(error)) => {
@@ -160,7 +119,7 @@ impl Courier {
 
     fn attempt(&self) -> impl Future<Output = Option<Result<String, Failure>>> + use<> {
         let (event_loop, receiver) = (self.event_loop.clone(), self.receiver.clone());
-        let message = self.outbox.queue.first().cloned();
+        let message = self.delivery.outbox.queue.first().cloned();
         async move {
             // A quorum answers the read, so a leader that is cut off sends nothing, and no periodic request.
             let view = event_loop.read().await.ok().filter(|view| view.is_leader)?;
@@ -169,70 +128,5 @@ impl Courier {
             drop(view);
             if is_current { Some(attempt(state, &receiver, &message).await) } else { None }
         }
-    }
-
-    fn passed_test(&mut self) {
-        if std::mem::take(&mut self.failures) > 0 {
-            self.not_before = Instant::now() + SPACING;
-        }
-        // A receiver that accepts a test may still reject the message that waits.
-        if self.outbox.queue.is_empty() {
-            self.record_success();
-        } else {
-            self.outbox.delivered_at = Some(self.cluster_time());
-        }
-    }
-
-    fn record_success(&mut self) {
-        let had_failed = self.outbox.failure.take().is_some();
-        if had_failed {
-            tracing::info!(receiver = %self.receiver.key, "a receiver accepts notifications again");
-        }
-        // Periodic requests cause no writes, so that an idle cluster stays idle.
-        if !self.is_ping() || had_failed || self.outbox.delivered_at.is_none() {
-            self.outbox.delivered_at = Some(self.cluster_time());
-        }
-    }
-
-    fn succeeded(&mut self) {
-        self.record_success();
-        self.remove_first();
-        self.failures = 0;
-        if let ReceiverFormat::Ping { every } = self.receiver.format {
-            self.not_before = Instant::now() + Duration::from_millis(every.0);
-        }
-    }
-
-    fn failed(&mut self, failure: Failure) {
-        let known = self.outbox.failure.take();
-        if known.as_ref().is_none_or(|known| known.reason != failure.reason) {
-            tracing::warn!(receiver = %self.receiver.key, reason = %failure, "a notification was not delivered");
-        }
-        let Failure { reason, cause, body: _ } = failure;
-        self.failures = self.failures.saturating_add(1);
-        self.rejections = if cause == Cause::Rejected { self.rejections.saturating_add(1) } else { 0 };
-        self.outbox.failure = Some(DeliveryFailure {
-            since: known.map_or_else(|| self.cluster_time(), |known| known.since),
-            reason,
-            is_refusal: !matches!(cause, Cause::Unavailable(_)),
-        });
-        let limit = match self.receiver.format {
-            ReceiverFormat::Ping { every } => Duration::from_millis(every.0),
-            _ => Duration::MAX,
-        };
-        self.not_before = Instant::now() + cause.pause(self.failures, limit);
-    }
-
-    /// Drops a message that the receiver keeps rejecting, once it blocks another one.
-    fn skip_rejected(&mut self) {
-        if self.rejections >= MAX_REJECTIONS && self.outbox.queue.len() > 1 {
-            tracing::warn!(receiver = %self.receiver.key, "a notification was dropped, because it was rejected");
-            self.remove_first();
-        }
-    }
-
-    fn remove_first(&mut self) {
-        self.outbox.queue.drain(..self.outbox.queue.len().min(1));
-        (self.rejections, self.not_before) = (0, Instant::now() + SPACING);
     }
 }

@@ -14,17 +14,18 @@ mod courier;
 
 mod attempt;
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use model::{Notice, NoticeEvent, Notification, Receiver, ReceiverFormat, ReceiverKey, Subject};
 use notifications::survey::Survey;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
-    task::{AbortHandle, JoinSet},
-    time::{Instant, timeout},
+    sync::{Mutex, mpsc, oneshot, watch},
+    task::AbortHandle,
+    time::{Instant, sleep, timeout},
 };
 
-use crate::{clock, event_loop::EventLoopHandle, problem_finder::Finder};
+use super::Leader;
+use crate::{clock, event_loop::EventLoopHandle, tasks::Subtasks};
 use courier::Courier;
 
 /// The pause between two surveys. Problems also depend on the time, so changes of the state do not suffice.
@@ -50,20 +51,19 @@ struct Running {
     tested: mpsc::Sender<oneshot::Sender<()>>,
 }
 
-/// A handle to the task that sends notifications.
+/// Sends test messages, and tells the loop about their success.
 #[derive(Clone, Debug)]
 pub(crate) struct Notifier {
     event_loop: EventLoopHandle,
     tested: mpsc::Sender<PassedTest>,
+    /// Held by the loop while it runs.
+    tests: Arc<Mutex<mpsc::Receiver<PassedTest>>>,
 }
 
 impl Notifier {
-    /// Starts the task, which ends with the event loop.
-    pub(crate) fn start(event_loop: EventLoopHandle, finder: Finder) -> Notifier {
+    pub(super) fn new(event_loop: EventLoopHandle) -> Notifier {
         let (tested, tests) = mpsc::channel(16);
-        let notifier = Notifier { event_loop, tested };
-        tokio::spawn(notifier.clone().run(finder, tests));
-        notifier
+        Notifier { event_loop, tested, tests: Arc::new(Mutex::new(tests)) }
     }
 
     /// Sends a test message once, and returns the answer or the failure in words. A success is stored, and messages
@@ -90,55 +90,56 @@ impl Notifier {
         let _ = timeout(MAX_RECORDING, is_stored).await;
         Ok(answer)
     }
+}
 
-    async fn run(self, finder: Finder, mut tests: mpsc::Receiver<PassedTest>) {
-        let mut notifies = self.event_loop.notifies();
-        while notifies.wait_for(|notifies| *notifies).await.is_ok() {
-            // Any change means that another server may have led meanwhile, so the couriers start again.
-            tokio::select! {
-                changed = notifies.changed() => if changed.is_err() { return },
-                never = self.lead(&finder, &mut tests) => match never {},
-            }
+/// Keeps one courier per receiver, and gives surveys to all.
+pub(super) async fn run(Leader { event_loop, finder, notifier, .. }: Leader) {
+    let (mut views, mut tests) = (event_loop.views(), notifier.tests.lock().await);
+    let surveys = watch::Sender::new(None);
+    let mut tasks = Subtasks::new();
+    let mut couriers: BTreeMap<ReceiverKey, Running> = BTreeMap::new();
+    let mut passed: Option<PassedTest> = None;
+    loop {
+        let (began, view) = (Instant::now(), views.borrow_and_update().clone());
+        let obsolete = couriers.extract_if(.., |key, it| view.state.receiver(key) != Some(&it.receiver));
+        obsolete.for_each(|(_, courier)| courier.task.abort());
+        for receiver in view.state.receivers() {
+            couriers.entry(receiver.key.clone()).or_insert_with(|| {
+                let (event_loop, (tested, tests)) = (event_loop.clone(), mpsc::channel(1));
+                let courier = Courier::run(event_loop, receiver.clone(), surveys.subscribe(), tests);
+                Running { receiver: receiver.clone(), task: tasks.spawn(courier), tested }
+            });
         }
-    }
-
-    /// Keeps one courier per receiver, and gives surveys to all. Dropping the future cancels them.
-    async fn lead(&self, finder: &Finder, tests: &mut mpsc::Receiver<PassedTest>) -> Infallible {
-        let surveys = watch::Sender::new(None);
-        let mut tasks = JoinSet::new();
-        let mut couriers: BTreeMap<ReceiverKey, Running> = BTreeMap::new();
-        let mut passed: Option<PassedTest> = None;
-        loop {
-            let (began, view) = (Instant::now(), self.event_loop.local_view());
-            let obsolete = couriers.extract_if(.., |key, it| view.state.receiver(key) != Some(&it.receiver));
-            obsolete.for_each(|(_, courier)| courier.task.abort());
-            while tasks.try_join_next().is_some() {}
-            for receiver in view.state.receivers() {
-                couriers.entry(receiver.key.clone()).or_insert_with(|| {
-                    let (event_loop, (tested, tests)) = (self.event_loop.clone(), mpsc::channel(1));
-                    let courier = Courier::run(event_loop, receiver.clone(), surveys.subscribe(), tests);
-                    Running { receiver: receiver.clone(), task: tasks.spawn(courier), tested }
-                });
-            }
-            // Only now, because a receiver is usually tested right after it was added.
-            if let Some(PassedTest { receiver, stored }) = passed
-                && let Some(courier) = couriers.get(&receiver.key).filter(|it| *it.receiver == receiver)
-            {
-                // If the channel is full, the test before this one has the same effect.
-                let _ = courier.tested.try_send(stored);
-            }
-            let is_ping = |receiver: &Arc<Receiver>| matches!(receiver.format, ReceiverFormat::Ping { .. });
-            let survey = match view.is_leader && !view.state.receivers().all(is_ping) {
-                true => {
-                    let findings = finder.find(&view).await;
-                    Some(Arc::new(Survey::new(view.state, view.observed, findings)))
-                }
-                false => None,
-            };
-            surveys.send_replace(survey);
-            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
-            passed = timeout(pause, tests.recv()).await.ok().flatten();
+        // Only now, because a receiver is usually tested right after it was added.
+        if let Some(PassedTest { receiver, stored }) = passed
+            && let Some(courier) = couriers.get(&receiver.key).filter(|it| *it.receiver == receiver)
+        {
+            // If the channel is full, the test before this one has the same effect.
+            let _ = courier.tested.try_send(stored);
         }
+        let is_ping = |receiver: &Arc<Receiver>| matches!(receiver.format, ReceiverFormat::Ping { .. });
+        let needs_survey = !view.state.receivers().all(is_ping);
+        let survey = match needs_survey {
+            true => {
+                let findings = finder.find(&view).await;
+                Some(Arc::new(Survey::new(view.state, view.observed, findings)))
+            }
+            false => None,
+        };
+        surveys.send_replace(survey);
+        let pause = (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        let due = async {
+            sleep(pause).await;
+            if couriers.is_empty() {
+                // Fails only while the server stops.
+                let _ = views.changed().await;
+            }
+        };
+        passed = tokio::select! {
+            () = due => None,
+            test = tests.recv() => test,
+            Some(()) = tasks.join_next() => return,
+        };
     }
 }
 

@@ -1,68 +1,75 @@
-//! The state of a host's certificate, for users and metrics. Pure.
+//! The state of a host's certificate, for users and metrics.
 
-use std::collections::BTreeMap;
-
-use certificates::plan::DAY;
 use model::{
     Certificate, ContentId, HostName, Issuer, Millis, Name, Route, Timestamp, Tls, ValueSetKey, ValueSetKind,
     certificate::{CHAIN_KEY, PRIVATE_KEY},
     schedule::utc,
 };
-use proto::v1::{CertificateStatus, certificate_status::State as Phase};
 use store::State;
+
+use crate::plan::DAY;
 
 /// The longest pause after which a failure still counts as part of the same attempt, so that `apply --wait` goes on.
 const SHORT_PAUSE: Millis = Millis::from_secs(5);
 /// The time before its expiry from which an own certificate has a warning, but at most a quarter of its lifetime.
 const WARNING_PERIOD: Millis = Millis(14 * DAY.0);
 
-/// Returns each host with TLS, with its namespace.
-pub(crate) fn of_all_hosts(state: &State, now: Timestamp) -> Vec<(Name, HostName, CertificateStatus)> {
-    let with_tls = state.routes().filter(|(_, route)| route.tls != Tls::Off);
-    let hosts: BTreeMap<_, _> = with_tls.map(|(key, route)| (route.host.clone(), (key, route))).collect();
-    let statuses = hosts.into_iter().map(|(host, (key, route))| {
-        (key.namespace.clone(), host, of_route(state, &key.namespace, &route, now).0)
-    });
-    statuses.collect()
+#[derive(Clone, Debug)]
+pub struct Status {
+    pub phase: Phase,
+    pub source: Source,
+    pub content: Option<ContentId>,
+    pub not_after: Option<Timestamp>,
+    pub renew_at: Option<Timestamp>,
+    /// Why there is no valid certificate, or why its renewal fails.
+    pub reason: Option<String>,
+    pub retry_at: Option<Timestamp>,
 }
 
-/// Returns the status of a route's certificate, and its content if it is valid.
-pub(crate) fn of_route(
-    state: &State,
-    namespace: &Name,
-    route: &Route,
-    now: Timestamp,
-) -> (CertificateStatus, Option<ContentId>) {
-    let (status, content) = match (&route.tls, route.issuer(state.routing().settings())) {
-        (Tls::Secret(name), _) => {
-            let key =
-                ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
-            let content = state.value_sets().get(&key).map(|set| set.content);
-            (of_secret(state, &key, &route.host, now), content)
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// An order is in progress.
+    Pending,
+    Valid,
+    Failed,
+    Expired,
+}
+
+#[derive(Clone, Debug)]
+pub enum Source {
+    Acme,
+    Local,
+    Secret(Name),
+}
+
+impl Source {
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Source::Acme => "acme",
+            Source::Local => "local",
+            Source::Secret(_) => "secret",
         }
-        (Tls::Auto | Tls::Local | Tls::Off, Some(issuer)) => {
-            let stored = state.routing().certificate(&route.host).map(|stored| &**stored);
-            let content = stored.and_then(|stored| stored.issued.as_ref()).map(|issued| issued.content);
-            (of_issuer(&route.host, &issuer, stored, now), content)
-        }
-        (Tls::Auto | Tls::Local | Tls::Off, None) => (CertificateStatus::default(), None),
-    };
-    let content = content.filter(|_| status.state() == Phase::Valid);
-    (status, content)
+    }
+}
+
+/// Returns the status of a route's certificate; `None` without TLS.
+pub fn of_route(state: &State, namespace: &Name, route: &Route, now: Timestamp) -> Option<Status> {
+    if let Tls::Secret(name) = &route.tls {
+        let key =
+            ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
+        return Some(of_secret(state, &key, &route.host, now));
+    }
+    let stored = state.routing().certificate(&route.host).map(|stored| &**stored);
+    Some(of_issuer(&route.host, &route.issuer(state.routing().settings())?, stored, now))
 }
 
 /// Whether the last order for a host has failed, and was not retried at once.
-pub(crate) fn has_failed_before(state: &State, host: &HostName) -> bool {
+pub fn has_failed_before(state: &State, host: &HostName) -> bool {
     let failure = state.routing().certificate(host).and_then(|stored| stored.failure.as_ref());
     failure.is_some_and(|failure| failure.retry_at.since(failure.at) > SHORT_PAUSE)
 }
 
-fn of_issuer(
-    host: &HostName,
-    issuer: &Issuer,
-    stored: Option<&Certificate>,
-    now: Timestamp,
-) -> CertificateStatus {
+fn of_issuer(host: &HostName, issuer: &Issuer, stored: Option<&Certificate>, now: Timestamp) -> Status {
     let in_use = stored.and_then(|stored| stored.issued.as_ref());
     let issued = in_use.filter(|issued| issued.issuer == *issuer);
     let current = stored.filter(|stored| stored.issuer == *issuer);
@@ -89,17 +96,18 @@ fn of_issuer(
         let note = "the certificate of the previous CA is still in use".to_owned();
         reason = Some(reason.map_or(note.clone(), |reason| format!("{reason}; {note}")));
     }
-    CertificateStatus {
-        state: phase.into(),
-        source: if *issuer == Issuer::Local { "local" } else { "acme" }.to_owned(),
-        not_after_unix_ms: in_use.map(|issued| issued.not_after.0),
-        renew_at_unix_ms: issued.map(|issued| issued.renew_at.0),
+    Status {
+        phase,
+        source: if *issuer == Issuer::Local { Source::Local } else { Source::Acme },
+        content: in_use.map(|issued| issued.content),
+        not_after: in_use.map(|issued| issued.not_after),
+        renew_at: issued.map(|issued| issued.renew_at),
         reason,
-        retry_at_unix_ms: failure.map(|failure| failure.retry_at.0).filter(|at| *at > now.0),
+        retry_at: failure.map(|failure| failure.retry_at).filter(|at| *at > now),
     }
 }
 
-fn of_secret(state: &State, key: &ValueSetKey, host: &HostName, now: Timestamp) -> CertificateStatus {
+fn of_secret(state: &State, key: &ValueSetKey, host: &HostName, now: Timestamp) -> Status {
     let values = state.value_sets().current(key).map(|content| &content.values);
     let inspected = match values.map(|values| (values.get(CHAIN_KEY), values.get(PRIVATE_KEY))) {
         None => Err("it does not exist".to_owned()),
@@ -130,11 +138,13 @@ fn of_secret(state: &State, key: &ValueSetKey, host: &HostName, now: Timestamp) 
         "wharf secret set {name} -n {} --file {CHAIN_KEY}=FILE --file {PRIVATE_KEY}=FILE",
         key.namespace
     );
-    CertificateStatus {
-        state: phase.into(),
-        source: format!("secret {name}"),
-        not_after_unix_ms: inspected.ok().map(|validity| validity.not_after.0),
+    Status {
+        phase,
+        source: Source::Secret(name.clone()),
+        content: state.value_sets().get(key).map(|set| set.content),
+        not_after: inspected.ok().map(|validity| validity.not_after),
         reason: problem.map(|problem| format!("secret {name}: {problem}; set it with `{remedy}`")),
-        ..CertificateStatus::default()
+        renew_at: None,
+        retry_at: None,
     }
 }
