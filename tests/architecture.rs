@@ -29,7 +29,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("proto", &["model", "store"]),
     ("trust", &["model", "durable_file"]),
     ("oidc", &["model"]),
-    ("certificates", &["backoff", "model", "store", "trust"]),
+    ("certificates", &["error_chain", "backoff", "model", "store", "trust"]),
     ("problems", &["model", "store", "manager", "trust", "certificates"]),
     ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
     ("supervision", &[]),

@@ -2,9 +2,11 @@
 //!
 //! - [`plan`]: what is due for the host of a route, and when. Start reading there.
 //! - [`scheduler`]: which of these tasks run now. `queue`: which host comes first.
+//! - [`failure`]: the record and the explanation of a failed attempt.
 //! - [`status`]: the state of a certificate, for users and metrics.
 //! - [`authority_rotation`]: the steps that replace the CA of the cluster's own hosts.
 
+pub mod failure;
 pub mod plan;
 mod queue;
 pub mod scheduler;

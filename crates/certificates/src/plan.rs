@@ -11,7 +11,10 @@
 
 use std::collections::BTreeMap;
 
-use model::{Certificate, HostName, Issued, Issuer, Millis, Name, OrderFailure, Timestamp};
+use backoff::Backoff;
+use model::{
+    Certificate, HostName, Issued, Issuer, Millis, Name, OrderFailure, OrderFailureCause, Timestamp,
+};
 use store::State;
 use trust::validity::Validity;
 
@@ -19,8 +22,6 @@ pub const MINUTE: Millis = Millis::from_secs(60);
 pub const HOUR: Millis = Millis::from_secs(3_600);
 pub const DAY: Millis = Millis::from_secs(24 * 3_600);
 
-/// The beginning of the reason of a failure whose `retry_at` the CA has demanded. Nothing shortens such a pause.
-pub const DEMANDED_PAUSE: &str = "the CA demands a pause";
 /// The number of failures after which a change of addresses causes no earlier retry. Some names change all the time.
 const MAX_WATCHED_FAILURES: u32 = 50;
 /// The most certificates that are kept without a route.
@@ -172,20 +173,20 @@ pub fn backoff(count: u32, time_left: Option<Millis>) -> Millis {
         _ => {
             let time_left = time_left.filter(|left| *left > Millis::ZERO);
             let longest = time_left.map_or(DAY, |left| Millis(left.0 / 4).clamp(shortest, DAY));
-            Millis(shortest.0 << (count - 3).min(16)).min(longest)
+            Millis(Backoff::from_millis(shortest.0, longest.0).pause_after(count - 2).as_millis() as u64)
         }
     }
 }
 
 /// Returns the pause after `count` attempts in a row that used up no limit, for example because the CA is down.
 pub fn pause_after_interruptions(count: u32) -> Millis {
-    Millis(1_000 << count.min(16)).min(Millis(10 * MINUTE.0))
+    Millis(Backoff::from_secs(2, 600).pause_after(count).as_millis() as u64)
 }
 
 /// Returns the earliest time of the next attempt, if there is reason to believe that it succeeds.
 pub fn earliest_retry(failure: &OrderFailure) -> Timestamp {
     match failure.count {
-        _ if failure.reason.starts_with(DEMANDED_PAUSE) => failure.retry_at,
+        _ if failure.cause == OrderFailureCause::DemandedPause => failure.retry_at,
         0..=3 => failure.at,
         _ => failure.at + Millis(15 * MINUTE.0),
     }

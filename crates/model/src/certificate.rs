@@ -3,6 +3,8 @@
 //! Only the leader changes them. It stores each step of an order before it takes the next one, so that another leader
 //! continues the same order. All times are times of day.
 
+use std::net::IpAddr;
+
 use crate::{ContentId, HostName, SecretText, Timestamp, Values};
 
 /// The key of the certificates in a secret, in PEM, the host's own first.
@@ -83,8 +85,22 @@ pub struct Challenge {
 pub struct OrderFailure {
     /// A text for users.
     pub reason: String,
+    pub cause: OrderFailureCause,
     /// The number of orders that failed in a row. Attempts that did not reach the CA do not count.
     pub count: u32,
     pub at: Timestamp,
     pub retry_at: Timestamp,
+}
+
+/// The facts about a failure that decide whether it is retried early.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OrderFailureCause {
+    /// The CA has demanded the time of the retry. Nothing shortens such a pause.
+    DemandedPause,
+    /// The CA could not validate the host while it had these addresses: the lowest ones, and so many others.
+    Validation {
+        first: Vec<IpAddr>,
+        more: u32,
+    },
+    Other,
 }

@@ -68,7 +68,9 @@ pub mod waiting;
 
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
-pub use certificate::{Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure};
+pub use certificate::{
+    Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure, OrderFailureCause,
+};
 pub use container::{Capabilities, CapabilityBase, ContainerSpec, ImageRef, Reservation, Resources, Ulimit};
 pub use directory::{
     Directory, DirectoryEntry, DirectoryUpdate, Endpoint, ListedCaller, ListedReplica, ListedService,

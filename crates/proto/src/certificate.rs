@@ -1,13 +1,13 @@
 //! Conversions of the certificates of routes, and of the command that changes them or the settings of the proxies.
 
 use model::{
-    Certificate, Challenge, ContentId, Issued, Issuer, IssuerAccount, Order, OrderFailure, SecretText,
-    Timestamp,
+    Certificate, Challenge, ContentId, Issued, Issuer, IssuerAccount, Order, OrderFailure,
+    OrderFailureCause as Cause, SecretText, Timestamp,
 };
 use store::RoutingChange;
 
 use crate::{
-    table,
+    DecodeError, table,
     v1::{self, route_certificate as wire, routing_change::Kind},
 };
 
@@ -35,13 +35,6 @@ table::conversions! {
         key: newtype(SecretText),
         challenge: optional,
         started_at as started_at_unix_ms: newtype(Timestamp),
-    }
-
-    OrderFailure as wire::Failure {
-        reason: same,
-        count: same,
-        at as at_unix_ms: newtype(Timestamp),
-        retry_at as retry_at_unix_ms: newtype(Timestamp),
     }
 
     Challenge as v1::AcmeChallenge {
@@ -74,4 +67,61 @@ table::oneofs! {
         RemoveCertificate(host: parsed) => RemoveCertificate in "remove_certificate",
         PutAccount(account: message) => PutAccount in "put_account",
     }
+}
+
+impl From<&OrderFailure> for wire::Failure {
+    fn from(OrderFailure { reason, cause, count, at, retry_at }: &OrderFailure) -> Self {
+        let resolution = match cause {
+            Cause::Validation { first, more } => {
+                Some(wire::Resolution { first: first.iter().map(ToString::to_string).collect(), more: *more })
+            }
+            Cause::DemandedPause | Cause::Other => None,
+        };
+        Self {
+            reason: reason.clone(),
+            count: *count,
+            at_unix_ms: at.0,
+            retry_at_unix_ms: retry_at.0,
+            is_pause_demanded: *cause == Cause::DemandedPause,
+            resolution,
+        }
+    }
+}
+
+impl TryFrom<wire::Failure> for OrderFailure {
+    type Error = DecodeError;
+    fn try_from(wire: wire::Failure) -> Result<Self, DecodeError> {
+        let cause = match wire.resolution {
+            _ if wire.is_pause_demanded => Some(Cause::DemandedPause),
+            Some(wire::Resolution { first, more }) => validation(first.iter().map(String::as_str), more),
+            None => cause_of_older_release(&wire.reason),
+        };
+        let (at, retry_at) = (Timestamp(wire.at_unix_ms), Timestamp(wire.retry_at_unix_ms));
+        Ok(Self {
+            reason: wire.reason,
+            cause: cause.unwrap_or(Cause::Other),
+            count: wire.count,
+            at,
+            retry_at,
+        })
+    }
+}
+
+/// Classifies a failure that a server below level 22 has stored. These texts are part of its format and never change.
+fn cause_of_older_release(reason: &str) -> Option<Cause> {
+    if reason.starts_with("the CA demands a pause") {
+        return Some(Cause::DemandedPause);
+    }
+    let (_host, finding) = reason.split_once("; ")?.0.split_once(' ')?;
+    if finding == "does not resolve" {
+        return validation([], 0);
+    }
+    let list = finding.strip_prefix("resolves to ")?;
+    let (first, more) = list.trim_end_matches(" more").split_once(" and ").unwrap_or((list, "0"));
+    validation(first.split(", "), more.parse().ok()?)
+}
+
+fn validation<'a>(first: impl IntoIterator<Item = &'a str>, more: u32) -> Option<Cause> {
+    let first = first.into_iter().map(|address| address.parse().ok()).collect::<Option<_>>()?;
+    Some(Cause::Validation { first, more })
 }

@@ -1,4 +1,4 @@
-use model::{ContentId, Order, SecretText};
+use model::{ContentId, Order, OrderFailureCause, SecretText};
 use proptest::prelude::*;
 
 use super::*;
@@ -24,7 +24,13 @@ fn stored(issued: Option<Issued>, failure: Option<OrderFailure>) -> Certificate 
 }
 
 fn failure(count: u32, at: Timestamp) -> OrderFailure {
-    OrderFailure { reason: String::new(), count, at, retry_at: at + backoff(count, None) }
+    OrderFailure {
+        reason: String::new(),
+        cause: OrderFailureCause::Other,
+        count,
+        at,
+        retry_at: at + backoff(count, None),
+    }
 }
 
 #[test]
@@ -53,7 +59,8 @@ fn the_next_task_follows_from_the_record() {
         check(Issuer::Acme("https://other.invalid".to_owned()), &failed, new),
         Some((AT_ONCE, Task::Order))
     );
-    let limited = stored(None, Some(OrderFailure { reason: DEMANDED_PAUSE.to_owned(), ..failure(5, NOW) }));
+    let limited =
+        stored(None, Some(OrderFailure { cause: OrderFailureCause::DemandedPause, ..failure(5, NOW) }));
     assert_eq!(check(acme(), &limited, forced), Some((NOW + HOUR, Task::Order)));
 
     let local = stored(Some(issued(Issuer::Local)), None);

@@ -303,21 +303,24 @@ impl VolumeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     #[error(
-        "image {reference:?} of service {service}, container {container}, is on no node that is ready; \
+        "image {reference:?}{} is on no node that is ready; \
          push it with `{}`, or name one that `wharf image ls` shows",
+        ImageError::used_by(.service, .container),
         ImageError::push_command(.service)
     )]
     Unknown { service: ServiceKey, container: Name, reference: String },
     #[error(
-        "image {reference:?} of service {service}, container {container}, differs between nodes: {}; \
+        "image {reference:?}{} differs between nodes: {}; \
          load one of them on all nodes with `wharf image load`, or name its digest. Nodes of different platforms \
          need one archive with an index of all platforms",
+        ImageError::used_by(.service, .container),
         by_digest(.found)
     )]
     Ambiguous { service: ServiceKey, container: Name, reference: String, found: Vec<(Digest, Vec<NodeId>)> },
     #[error(
-        "image {reference:?} of service {service}, container {container}, was not pushed into this cluster; push \
-         it, or name one that `wharf image ls` shows"
+        "image {reference:?}{} was not pushed into this cluster; push \
+         it, or name one that `wharf image ls` shows",
+        ImageError::used_by(.service, .container)
     )]
     NotPushed { service: ServiceKey, container: Name, reference: String },
     #[error(
@@ -329,6 +332,17 @@ pub enum ImageError {
 }
 
 impl ImageError {
+    /// The name of the service in the dry run by which `wharf image pull` resolves its image.
+    pub const STAND_IN: &str = "image-pull";
+
+    /// Continues the name of an image with its container, unless that is the stand-in, which the user did not write.
+    pub fn used_by(service: &ServiceKey, container: &Name) -> String {
+        match service.name.as_str() {
+            ImageError::STAND_IN => String::new(),
+            _ => format!(" of service {service}, container {container},"),
+        }
+    }
+
     /// Returns the command that pushes an image for a service. Pushed images belong to a namespace.
     pub fn push_command(service: &ServiceKey) -> String {
         match service.namespace.as_str() {

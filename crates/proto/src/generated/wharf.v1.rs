@@ -3545,6 +3545,20 @@ pub mod route_certificate {
         pub at_unix_ms: u64,
         #[prost(uint64, tag = "4")]
         pub retry_at_unix_ms: u64,
+        /// Servers below level 22 drop the next two fields, and read the same facts from the beginning of `reason`.
+        #[prost(bool, tag = "5")]
+        pub is_pause_demanded: bool,
+        /// Set after a failed validation.
+        #[prost(message, optional, tag = "6")]
+        pub resolution: ::core::option::Option<Resolution>,
+    }
+    /// The addresses of the host: the lowest ones, and the number of the others.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Resolution {
+        #[prost(string, repeated, tag = "1")]
+        pub first: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(uint32, tag = "2")]
+        pub more: u32,
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use model::{
     BackendProtocol, BlueGreen, Bytes, CanaryStep, Certificate, Challenge, HostName, Issued, Issuer,
-    IssuerAccount, ListedProxies, ListedRoute, ListedService, Listeners, Order, OrderFailure, ProxiedService,
-    ProxyConfig, ProxyReport, ProxySettings, Responses, Route, RouteTimeouts, SecretText, Split,
-    StageProgress, Tls, probe::ProbePort,
+    IssuerAccount, ListedProxies, ListedRoute, ListedService, Listeners, Order, OrderFailure,
+    OrderFailureCause as Cause, ProxiedService, ProxyConfig, ProxyReport, ProxySettings, Responses, Route,
+    RouteTimeouts, SecretText, Split, StageProgress, Tls, probe::ProbePort,
 };
 use proptest::{
     collection::{btree_map, btree_set, vec},
@@ -132,8 +132,11 @@ pub(crate) fn certificate() -> BoxedStrategy<Certificate> {
         });
     let order = (text(), text().prop_map(SecretText), challenge(), time())
         .prop_map(|(url, key, challenge, started_at)| Order { url, key, challenge, started_at });
-    let failure = (text(), any::<u32>(), time(), time())
-        .prop_map(|(reason, count, at, retry_at)| OrderFailure { reason, count, at, retry_at });
+    let validation = (vec(any::<std::net::IpAddr>(), 0..3), any::<u32>())
+        .prop_map(|(first, more)| Cause::Validation { first, more });
+    let cause = prop_oneof![Just(Cause::Other), Just(Cause::DemandedPause), validation];
+    let failure = (text(), cause, any::<u32>(), time(), time())
+        .prop_map(|(reason, cause, count, at, retry_at)| OrderFailure { reason, cause, count, at, retry_at });
     (host(), issuer(), option::of(issued), option::of(order), option::of(failure))
         .prop_map(|(host, issuer, issued, order, failure)| Certificate {
             host,

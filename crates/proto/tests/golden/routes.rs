@@ -2,8 +2,9 @@
 
 use model::{
     Bytes, CanaryStep, Certificate, Challenge, ContentId, FeatureLevel, HostName, Issued, Issuer,
-    IssuerAccount, Millis, Order, OrderFailure, ProxySettings, RevisionHash, RevisionNumber, Route,
-    SecretText, ServiceKey, ServiceSpec, StageProgress, Strategy, Timestamp, Tls, Version,
+    IssuerAccount, Millis, Order, OrderFailure, OrderFailureCause, ProxySettings, RevisionHash,
+    RevisionNumber, Route, SecretText, ServiceKey, ServiceSpec, StageProgress, Strategy, Timestamp, Tls,
+    Version,
 };
 use store::{Apply, Command, PutNamespace, RoutingChange, State, Step};
 
@@ -67,7 +68,13 @@ fn certificate() -> Certificate {
             renew_at,
         }),
         order: Some(Order { url: "https://ca.test/order/1".to_owned(), key, challenge, started_at: AT }),
-        failure: Some(OrderFailure { reason: "refused".to_owned(), count: 1, at: AT, retry_at: renew_at }),
+        failure: Some(OrderFailure {
+            reason: "refused".to_owned(),
+            cause: OrderFailureCause::Other,
+            count: 1,
+            at: AT,
+            retry_at: renew_at,
+        }),
     }
 }
 

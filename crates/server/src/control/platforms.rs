@@ -49,10 +49,9 @@ impl Control {
                 Err(_) if current.any(|one| one.image.digest == image.digest) => continue,
                 Err(status) => {
                     let (reference, reason) = (&image.reference, status.message());
-                    let message = format!(
-                        "the platforms of image {reference:?} of service {service}, container {container}, cannot be \
-                         looked up: {reason}"
-                    );
+                    let user = manager::ImageError::used_by(&service, &container);
+                    let message =
+                        format!("the platforms of image {reference:?}{user} cannot be looked up: {reason}");
                     return Err(refuse(Reason::ImageUnresolved, message));
                 }
             };

@@ -53,18 +53,13 @@ impl Control {
         let manifest = serde_json::json!({
             "apiVersion": "wharf/v1",
             "kind": "Service",
-            "metadata": { "name": "image-pull", "namespace": namespace },
+            "metadata": { "name": manager::ImageError::STAND_IN, "namespace": namespace },
             "spec": { "image": reference },
         });
         let declared = manifest::parse("the image", &manifest.to_string());
         let declarations = declared.map_err(|errors| invalid(&errors.problems()[0].message))?.objects;
         check_namespaces(&self.event_loop.local_view().state, &declarations, may_read)?;
-        // The error names the service of the declaration above, which the user did not write.
-        let of_service = format!(" of {}, container main,", declarations[0].key());
-        let reply = self.apply_declarations(declarations, true, may_read).await.map_err(|refusal| {
-            let message = refusal.message().replace(&of_service, "");
-            Status::with_metadata(refusal.code(), message, refusal.metadata().clone())
-        })?;
+        let reply = self.apply_declarations(declarations, true, may_read).await?;
         let resolved = reply.services().next().and_then(|applied| applied.current.as_ref());
         let image = resolved.map(|service| service.spec.template.main.image.clone());
         image.ok_or_else(|| Status::internal("the image was not resolved"))

@@ -118,12 +118,14 @@ impl Control {
             asked.spawn(async move {
                 let wanted = open::ResolveImage { reference: name.1.clone(), login, with_platforms: false };
                 let answer = resolve(&relays, &nodes, wanted).await;
-                match answer.and_then(|found| found.digest.map(|text| text.parse::<Digest>().map_err(invalid)).transpose()) {
+                match answer.and_then(|found| {
+                    found.digest.map(|text| text.parse::<Digest>().map_err(invalid)).transpose()
+                }) {
                     Ok(digest) => Ok(digest.map(|digest| (name, digest))),
                     Err(status) => Err(format!(
-                        "image {:?} of service {service}, container {container}, is not in the cluster: {}; or push it with \
-                         `{}`",
+                        "image {:?}{} is not in the cluster: {}; or push it with `{}`",
                         name.1,
+                        ImageError::used_by(&service, &container),
                         status.message(),
                         ImageError::push_command(&service)
                     )),

@@ -1,13 +1,16 @@
 //! The cluster's account at an ACME server, and the server's advice on when to renew.
 
-use certificates::plan::{self, DAY, HOUR, MINUTE};
+use certificates::{
+    failure::Setback,
+    plan::{self, DAY, HOUR, MINUTE},
+};
 use instant_acme::{Account, AccountCredentials, CertificateIdentifier, Error, NewAccount};
 use model::{Issued, IssuerAccount, SecretText, Timestamp};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{
     https::{Connection, RENEWAL_CHECK_INTERVAL, is_kind},
-    job::{Job, Setback},
+    job::Job,
 };
 use crate::clock;
 
@@ -28,7 +31,7 @@ impl Job {
                 "no account at {}: {reason}; check the directory and the email address in `wharf proxy status`",
                 self.settings.acme_directory
             )),
-            other @ (Setback::Superseded | Setback::Interrupted(_) | Setback::Throttled { .. }) => other,
+            other => other,
         };
         let only_writer = self.context.acme_account.lock().await;
         let stored = self.context.read().await?.state.routing().account(&self.record.issuer).cloned();

@@ -6,7 +6,10 @@
 use std::{future::Future, pin::Pin, sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
-use certificates::plan::{DAY, HOUR};
+use certificates::{
+    failure::Setback,
+    plan::{DAY, HOUR},
+};
 use error_chain::{chain, one_line};
 use http_body_util::BodyExt as _;
 use hyper::{Method, Request, StatusCode, header::RETRY_AFTER};
@@ -14,7 +17,6 @@ use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, Error, H
 use model::{Millis, ProxySettings};
 use parking_lot::Mutex;
 
-use super::job::Setback;
 use crate::https;
 
 const CA_OPTION: &str = "wharf proxy configure --acme-ca";

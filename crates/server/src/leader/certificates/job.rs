@@ -2,40 +2,27 @@
 
 use std::{sync::Arc, time::Duration};
 
-use certificates::plan::{self, DEMANDED_PAUSE, Memory, Task};
+use certificates::{
+    failure::{self, Addresses, Setback},
+    plan::{self, Memory, Task},
+};
 use error_chain::chain;
 use manager::{Request, View};
 use model::{
-    Certificate, ContentId, HostName, Issued, Issuer, IssuerAccount, Millis, OrderFailure, ProxySettings,
-    SecretText,
+    Certificate, ContentId, HostName, Issued, Issuer, IssuerAccount, OrderFailure, ProxySettings, SecretText,
 };
 use store::{RoutingChange, State};
-use tokio::time::sleep;
+use tokio::{
+    net::lookup_host,
+    time::{sleep, timeout},
+};
 
-use super::{Context, names};
+use super::Context;
 use crate::clock;
 
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed read or write. There may be no quorum, or no free space on the disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// The reason why a task ended without its result.
-#[derive(Debug)]
-pub(super) enum Setback {
-    /// This server does not lead any more, or another leader has changed the record meanwhile.
-    Superseded,
-    /// The attempt can be repeated soon, and continues the stored order.
-    Interrupted(String),
-    /// The CA has answered with `Retry-After`. The stored order remains.
-    Throttled { reason: String, pause: Millis },
-    /// The order has failed for good, and may count against the limits of the CA.
-    Refused(String),
-}
-
-impl Setback {
-    pub(super) fn interrupted(error: impl std::error::Error) -> Setback {
-        Setback::Interrupted(chain(&error))
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Job {
@@ -209,29 +196,13 @@ impl Job {
     }
 
     async fn record_failure(&mut self, setback: Setback) -> Result<(), Setback> {
-        let (at, mut count) = (clock::wall(), self.failed_orders());
-        self.memory.interruptions += 1;
-        let short_pause = plan::pause_after_interruptions(self.memory.interruptions);
-        let (reason, pause) = match setback {
-            Setback::Superseded => return Err(Setback::Superseded),
-            Setback::Interrupted(reason) => (reason, short_pause),
-            Setback::Throttled { reason, pause } => {
-                (format!("{DEMANDED_PAUSE}: {reason}"), pause.max(short_pause))
-            }
-            Setback::Refused(reason) => {
-                count = count.saturating_add(1);
-                (self.record.order, self.memory.interruptions) = (None, 0);
-                let time_left = self.record.issued.as_ref().map(|issued| issued.not_after.since(at));
-                (reason, plan::backoff(count, time_left))
-            }
-        };
-        let retry_at = at + pause;
+        let OrderFailure { reason, retry_at, .. } =
+            failure::record(&mut self.record, &mut self.memory, setback, clock::wall())?;
         let (host, retry) = (&self.record.host, model::schedule::utc(retry_at));
         match self.record.issuer {
             Issuer::Local => tracing::warn!(%host, reason, retry, "the local CA issued no certificate"),
             Issuer::Acme(_) => tracing::warn!(%host, reason, retry, "the order of a certificate failed"),
         }
-        self.record.failure = Some(OrderFailure { reason, count, at, retry_at });
         self.save().await
     }
 
@@ -243,14 +214,23 @@ impl Job {
     }
 
     async fn look_up(&mut self) -> Result<(), Setback> {
-        let addresses = names::resolve(&self.record.host).await;
+        let addresses = resolve(&self.record.host).await;
         let Some(failure) = &self.record.failure else { return Ok(()) };
         let now = clock::wall();
         self.memory.look_up_at = now + plan::pause_between_lookups(failure, now);
-        if names::have_changed(&failure.reason, &self.record.host, &addresses) {
-            self.hurry().await
-        } else {
-            Ok(())
-        }
+        if failure::have_changed(&failure.cause, &addresses) { self.hurry().await } else { Ok(()) }
+    }
+}
+
+/// Asks the resolver of this host. The result is empty after any error.
+pub(super) async fn resolve(host: &HostName) -> Addresses {
+    // RFC 6761, section 6.4: such names do not exist, and resolvers need not be asked.
+    if host.is_within("invalid") {
+        return Addresses::new();
+    }
+    // The final dot excludes search domains.
+    match timeout(LOOKUP_TIMEOUT, lookup_host((format!("{host}."), 0))).await {
+        Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
+        Ok(Err(_)) | Err(_) => Addresses::new(),
     }
 }

@@ -1,13 +1,10 @@
 //! Certificates from the cluster's local CA, which is created when the first route needs it.
 
-use certificates::plan;
+use certificates::{failure::Setback, plan};
 use model::{Issuer, IssuerAccount};
 use trust::routes::{HostKey, LocalAuthority};
 
-use super::{
-    Context,
-    job::{Job, Setback},
-};
+use super::{Context, job::Job};
 use crate::clock;
 
 impl Job {

@@ -3,7 +3,6 @@
 //! - `job`: executes one task for one host, and stores the results.
 //! - `order`: the steps of an ACME order (RFC 8555). `account`: the account at the CA. `https`: the connection to it.
 //! - `local`: the local CA.
-//! - `names`: the addresses of a host, to explain a failed validation and to notice its repair.
 //!
 //! Invariants:
 //! - At most one job per host runs, and it stores each step before the next one. So another leader continues the same
@@ -21,7 +20,6 @@ mod https;
 mod order;
 
 mod local;
-mod names;
 
 use std::{
     collections::BTreeMap,

@@ -5,7 +5,10 @@
 
 use std::time::Duration;
 
-use certificates::plan::DAY;
+use certificates::{
+    failure::{Setback, diagnose},
+    plan::DAY,
+};
 use instant_acme::{
     AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus,
 };
@@ -16,8 +19,7 @@ use trust::routes::HostKey;
 use super::{
     account::{Session, identifier, may_mean_lost_account},
     https::{describe, kind},
-    job::{Job, Setback},
-    names,
+    job::{Job, resolve},
 };
 use crate::{
     agents::proxies::{self, Answer},
@@ -191,9 +193,7 @@ impl Job {
             Ok(()) => Ok(Validation::Requested),
             Err(error) => match session.connection.setback(&error) {
                 setback @ Setback::Refused(_) => Ok(Validation::Refused(setback)),
-                other @ (Setback::Superseded | Setback::Interrupted(_) | Setback::Throttled { .. }) => {
-                    Err(other.into())
-                }
+                other => Err(other.into()),
             },
         }
     }
@@ -214,18 +214,19 @@ impl Job {
             ));
         };
         let (kind, detail) = (kind(problem), describe(problem));
-        let addresses = names::resolve(&self.record.host).await;
+        let addresses = resolve(&self.record.host).await;
         let (state, listeners) = (self.context.event_loop.local_view().state, &self.settings.listeners);
         let port = if is_tls { listeners.https_port } else { listeners.http_port };
         let is_about_port = !matches!(kind, "caa" | "dns");
-        let diagnosis = if is_about_port && state.taken_proxy_ports().any(|(taken, _)| taken == port) {
-            // The service may belong to a namespace that the readers of this text cannot see.
-            format!("a service publishes port {port} of the proxy; see `wharf proxy status`")
-        } else {
-            names::diagnose(&self.record.host, kind, &addresses, &proxies::addresses(&state), listeners)
-        };
         let challenge = if is_tls { "TLS-ALPN-01" } else { "HTTP-01" };
-        refused(&format!("{diagnosis}; the CA reports for {challenge}: {detail}"))
+        let report = format!("the CA reports for {challenge}: {detail}");
+        if is_about_port && state.taken_proxy_ports().any(|(taken, _)| taken == port) {
+            // The service may belong to a namespace that the readers of this text cannot see.
+            return refused(&format!(
+                "a service publishes port {port} of the proxy; see `wharf proxy status`; {report}"
+            ));
+        }
+        diagnose(&self.record.host, (kind, &report), addresses, &proxies::addresses(&state), listeners).into()
     }
 }
 

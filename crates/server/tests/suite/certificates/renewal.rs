@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use model::{Certificate, Millis, OrderFailure, Version};
+use model::{Certificate, Millis, OrderFailure, OrderFailureCause, Version};
 use store::{Command, RoutingChange};
 
 use super::{Phase, Site};
@@ -48,8 +48,13 @@ async fn neither_a_failure_under_a_wrong_clock_nor_one_stuck_proxy_prevents_a_re
     site.until_valid().await;
     site.second.lacks_challenges.store(true, Ordering::SeqCst);
     let at = now() + Millis::from_secs(400 * 24 * 3_600);
-    let failure =
-        OrderFailure { reason: "the CA's certificate has expired".to_owned(), count: 0, at, retry_at: at };
+    let failure = OrderFailure {
+        reason: "the CA's certificate has expired".to_owned(),
+        cause: OrderFailureCause::Other,
+        count: 0,
+        at,
+        retry_at: at,
+    };
     let copy = copy_with_due_certificate(&site, Some(failure)).await;
     // The leader waits as long for the proxy as one `until` does.
     let began = std::time::Instant::now();
