@@ -7,7 +7,7 @@ use model::{Name, ServiceKey};
 use proto::v1::{self, status_request::Services};
 use serde_json::{Value as Json, json};
 use tonic::Status;
-use trust::permissions::Permission;
+use trust::permissions::Permission::{self, *};
 
 use crate::grpc_errors::invalid;
 
@@ -58,6 +58,56 @@ pub(crate) trait AuditResult {
     }
 }
 
+/// Declares calls. A read is `Message needs PERMISSIONS;`. An audited call continues with `, logs VERB about OBJECTS`, and
+/// with `, if CONDITION` if it can be a mere preparation. See [`AuditedRequest`].
+macro_rules! calls {
+    (|$asked:ident| $(
+        $message:ident needs $required:expr $(, logs $verb:literal about $about:expr $(, if $is_audited:expr)?)?;
+    )*) => {$(
+        #[allow(unused_variables)]
+        impl crate::access::permissions::RequiresPermissions for v1::$message {
+            fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
+                let $asked = self;
+                $required
+            }
+        }
+        calls!(@ $asked $message $($verb, $about $(, $is_audited)?)?);
+    )*};
+    (@ $asked:ident $message:ident) => {
+        impl crate::access::ReadCall for v1::$message {}
+    };
+    (@ $asked:ident $message:ident $verb:literal, $about:expr $(, $is_audited:expr)?) => {
+        #[allow(unused_variables)]
+        impl crate::access::AuditedRequest for v1::$message {
+            const VERB: &'static str = $verb;
+
+            fn about(&self) -> Vec<String> {
+                let $asked = self;
+                $about
+            }
+
+            $(fn is_audited(&self) -> bool {
+                let $asked = self;
+                $is_audited
+            })?
+        }
+    };
+}
+
+/// Declares what the audit log records of each response. `Message;` records nothing.
+macro_rules! results {
+    (|$answer:ident| $($message:ident $(=> $result:expr)?;)*) => {$(
+        impl crate::access::AuditResult for v1::$message {
+            $(fn audit_result(&self) -> serde_json::Value {
+                let $answer = self;
+                $result
+            })?
+        }
+    )*};
+}
+
+use {calls, results};
+
 fn cluster_wide(permission: Permission) -> Result<Vec<RequiredPermission>, Status> {
     Ok(vec![RequiredPermission { permission, namespace: None }])
 }
@@ -76,6 +126,13 @@ fn in_namespaces<'a>(
     let required: Vec<RequiredPermission> =
         namespaces.into_iter().map(require).collect::<Result<_, Status>>()?;
     if required.is_empty() { cluster_wide(permission) } else { Ok(required) }
+}
+
+/// Returns the permissions to list the objects of these namespaces. Without any, the handler returns only those that the
+/// caller may read, and the answer says so.
+fn to_list<'a>(namespaces: impl IntoIterator<Item = &'a String>) -> Result<Vec<RequiredPermission>, Status> {
+    let mut named = namespaces.into_iter().map(String::as_str).peekable();
+    if named.peek().is_none() { cluster_wide(ReadCluster) } else { in_namespaces(Read, named) }
 }
 
 fn namespace(key: &Option<v1::ServiceKey>) -> &str {
@@ -97,113 +154,6 @@ fn names(namespace: &str, name: &str) -> Vec<String> {
 /// Returns text of the user, truncated to fit into a line.
 fn user_text(text: &str) -> Vec<String> {
     vec![text.chars().take(200).collect()]
-}
-
-macro_rules! of_one_service {
-    ($($message:ident = $verb:literal;)*) => {$(
-        impl RequiresPermissions for v1::$message {
-            fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-                in_namespaces(Permission::WriteServices, [namespace(&self.service)])
-            }
-        }
-        impl AuditedRequest for v1::$message {
-            const VERB: &'static str = $verb;
-
-            fn about(&self) -> Vec<String> {
-                named(&self.service).into_iter().collect()
-            }
-        }
-    )*};
-}
-of_one_service! {
-    ScaleRequest = "scale";
-    UndoRequest = "undo";
-    RestartRequest = "restart";
-    PauseRequest = "pause";
-    AbortRequest = "abort";
-    CancelRunRequest = "cancel run";
-}
-
-impl RequiresPermissions for v1::StatusRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let mut required = cluster_wide(Permission::ReadCluster)?;
-        match &self.services {
-            // The handler returns only the namespaces that the caller may read, and the answer says so.
-            None | Some(Services::All(_)) => {}
-            Some(Services::Namespace(namespace)) => {
-                required.extend(in_namespaces(Permission::Read, [namespace.as_str()])?);
-            }
-            Some(Services::Named(named)) => {
-                for key in &named.keys {
-                    required.extend(in_namespaces(Permission::Read, [key.namespace.as_str()])?);
-                }
-            }
-        }
-        Ok(required)
-    }
-}
-
-impl RequiresPermissions for v1::GetOverviewRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        match &self.namespace {
-            // The handler returns only the namespaces that the caller may read, and the answer says so.
-            None => cluster_wide(Permission::ReadCluster),
-            Some(namespace) => in_namespaces(Permission::Read, [namespace.as_str()]),
-        }
-    }
-}
-
-impl RequiresPermissions for v1::LogsRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let others = self.others.iter().map(|other| namespace(&other.service));
-        in_namespaces(Permission::Read, others.chain([self.namespace.as_str()]))
-    }
-}
-
-impl RequiresPermissions for v1::MeasureRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::Read, self.namespaces.iter().map(String::as_str))
-    }
-}
-
-impl RequiresPermissions for v1::GetHistoryRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        use v1::get_history_request::Subject;
-        match &self.subject {
-            Some(Subject::Service(key)) => in_namespaces(Permission::Read, [key.namespace.as_str()]),
-            Some(Subject::Node(_)) | None => cluster_wide(Permission::ReadCluster),
-        }
-    }
-}
-
-impl RequiresPermissions for v1::ExecInput {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        match proto::exec::start(self) {
-            Some(start) => in_namespaces(Permission::Exec, [start.namespace.as_str()]),
-            None => Err(invalid("the first message of a command must be `start`")),
-        }
-    }
-}
-
-impl AuditedRequest for v1::ExecInput {
-    const VERB: &'static str = "exec";
-
-    /// Only the program of the command, because its arguments may contain secrets.
-    fn about(&self) -> Vec<String> {
-        let Some(start) = proto::exec::start(self) else { return Vec::new() };
-        let mut about = names(&start.namespace, &start.service);
-        about.extend(start.command.first().map(|program| user_text(program)).into_iter().flatten());
-        if let Some(v1::exec_input::Input::Connect(connect)) = &self.input {
-            about.push(format!("port {}", connect.port));
-        }
-        // Agents perform the operation instead of the program.
-        if let Some(v1::exec_input::Input::StartWith(with)) = &self.input
-            && with.settings.as_ref().is_some_and(|settings| settings.file_operation.is_some())
-        {
-            about.push("cp".to_owned());
-        }
-        about
-    }
 }
 
 fn changed_node(asked: &v1::ChangeNodeRequest) -> Vec<String> {
@@ -236,176 +186,157 @@ fn new_token(asked: &v1::CreateAccessTokenRequest) -> Vec<String> {
     about
 }
 
-/// Calls about the cluster itself: the required permission, and for audited calls their verb and description.
-macro_rules! of_the_cluster {
-    ($($message:ident: $permission:ident $(, $verb:literal, $about:expr)?;)*) => {$(
-        impl RequiresPermissions for v1::$message {
-            fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-                cluster_wide(Permission::$permission)
+calls! { |asked|
+    ScaleRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "scale" about named(&asked.service).into_iter().collect();
+    UndoRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "undo" about named(&asked.service).into_iter().collect();
+    RestartRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "restart" about named(&asked.service).into_iter().collect();
+    PauseRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "pause" about named(&asked.service).into_iter().collect();
+    AbortRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "abort" about named(&asked.service).into_iter().collect();
+    CancelRunRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "cancel run" about named(&asked.service).into_iter().collect();
+    StatusRequest needs {
+        let mut required = cluster_wide(ReadCluster)?;
+        match &asked.services {
+            // The handler returns only the namespaces that the caller may read, and the answer says so.
+            None | Some(Services::All(_)) => {}
+            Some(Services::Namespace(namespace)) => {
+                required.extend(in_namespaces(Read, [namespace.as_str()])?);
             }
-        }
-        of_the_cluster!(@ $message $($verb, $about)?);
-    )*};
-    (@ $message:ident) => {
-        impl ReadCall for v1::$message {}
-    };
-    (@ $message:ident $verb:literal, $about:expr) => {
-        impl AuditedRequest for v1::$message {
-            const VERB: &'static str = $verb;
-
-            fn about(&self) -> Vec<String> {
-                let about: fn(&v1::$message) -> Vec<String> = $about;
-                about(self)
+            Some(Services::Named(named)) => {
+                for key in &named.keys {
+                    required.extend(in_namespaces(Read, [key.namespace.as_str()])?);
+                }
             }
-        }
-    };
-}
-of_the_cluster! {
-    ChangeNodeRequest: ManageNodes, "change node", changed_node;
-    ListImagesRequest: ReadCluster;
-    GetVersionRequest: ReadCluster;
-    GetCallerRequest: ReadCluster;
-    GetClusterRequest: ReadCluster;
-    AddMemberRequest: ManageCluster, "add server", |asked| user_text(&asked.name);
-    SetMemberPartRequest: ManageCluster, "change server", |asked| {
-        vec![model::MemberId(asked.id).to_string(), asked.part().as_str_name().to_ascii_lowercase()]
-    };
-    TransferLeaderRequest: ManageCluster, "transfer leader",
-        |asked| asked.to.iter().map(|id| model::MemberId(*id).to_string()).collect();
-    RotateDataKeyRequest: ManageCluster, "rotate data key", |_| Vec::new();
-    GetSettingsRequest: ReadCluster;
-    // Metrics include the workloads of all namespaces.
-    GetServerMetricsRequest: Read;
-    GetNodeMetricsRequest: Read;
-    ChangeSettingsRequest: ManageCluster, "change settings", |asked| {
-        let lost = asked.node_lost_after_ms.map(|after| format!("nodes are lost after {}", model::Millis(after)));
-        let range = asked.replica_range.and_then(|range| model::ReplicaRange::try_from(range).ok());
-        lost.into_iter().chain(range.map(|range| format!("new nodes get subnets of {}", range.range()))).collect()
-    };
-    GetProxyRequest: ReadCluster;
-    ConfigureProxyRequest: ManageCluster, "configure proxy", routes::proxy_settings;
-    GetAuthorityRequest: ReadCluster;
-    RotateAuthorityRequest: ManageCluster, "rotate authority", |_| Vec::new();
-    AbandonRotationRequest: ManageCluster, "abandon rotation", |_| Vec::new();
-    CreateJoinTokenRequest: ManageTokens, "create join token",
-        |asked| vec![asked.role().as_str_name().to_ascii_lowercase()];
-    ListJoinTokensRequest: ManageTokens;
-    RevokeJoinTokenRequest: ManageTokens, "revoke join token",
-        |asked| vec![model::TokenId(asked.id).to_string()];
-    CreateAccessTokenRequest: ManageTokens, "create access token", new_token;
-    ListAccessTokensRequest: ManageTokens;
-    // The argument may be the token itself.
-    RevokeAccessTokenRequest: ManageTokens, "revoke access token", |_| Vec::new();
-    AddOidcRuleRequest: ManageTokens, "add oidc rule", oidc::new_rule;
-    ListOidcRulesRequest: ManageTokens;
-    RemoveOidcRuleRequest: ManageTokens, "remove oidc rule", |asked| user_text(&asked.name);
-    GetLocatorRequest: ReadCluster;
-    // Changes nothing, but the backup contains all secrets.
-    BackupRequest: ManageCluster, "backup", |_| Vec::new();
-}
-
-impl RequiresPermissions for v1::PutRegistryLoginRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::WriteServices, [self.login.as_ref().map_or("", |login| &login.namespace)])
-    }
-}
-
-impl AuditedRequest for v1::PutRegistryLoginRequest {
-    const VERB: &'static str = "log in to registry";
-
-    fn about(&self) -> Vec<String> {
-        self.login.iter().flat_map(|login| user_text(&login.registry)).collect()
-    }
-}
-
-impl RequiresPermissions for v1::RemoveRegistryLoginRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::WriteServices, [self.namespace.as_str()])
-    }
-}
-
-impl AuditedRequest for v1::RemoveRegistryLoginRequest {
-    const VERB: &'static str = "log out of registry";
-
-    fn about(&self) -> Vec<String> {
-        user_text(&self.registry)
-    }
-}
-
-impl RequiresPermissions for v1::ListRegistryLoginsRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::Read, [self.namespace.as_str()])
-    }
-}
-
-impl RequiresPermissions for v1::ListAuditRequest {
-    /// The handler returns only the entries within the namespaces of the caller.
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let mut required = cluster_wide(Permission::ReadAudit)?;
-        if !self.namespace.is_empty() {
-            required.extend(in_namespaces(Permission::Read, [self.namespace.as_str()])?);
         }
         Ok(required)
-    }
-}
-
-impl ReadCall for v1::ListAuditRequest {}
-impl ReadCall for v1::ListRegistryLoginsRequest {}
-impl ReadCall for v1::GetOverviewRequest {}
-impl ReadCall for v1::StatusRequest {}
-impl ReadCall for v1::LogsRequest {}
-impl ReadCall for v1::MeasureRequest {}
-impl ReadCall for v1::GetHistoryRequest {}
-
-macro_rules! audit_result {
-    ($($message:ident { $($field:ident),* };)*) => {$(
-        impl AuditResult for v1::$message {
-            fn audit_result(&self) -> Json {
-                json!({ $(stringify!($field): self.$field),* })
-            }
+    };
+    GetOverviewRequest needs to_list(&asked.namespace);
+    LogsRequest needs {
+        let others = asked.others.iter().map(|other| namespace(&other.service));
+        in_namespaces(Read, others.chain([asked.namespace.as_str()]))
+    };
+    MeasureRequest needs in_namespaces(Read, asked.namespaces.iter().map(String::as_str));
+    GetHistoryRequest needs {
+        use v1::get_history_request::Subject;
+        match &asked.subject {
+            Some(Subject::Service(key)) => in_namespaces(Read, [key.namespace.as_str()]),
+            Some(Subject::Node(_)) | None => cluster_wide(ReadCluster),
         }
-    )*};
-}
-audit_result! {
-    ScaleResponse { generation, revision };
-    UndoResponse { generation, revision };
-    RestartResponse { generation, revision };
-    PauseResponse { revision };
-    PromoteResponse { generation, revision };
-    AbortResponse { generation, revision };
-    StartRunResponse { run };
-    CancelRunResponse { runs };
-    RotateDataKeyResponse { key };
-    RevokeAccessTokenResponse { name };
+    };
+    // The log has only the program of the command, because its arguments may contain secrets.
+    ExecInput
+        needs match proto::exec::start(asked) {
+            Some(start) => in_namespaces(Exec, [start.namespace.as_str()]),
+            None => Err(invalid("the first message of a command must be `start`")),
+        },
+        logs "exec" about {
+            let Some(start) = proto::exec::start(asked) else { return Vec::new() };
+            let mut about = names(&start.namespace, &start.service);
+            about.extend(start.command.first().map(|program| user_text(program)).into_iter().flatten());
+            if let Some(v1::exec_input::Input::Connect(connect)) = &asked.input {
+                about.push(format!("port {}", connect.port));
+            }
+            // Agents perform the operation instead of the program.
+            if let Some(v1::exec_input::Input::StartWith(with)) = &asked.input
+                && with.settings.as_ref().is_some_and(|settings| settings.file_operation.is_some())
+            {
+                about.push("cp".to_owned());
+            }
+            about
+        };
+    PutRegistryLoginRequest
+        needs in_namespaces(WriteServices, [asked.login.as_ref().map_or("", |login| &login.namespace)]),
+        logs "log in to registry"
+        about asked.login.iter().flat_map(|login| user_text(&login.registry)).collect();
+    RemoveRegistryLoginRequest needs in_namespaces(WriteServices, [asked.namespace.as_str()]),
+        logs "log out of registry" about user_text(&asked.registry);
+    ListRegistryLoginsRequest needs in_namespaces(Read, [asked.namespace.as_str()]);
+    // The handler returns only the entries within the namespaces of the caller.
+    ListAuditRequest needs {
+        let mut required = cluster_wide(ReadAudit)?;
+        if !asked.namespace.is_empty() {
+            required.extend(in_namespaces(Read, [asked.namespace.as_str()])?);
+        }
+        Ok(required)
+    };
+
+    ChangeNodeRequest needs cluster_wide(ManageNodes), logs "change node" about changed_node(asked);
+    ListImagesRequest needs cluster_wide(ReadCluster);
+    GetVersionRequest needs cluster_wide(ReadCluster);
+    GetCallerRequest needs cluster_wide(ReadCluster);
+    GetClusterRequest needs cluster_wide(ReadCluster);
+    AddMemberRequest needs cluster_wide(ManageCluster), logs "add server" about user_text(&asked.name);
+    SetMemberPartRequest needs cluster_wide(ManageCluster),
+        logs "change server" about {
+            vec![model::MemberId(asked.id).to_string(), asked.part().as_str_name().to_ascii_lowercase()]
+        };
+    TransferLeaderRequest needs cluster_wide(ManageCluster),
+        logs "transfer leader" about asked.to.iter().map(|id| model::MemberId(*id).to_string()).collect();
+    RotateDataKeyRequest needs cluster_wide(ManageCluster), logs "rotate data key" about Vec::new();
+    GetSettingsRequest needs cluster_wide(ReadCluster);
+    // Metrics include the workloads of all namespaces.
+    GetServerMetricsRequest needs cluster_wide(Read);
+    GetNodeMetricsRequest needs cluster_wide(Read);
+    ChangeSettingsRequest needs cluster_wide(ManageCluster),
+        logs "change settings" about {
+            let lost = asked.node_lost_after_ms.map(|after| format!("nodes are lost after {}", model::Millis(after)));
+            let range = asked.replica_range.and_then(|range| model::ReplicaRange::try_from(range).ok());
+            lost.into_iter().chain(range.map(|range| format!("new nodes get subnets of {}", range.range()))).collect()
+        };
+    GetProxyRequest needs cluster_wide(ReadCluster);
+    ConfigureProxyRequest needs cluster_wide(ManageCluster),
+        logs "configure proxy" about routes::proxy_settings(asked);
+    GetAuthorityRequest needs cluster_wide(ReadCluster);
+    RotateAuthorityRequest needs cluster_wide(ManageCluster), logs "rotate authority" about Vec::new();
+    AbandonRotationRequest needs cluster_wide(ManageCluster), logs "abandon rotation" about Vec::new();
+    CreateJoinTokenRequest needs cluster_wide(ManageTokens),
+        logs "create join token" about vec![asked.role().as_str_name().to_ascii_lowercase()];
+    ListJoinTokensRequest needs cluster_wide(ManageTokens);
+    RevokeJoinTokenRequest needs cluster_wide(ManageTokens),
+        logs "revoke join token" about vec![model::TokenId(asked.id).to_string()];
+    CreateAccessTokenRequest needs cluster_wide(ManageTokens),
+        logs "create access token" about new_token(asked);
+    ListAccessTokensRequest needs cluster_wide(ManageTokens);
+    // The argument may be the token itself.
+    RevokeAccessTokenRequest needs cluster_wide(ManageTokens), logs "revoke access token" about Vec::new();
+    AddOidcRuleRequest needs cluster_wide(ManageTokens), logs "add oidc rule" about oidc::new_rule(asked);
+    ListOidcRulesRequest needs cluster_wide(ManageTokens);
+    RemoveOidcRuleRequest needs cluster_wide(ManageTokens),
+        logs "remove oidc rule" about user_text(&asked.name);
+    GetLocatorRequest needs cluster_wide(ReadCluster);
+    // Changes nothing, but the backup contains all secrets.
+    BackupRequest needs cluster_wide(ManageCluster), logs "backup" about Vec::new();
 }
 
-impl AuditResult for v1::DeleteResponse {}
-impl AuditResult for v1::AddMemberResponse {}
-impl AuditResult for v1::SetMemberPartResponse {}
-impl AuditResult for v1::TransferLeaderResponse {}
-impl AuditResult for v1::RevokeJoinTokenResponse {}
-impl AuditResult for v1::ChangeSettingsResponse {}
-impl AuditResult for v1::PutRegistryLoginResponse {}
-impl AuditResult for v1::RemoveRegistryLoginResponse {}
-impl AuditResult for v1::RotateAuthorityResponse {}
-impl AuditResult for v1::AbandonRotationResponse {}
-
-impl AuditResult for v1::ChangeNodeResponse {
-    fn audit_result(&self) -> Json {
-        json!({ "node": model::NodeId(self.node).to_string(), "name": self.name })
-    }
-}
-
-/// Without the token.
-impl AuditResult for v1::CreateJoinTokenResponse {
-    fn audit_result(&self) -> Json {
-        json!({ "id": model::TokenId(self.id).to_string() })
-    }
-}
-
-/// Without the token.
-impl AuditResult for v1::CreateAccessTokenResponse {
-    fn audit_result(&self) -> Json {
-        json!({ "id": model::TokenId(self.id).to_string() })
-    }
+results! { |answer|
+    ScaleResponse => json!({ "generation": answer.generation, "revision": answer.revision });
+    UndoResponse => json!({ "generation": answer.generation, "revision": answer.revision });
+    RestartResponse => json!({ "generation": answer.generation, "revision": answer.revision });
+    PauseResponse => json!({ "revision": answer.revision });
+    PromoteResponse => json!({ "generation": answer.generation, "revision": answer.revision });
+    AbortResponse => json!({ "generation": answer.generation, "revision": answer.revision });
+    StartRunResponse => json!({ "run": answer.run });
+    CancelRunResponse => json!({ "runs": answer.runs });
+    RotateDataKeyResponse => json!({ "key": answer.key });
+    RevokeAccessTokenResponse => json!({ "name": answer.name });
+    DeleteResponse;
+    AddMemberResponse;
+    SetMemberPartResponse;
+    TransferLeaderResponse;
+    RevokeJoinTokenResponse;
+    ChangeSettingsResponse;
+    PutRegistryLoginResponse;
+    RemoveRegistryLoginResponse;
+    RotateAuthorityResponse;
+    AbandonRotationResponse;
+    ChangeNodeResponse => json!({ "node": model::NodeId(answer.node).to_string(), "name": answer.name });
+    // Without the token.
+    CreateJoinTokenResponse => json!({ "id": model::TokenId(answer.id).to_string() });
+    // Without the token.
+    CreateAccessTokenResponse => json!({ "id": model::TokenId(answer.id).to_string() });
 }

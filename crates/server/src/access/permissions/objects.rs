@@ -2,13 +2,13 @@
 
 use model::{Kind, ObjectKey, ValueSetKey};
 use proto::{NamedObject, v1};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use tonic::Status;
-use trust::permissions::Permission;
+use trust::permissions::Permission::*;
 
 use super::{
-    AuditResult, AuditedRequest, MAX_AUDITED_OBJECTS, ReadCall, RequiredPermission, RequiresPermissions,
-    cluster_wide, in_namespaces, named,
+    MAX_AUDITED_OBJECTS, RequiredPermission, calls, cluster_wide, in_namespaces, named, names, results,
+    to_list,
 };
 
 /// Returns the permissions to apply or delete objects.
@@ -17,24 +17,24 @@ fn to_change<'a>(
     dry_run: bool,
 ) -> Result<Vec<RequiredPermission>, Status> {
     // A dry run shows the current state and the planned changes, so a review can show the effect of a merge.
-    let or_read = |permission| if dry_run { Permission::Read } else { permission };
+    let or_read = |permission| if dry_run { Read } else { permission };
     let mut required = Vec::new();
     for object in objects {
         let permission = match object.kind {
-            Kind::Service | Kind::Job | Kind::Config => or_read(Permission::WriteServices),
+            Kind::Service | Kind::Job | Kind::Config => or_read(WriteServices),
             // Even a dry run tells whether the values would change, which would confirm a guess.
-            Kind::Secret if object.has_values => Permission::WriteSecrets,
-            Kind::Secret => or_read(Permission::WriteSecrets),
+            Kind::Secret if object.has_values => WriteSecrets,
+            Kind::Secret => or_read(WriteSecrets),
             // The settings of a namespace protect its services from the users who deploy to it.
-            Kind::Namespace => or_read(Permission::ManageNamespaces),
+            Kind::Namespace => or_read(ManageNamespaces),
         };
         required.extend(in_namespaces(permission, [object.namespace])?);
     }
-    if required.is_empty() { cluster_wide(or_read(Permission::WriteServices)) } else { Ok(required) }
+    if required.is_empty() { cluster_wide(or_read(WriteServices)) } else { Ok(required) }
 }
 
 /// Returns the valid names of the objects.
-fn about<'a>(objects: impl Iterator<Item = NamedObject<'a>>) -> Vec<String> {
+fn audited_names<'a>(objects: impl Iterator<Item = NamedObject<'a>>) -> Vec<String> {
     objects.filter_map(|object| object.key).map(audited_name).take(MAX_AUDITED_OBJECTS).collect()
 }
 
@@ -49,27 +49,35 @@ fn audited_name(key: ObjectKey) -> String {
     }
 }
 
-impl RequiresPermissions for v1::ApplyRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        to_change(self.named_objects(), self.dry_run)
-    }
+fn outcome(outcome: v1::apply_result::Outcome) -> String {
+    outcome.as_str_name().trim_start_matches("OUTCOME_").to_ascii_lowercase()
 }
 
-impl AuditedRequest for v1::ApplyRequest {
-    const VERB: &'static str = "apply";
-
-    fn about(&self) -> Vec<String> {
-        about(self.named_objects()).into_iter().chain(self.dry_run.then(|| "dry run".to_owned())).collect()
-    }
-
-    fn is_audited(&self) -> bool {
-        !self.dry_run
-    }
+calls! { |asked|
+    ApplyRequest needs to_change(asked.named_objects(), asked.dry_run),
+        logs "apply"
+        about audited_names(asked.named_objects()).into_iter().chain(asked.dry_run.then(|| "dry run".to_owned())).collect(),
+        if !asked.dry_run;
+    DeleteRequest needs to_change(asked.named_objects(), false),
+        logs "delete" about audited_names(asked.named_objects());
+    ClearNamespaceRequest
+        needs {
+            let mut required = in_namespaces(WriteServices, [asked.name.as_str()])?;
+            required.extend(in_namespaces(WriteSecrets, [asked.name.as_str()])?);
+            Ok(required)
+        },
+        logs "delete all"
+        about asked.name.parse().into_iter().map(ObjectKey::Namespace).map(audited_name).collect(),
+        if !asked.dry_run;
+    ListNamespacesRequest needs to_list(&asked.name);
+    ListValueSetsRequest needs to_list(&asked.namespace);
+    ReadSecretRequest needs in_namespaces(ReadSecrets, [asked.namespace.as_str()]),
+        logs "read secret" about names(&asked.namespace, &asked.name);
 }
 
-impl AuditResult for v1::ApplyResponse {
-    fn audit_result(&self) -> Json {
-        let v1::ApplyResponse { results, affected, value_sets, namespaces } = self;
+results! { |answer|
+    ApplyResponse => {
+        let v1::ApplyResponse { results, affected, value_sets, namespaces } = answer;
         let services = results.iter().chain(affected).map(|result| {
             json!({
                 "service": named(&result.service),
@@ -86,87 +94,8 @@ impl AuditResult for v1::ApplyResponse {
             .iter()
             .map(|result| json!({ "namespace": result.name, "change": outcome(result.outcome()) }));
         services.chain(value_sets).chain(namespaces).take(MAX_AUDITED_OBJECTS).collect()
-    }
+    };
+    ClearNamespaceResponse;
+    // Without the values.
+    ReadSecretResponse;
 }
-
-fn outcome(outcome: v1::apply_result::Outcome) -> String {
-    outcome.as_str_name().trim_start_matches("OUTCOME_").to_ascii_lowercase()
-}
-
-impl RequiresPermissions for v1::DeleteRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        to_change(self.named_objects(), false)
-    }
-}
-
-impl AuditedRequest for v1::DeleteRequest {
-    const VERB: &'static str = "delete";
-
-    fn about(&self) -> Vec<String> {
-        about(self.named_objects())
-    }
-}
-
-impl RequiresPermissions for v1::ClearNamespaceRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let mut required = in_namespaces(Permission::WriteServices, [self.name.as_str()])?;
-        required.extend(in_namespaces(Permission::WriteSecrets, [self.name.as_str()])?);
-        Ok(required)
-    }
-}
-
-impl AuditedRequest for v1::ClearNamespaceRequest {
-    const VERB: &'static str = "delete all";
-
-    fn about(&self) -> Vec<String> {
-        self.name.parse().into_iter().map(ObjectKey::Namespace).map(audited_name).collect()
-    }
-
-    fn is_audited(&self) -> bool {
-        !self.dry_run
-    }
-}
-
-impl AuditResult for v1::ClearNamespaceResponse {}
-
-/// Returns the permission to list the objects of one namespace, or of all.
-fn to_list(namespace: Option<&str>) -> Result<Vec<RequiredPermission>, Status> {
-    match namespace {
-        Some(namespace) => in_namespaces(Permission::Read, [namespace]),
-        // The handler returns only the namespaces that the caller may read, and the answer says so.
-        None => cluster_wide(Permission::ReadCluster),
-    }
-}
-
-impl RequiresPermissions for v1::ListNamespacesRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        to_list(self.name.as_deref())
-    }
-}
-
-impl ReadCall for v1::ListNamespacesRequest {}
-
-impl RequiresPermissions for v1::ListValueSetsRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        to_list(self.namespace.as_deref())
-    }
-}
-
-impl ReadCall for v1::ListValueSetsRequest {}
-
-impl RequiresPermissions for v1::ReadSecretRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::ReadSecrets, [self.namespace.as_str()])
-    }
-}
-
-impl AuditedRequest for v1::ReadSecretRequest {
-    const VERB: &'static str = "read secret";
-
-    fn about(&self) -> Vec<String> {
-        super::names(&self.namespace, &self.name)
-    }
-}
-
-/// Without the values.
-impl AuditResult for v1::ReadSecretResponse {}

@@ -2,62 +2,44 @@
 
 use model::Name;
 use proto::v1;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use tonic::Status;
-use trust::permissions::Permission;
+use trust::permissions::Permission::*;
 
 use super::{
-    AuditResult, AuditedRequest, MAX_AUDITED_OBJECTS, RequiredPermission, RequiresPermissions, in_namespaces,
-    named, names, namespace,
+    MAX_AUDITED_OBJECTS, RequiredPermission, calls, in_namespaces, named, names, namespace, results,
 };
 
-/// The client chooses the command of an attached run, as with `exec`.
-impl RequiresPermissions for v1::StartRunRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let mut required = in_namespaces(Permission::WriteServices, [namespace(&self.service)])?;
-        if self.attached {
-            required.extend(in_namespaces(Permission::Exec, [namespace(&self.service)])?);
-        }
-        Ok(required)
-    }
+calls! { |asked|
+    // The client chooses the command of an attached run, as with `exec`.
+    StartRunRequest
+        needs {
+            let mut required = in_namespaces(WriteServices, [namespace(&asked.service)])?;
+            if asked.attached {
+                required.extend(in_namespaces(Exec, [namespace(&asked.service)])?);
+            }
+            Ok(required)
+        },
+        logs "start run"
+        about named(&asked.service).into_iter().chain(asked.attached.then(|| "attached".to_owned())).collect();
+    // Moving a volume requires the same permission as moving a replica.
+    RebalanceRequest
+        needs {
+            let permission = if asked.dry_run { Read } else { WriteServices };
+            in_namespaces(permission, [asked.namespace.as_str()])
+        },
+        logs "rebalance" about {
+            let services = asked.services.iter().take(MAX_AUDITED_OBJECTS);
+            let mut about: Vec<String> = services.flat_map(|name| names(&asked.namespace, name)).collect();
+            if asked.services.is_empty() {
+                about.extend(Name::new(&asked.namespace).ok().map(|name| format!("namespace {name}")));
+            }
+            about.extend(asked.volumes.then(|| "with volumes".to_owned()));
+            about
+        },
+        if !asked.dry_run;
 }
 
-impl AuditedRequest for v1::StartRunRequest {
-    const VERB: &'static str = "start run";
-
-    fn about(&self) -> Vec<String> {
-        named(&self.service).into_iter().chain(self.attached.then(|| "attached".to_owned())).collect()
-    }
-}
-
-/// Moving a volume requires the same permission as moving a replica.
-impl RequiresPermissions for v1::RebalanceRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        let permission = if self.dry_run { Permission::Read } else { Permission::WriteServices };
-        in_namespaces(permission, [self.namespace.as_str()])
-    }
-}
-
-impl AuditedRequest for v1::RebalanceRequest {
-    const VERB: &'static str = "rebalance";
-
-    fn about(&self) -> Vec<String> {
-        let services = self.services.iter().take(MAX_AUDITED_OBJECTS);
-        let mut about: Vec<String> = services.flat_map(|name| names(&self.namespace, name)).collect();
-        if self.services.is_empty() {
-            about.extend(Name::new(&self.namespace).ok().map(|name| format!("namespace {name}")));
-        }
-        about.extend(self.volumes.then(|| "with volumes".to_owned()));
-        about
-    }
-
-    fn is_audited(&self) -> bool {
-        !self.dry_run
-    }
-}
-
-impl AuditResult for v1::RebalanceResponse {
-    fn audit_result(&self) -> Json {
-        json!({ "moves": self.moves.iter().filter(|planned| planned.obstacle.is_none()).count() })
-    }
+results! { |answer|
+    RebalanceResponse => json!({ "moves": answer.moves.iter().filter(|planned| planned.obstacle.is_none()).count() });
 }

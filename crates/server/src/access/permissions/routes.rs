@@ -2,68 +2,9 @@
 
 use proto::v1;
 use tonic::Status;
-use trust::permissions::Permission;
+use trust::permissions::Permission::*;
 
-use super::{
-    AuditResult, AuditedRequest, ReadCall, RequiredPermission, RequiresPermissions, cluster_wide,
-    in_namespaces, named, namespace, user_text,
-};
-
-/// Without namespaces, the handlers return only those that the caller may read.
-fn to_read(namespaces: &[String]) -> Result<Vec<RequiredPermission>, Status> {
-    match namespaces {
-        [] => cluster_wide(Permission::ReadCluster),
-        named => in_namespaces(Permission::Read, named.iter().map(String::as_str)),
-    }
-}
-
-impl RequiresPermissions for v1::ListRoutesRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        to_read(&self.namespaces)
-    }
-}
-
-impl ReadCall for v1::ListRoutesRequest {}
-
-impl RequiresPermissions for v1::MeasureRoutesRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        to_read(&self.namespaces)
-    }
-}
-
-impl ReadCall for v1::MeasureRoutesRequest {}
-
-impl RequiresPermissions for v1::PromoteRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::WriteServices, [namespace(&self.service)])
-    }
-}
-
-impl AuditedRequest for v1::PromoteRequest {
-    const VERB: &'static str = "promote";
-
-    fn about(&self) -> Vec<String> {
-        named(&self.service).into_iter().chain(self.full.then(|| "full".to_owned())).collect()
-    }
-}
-
-impl RequiresPermissions for v1::SetMaintenanceRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        in_namespaces(Permission::WriteServices, [namespace(&self.service)])
-    }
-}
-
-impl AuditedRequest for v1::SetMaintenanceRequest {
-    const VERB: &'static str = "set maintenance";
-
-    fn about(&self) -> Vec<String> {
-        let state = if self.text.is_some() { "on" } else { "off" };
-        named(&self.service).into_iter().chain([state.to_owned()]).collect()
-    }
-}
-
-impl AuditResult for v1::SetMaintenanceResponse {}
-impl AuditResult for v1::ConfigureProxyResponse {}
+use super::{RequiredPermission, calls, in_namespaces, named, namespace, results, to_list, user_text};
 
 /// Describes the new settings of the proxies for the audit log.
 pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
@@ -87,4 +28,22 @@ pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
     let set = settings.iter().filter(|(_, value)| !value.is_empty());
     let set = set.flat_map(|(name, value)| user_text(&format!("{name} {value}")));
     force.then(|| "forced".to_owned()).into_iter().chain(set).collect()
+}
+
+calls! { |asked|
+    ListRoutesRequest needs to_list(&asked.namespaces);
+    MeasureRoutesRequest needs to_list(&asked.namespaces);
+    PromoteRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "promote"
+        about named(&asked.service).into_iter().chain(asked.full.then(|| "full".to_owned())).collect();
+    SetMaintenanceRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "set maintenance" about {
+            let state = if asked.text.is_some() { "on" } else { "off" };
+            named(&asked.service).into_iter().chain([state.to_owned()]).collect()
+        };
+}
+
+results! { |answer|
+    SetMaintenanceResponse;
+    ConfigureProxyResponse;
 }

@@ -3,24 +3,10 @@
 use model::CopyId;
 use proto::v1::{self, change_volume_request::Change, restore_volume_request::Part};
 use tonic::Status;
-use trust::permissions::Permission;
+use trust::permissions::Permission::{self, *};
 
-use super::{
-    AuditResult, AuditedRequest, ReadCall, RequiredPermission, RequiresPermissions, in_namespaces, names,
-};
+use super::{RequiredPermission, calls, in_namespaces, names, results, to_list};
 use crate::grpc_errors::invalid;
-
-impl RequiresPermissions for v1::ListVolumesRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        match &self.namespace {
-            Some(namespace) => in_namespaces(Permission::Read, [namespace.as_str()]),
-            // The handler returns only the namespaces that the caller may read, and the answer says so.
-            None => super::cluster_wide(Permission::ReadCluster),
-        }
-    }
-}
-
-impl ReadCall for v1::ListVolumesRequest {}
 
 fn of_volume(
     permission: Permission,
@@ -34,73 +20,41 @@ fn named(volume: &Option<v1::VolumeKey>) -> Vec<String> {
     volume.iter().flat_map(|volume| names(&volume.namespace, &volume.name)).collect()
 }
 
-macro_rules! of_volumes {
-    ($($message:ident: $permission:ident, $verb:literal;)*) => {$(
-        impl RequiresPermissions for v1::$message {
-            fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-                of_volume(Permission::$permission, &self.volume)
-            }
-        }
-
-        impl AuditedRequest for v1::$message {
-            const VERB: &'static str = $verb;
-
-            fn about(&self) -> Vec<String> {
-                named(&self.volume)
-            }
-        }
-    )*};
-}
-of_volumes! {
-    MoveVolumeRequest: WriteServices, "move volume";
-    RemoveVolumeRequest: WriteServices, "remove volume";
-    BackupVolumeRequest: Exec, "back up volume";
-}
-
-impl RequiresPermissions for v1::ChangeVolumeRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        of_volume(Permission::WriteServices, &self.volume)
-    }
-}
-
-impl AuditedRequest for v1::ChangeVolumeRequest {
-    const VERB: &'static str = "change volume";
-
-    fn about(&self) -> Vec<String> {
-        let copy = |id: &u64| format!(" {}", CopyId(*id));
-        let change = match &self.change {
-            Some(Change::Cancel(_)) => "cancel transfer".to_owned(),
-            Some(Change::Adopt(adopt)) => {
-                format!("adopt copy{}", adopt.copy.as_ref().map(copy).unwrap_or_default())
-            }
-            Some(Change::RemoveCopy(id)) => format!("remove copy{}", copy(id)),
-            None => return named(&self.volume),
+calls! { |asked|
+    MoveVolumeRequest needs of_volume(WriteServices, &asked.volume),
+        logs "move volume" about named(&asked.volume);
+    RemoveVolumeRequest needs of_volume(WriteServices, &asked.volume),
+        logs "remove volume" about named(&asked.volume);
+    BackupVolumeRequest needs of_volume(Exec, &asked.volume),
+        logs "back up volume" about named(&asked.volume);
+    ListVolumesRequest needs to_list(&asked.namespace);
+    ChangeVolumeRequest needs of_volume(WriteServices, &asked.volume),
+        logs "change volume" about {
+            let copy = |id: &u64| format!(" {}", CopyId(*id));
+            let change = match &asked.change {
+                Some(Change::Cancel(_)) => "cancel transfer".to_owned(),
+                Some(Change::Adopt(adopt)) => {
+                    format!("adopt copy{}", adopt.copy.as_ref().map(copy).unwrap_or_default())
+                }
+                Some(Change::RemoveCopy(id)) => format!("remove copy{}", copy(id)),
+                None => return named(&asked.volume),
+            };
+            named(&asked.volume).into_iter().map(|volume| format!("{volume}: {change}")).collect()
         };
-        named(&self.volume).into_iter().map(|volume| format!("{volume}: {change}")).collect()
-    }
-}
-
-impl RequiresPermissions for v1::RestoreVolumeRequest {
-    fn required_permissions(&self) -> Result<Vec<RequiredPermission>, Status> {
-        match &self.part {
-            Some(Part::Start(start)) => of_volume(Permission::WriteServices, &start.volume),
+    RestoreVolumeRequest
+        needs match &asked.part {
+            Some(Part::Start(start)) => of_volume(WriteServices, &start.volume),
             _ => Err(invalid("the first message of a restore must be `start`")),
-        }
-    }
-}
-
-impl AuditedRequest for v1::RestoreVolumeRequest {
-    const VERB: &'static str = "restore volume";
-
-    fn about(&self) -> Vec<String> {
-        match &self.part {
+        },
+        logs "restore volume" about match &asked.part {
             Some(Part::Start(start)) => named(&start.volume),
             _ => Vec::new(),
-        }
-    }
+        };
 }
 
-impl AuditResult for v1::ChangeVolumeResponse {}
-impl AuditResult for v1::MoveVolumeResponse {}
-impl AuditResult for v1::RemoveVolumeResponse {}
-impl AuditResult for v1::RestoreVolumeResponse {}
+results! { |answer|
+    ChangeVolumeResponse;
+    MoveVolumeResponse;
+    RemoveVolumeResponse;
+    RestoreVolumeResponse;
+}
