@@ -15,7 +15,7 @@ use std::{
 };
 
 use model::{
-    Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
+    AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
     ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Node, NodeEncryption, NodeId,
     Port, Replica, ReplicaId, Service, ServiceKey, ServiceSpec, Timestamp, UnreachableReason,
 };
@@ -321,18 +321,22 @@ impl<C: Codec> Manager<C> {
         let running: BTreeSet<_> = self.state.replicas_of(key).map(|replica| replica.revision).collect();
         let revisions = running.into_iter().chain([service.revision]);
         let revisions = revisions.filter_map(|number| self.state.revision(key, number));
-        let ports: Vec<&Port> = revisions.flat_map(|revision| &revision.template.ports).collect();
+        let ports: Vec<&[Port]> = revisions.map(|revision| &revision.template.ports[..]).collect();
+        // The rules of a namespace do not change with a release.
+        let declared = if service.spec.allow_from.is_some() { &service.spec.template.ports[..] } else { &[] };
+        let listed = |rule: &AllowRule| {
+            let earlier = ports
+                .iter()
+                .flat_map(|ports| rule.ports.iter().filter_map(|port| port.counterpart(declared, ports)));
+            let rule =
+                AllowRule { from: rule.from.clone(), ports: earlier.chain(rule.ports.clone()).collect() };
+            rule.resolve(&key.namespace, ports.iter().copied().flatten())
+        };
         let members: BTreeSet<_> =
             self.state.networks_of(service).flat_map(|it| self.state.members_of(it)).collect();
         let of_networks =
             members.into_iter().map(|it| ListedRule { from: ListedSource::Service(it.clone()), ports: None });
-        Some(
-            rules
-                .iter()
-                .map(|rule| rule.resolve(&key.namespace, ports.iter().copied()))
-                .chain(of_networks)
-                .collect(),
-        )
+        Some(rules.iter().map(listed).chain(of_networks).collect())
     }
 
     fn listing(&mut self, node: &Node) -> DirectoryEntry {

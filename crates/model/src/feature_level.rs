@@ -123,6 +123,8 @@ impl FeatureLevel {
     pub const DASHBOARD: FeatureLevel = FeatureLevel(21);
     /// Pinned host paths, `imageVolumes`, mounts of images, files that are copied into volumes, and origins of volumes.
     pub const KEPT_FILES: FeatureLevel = FeatureLevel(22);
+    /// An undo adapts all settings to its revision, not only the routes.
+    pub const ADAPTED_UNDO: FeatureLevel = FeatureLevel(22);
     /// The restart policy `once`, restart policies of sidecars, `followDependencies`, and [`crate::ScriptRuns`].
     pub const SCRIPTS: FeatureLevel = FeatureLevel(22);
     /// Only servers need this level. Agents of lower levels resolve no short names of other namespaces.

@@ -53,7 +53,38 @@ pub struct Caller {
     pub addresses: Vec<IpAddr>,
 }
 
+impl ProbePort {
+    /// Returns the name or number that one of the `declared` ports has in another revision.
+    pub fn counterpart(&self, declared: &[Port], ports: &[Port]) -> Option<ProbePort> {
+        let found = self.find(declared)?.counterpart(declared, ports)?;
+        Some(match self {
+            ProbePort::Named(_) => ProbePort::Named(found.name.clone()),
+            ProbePort::Number(_) => ProbePort::Number(found.port),
+        })
+    }
+
+    fn find<'a>(&self, ports: &'a [Port]) -> Option<&'a Port> {
+        ports.iter().find(|port| match self {
+            ProbePort::Named(name) => port.name == *name,
+            ProbePort::Number(number) => port.port == *number,
+        })
+    }
+}
+
 impl AllowRule {
+    /// Returns the rule for the ports of another revision. A port that this revision lacks is named by its number, so
+    /// that it is still open after a return to the `declared` ports.
+    pub fn for_ports(&self, declared: &[Port], ports: &[Port]) -> AllowRule {
+        let is_unused =
+            |added: &&Port| added.count == 1 && !ports.iter().any(|it| it.numbers().contains(&added.port));
+        let adapted = |port: &ProbePort| {
+            let by_number =
+                || port.find(declared).filter(is_unused).map(|added| ProbePort::Number(added.port));
+            port.counterpart(declared, ports).or_else(by_number).unwrap_or_else(|| port.clone())
+        };
+        AllowRule { from: self.from.clone(), ports: self.ports.iter().map(adapted).collect() }
+    }
+
     /// Resolves the names in a rule of `namespace`. `ports` are those of all running revisions of the service, because a
     /// port can have another number in each.
     pub fn resolve<'a>(&self, namespace: &Name, ports: impl Iterator<Item = &'a Port> + Clone) -> ListedRule {

@@ -139,23 +139,15 @@ impl Route {
 
     /// Returns the port of the route among `ports`, those of one revision. `declared` are the ports of the spec.
     ///
-    /// A release can rename or renumber the port together with the route. The replicas of the previous revision still
-    /// have to serve, during the rollout and after a rollback. So a port that the spec no longer names also matches if it
-    /// has the same number, or if both have only one port. A port that the spec has added matches nothing: its route
-    /// must not lead to another port, which may be protected.
+    /// See [`Port::counterpart`] for the ports of other revisions.
     pub fn port_in(&self, declared: &[Port], ports: &[Port]) -> Option<u16> {
-        let is_tcp = |port: &&Port| port.protocol == Protocol::Tcp;
-        let (declared, ports) = (declared.iter().filter(is_tcp), ports.iter().filter(is_tcp));
-        let meant = declared.clone().find(|port| match &self.port {
+        let mut tcp = declared.iter().filter(|port| port.protocol == Protocol::Tcp);
+        let meant = tcp.find(|port| match &self.port {
             Some(ProbePort::Named(name)) => port.name == *name,
             Some(ProbePort::Number(number)) => port.port == *number,
             None => true,
         })?;
-        let is_only = declared.clone().count() == 1 && ports.clone().count() == 1;
-        let mut renamed = ports.clone().filter(|port| declared.clone().all(|kept| kept.name != port.name));
-        let found = ports.clone().find(|port| port.name == meant.name);
-        let found = found.or_else(|| renamed.find(|port| is_only || port.port == meant.port));
-        found.filter(|_| self.redirect.is_none()).map(|port| port.port)
+        meant.counterpart(declared, ports).filter(|_| self.redirect.is_none()).map(|port| port.port)
     }
 }
 

@@ -7,8 +7,8 @@ use std::{
 
 use crate::{
     AllowRule, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis, Mode, Name, NodeLoss, OnDrain,
-    PlacementRules, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, Runs, Schedule, ScriptRuns,
-    ServiceKey, Strategy, Timestamp, Trigger, Version,
+    Overlap, PlacementRules, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, Runs, Schedule,
+    ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -46,6 +46,8 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    pub const MAX_REPLICAS: u32 = 10_000;
+
     /// Returns the spec of a manifest that sets nothing but the template: one replica on any node.
     pub fn new(template: ReplicaTemplate) -> ServiceSpec {
         ServiceSpec {
@@ -71,16 +73,30 @@ impl ServiceSpec {
         }
     }
 
-    /// Returns the spec with the template of another revision. If that one may run only once per slot, the update policy
-    /// becomes stop-first, as rollouts treat it anyway; no manifest can contain the other combination.
+    /// Returns the spec with the template of another revision, and with the settings that this template needs: its names
+    /// of ports, and stop-first if it may run only once per slot.
+    ///
+    /// A route stays if the template lacks its port. Without it, its requests could take a route with less protection.
     pub fn with_template(&self, template: ReplicaTemplate) -> ServiceSpec {
-        let mut update = self.update.clone();
+        let mut spec = ServiceSpec { routes: self.routes_for(&template), template, ..self.clone() };
+        let ServiceSpec { mode, update, allow_from, on_drain, template, .. } = &mut spec;
         if template.runs_once() && update.order == UpdateOrder::StartFirst {
             update.order = UpdateOrder::StopFirst;
             update.strategy = Strategy::Rolling;
             (update.max_surge, update.max_unavailable) = (CountOrPercent::Count(0), CountOrPercent::Count(1));
         }
-        ServiceSpec { routes: self.routes_for(&template), template, update, ..self.clone() }
+        for rule in allow_from.iter_mut().flatten() {
+            *rule = rule.for_ports(&self.template.ports, &template.ports);
+        }
+        if template.volumes().is_empty() {
+            *on_drain = OnDrain::Wait;
+        }
+        if let Mode::Job(job) = mode
+            && template.own_volumes().next().is_some()
+        {
+            job.overlap = Overlap::Forbid;
+        }
+        spec
     }
 
     /// Iterates over the names of the settings that differ in `new`, apart from the number of replicas and the template.

@@ -205,6 +205,21 @@ pub struct Port {
 }
 
 impl Port {
+    /// Returns the port of another revision that stands for this one of the `declared` ports.
+    ///
+    /// A release can rename or renumber a port together with its routes and rules. The replicas of the previous revision
+    /// still have to serve, during the rollout and after a rollback. So a port that the spec no longer names also matches
+    /// if it has the same number, or if both have only one port. A port that the spec has added matches nothing: its
+    /// callers must not get to another port, which may be protected.
+    pub fn counterpart<'a>(&self, declared: &[Port], ports: &'a [Port]) -> Option<&'a Port> {
+        let is_alike = |port: &&Port| port.protocol == self.protocol;
+        let (declared, ports) = (declared.iter().filter(is_alike), ports.iter().filter(is_alike));
+        let is_only = declared.clone().count() == 1 && ports.clone().count() == 1;
+        let mut renamed = ports.clone().filter(|port| declared.clone().all(|kept| kept.name != port.name));
+        let found = ports.clone().find(|port| port.name == self.name);
+        found.or_else(|| renamed.find(|port| is_only || port.port == self.port))
+    }
+
     /// Limit of the ports in one range.
     pub const MAX_COUNT: u16 = 16_384;
 

@@ -222,8 +222,14 @@ impl State {
             return Err(Rejected::NoRevision { service: key, revision: to });
         };
         let mut next = Service::clone(&service);
-        next.spec.routes = service.spec.routes_for(&revision.template);
-        next.spec.template = (*revision.template).clone();
+        next.spec = service.spec.with_template((*revision.template).clone());
+        if self.level < FeatureLevel::ADAPTED_UNDO {
+            next.spec = ServiceSpec {
+                routes: next.spec.routes,
+                template: next.spec.template,
+                ..service.spec.clone()
+            };
+        }
         self.check_ports(&key, &next.spec)?;
         self.check_volumes(&key, &next.spec)?;
         if service.revision == to && service.spec.template == next.spec.template {
