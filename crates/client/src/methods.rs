@@ -34,6 +34,7 @@ const METHODS: &[(&str, Method)] = &[
     ("/wharf.v1.Control/Promote", Unary(NotIdempotent)),
     ("/wharf.v1.Control/Abort", Unary(NotIdempotent)),
     ("/wharf.v1.Control/SetMaintenance", Unary(Idempotent)),
+    ("/wharf.v1.Control/ForecastDrain", Unary(Idempotent)),
     ("/wharf.v1.Control/ListRoutes", Unary(Idempotent)),
     ("/wharf.v1.Control/MeasureRoutes", Unary(Idempotent)),
     ("/wharf.v1.Control/StartRun", Unary(Idempotent)),

@@ -59,7 +59,6 @@ impl<C: Codec> Manager<C> {
         (sets, images): (&DeclaredSets, &mut ImageResolver<'_>),
         Obstacles { invalid_uses, unresolved, unknown }: &mut Obstacles,
     ) -> Result<Apply, RequestError> {
-        self.check_client_level(&declaration)?;
         let ServiceDeclaration {
             key: service,
             labels,
@@ -72,7 +71,6 @@ impl<C: Codec> Manager<C> {
             expects,
             client_level: _,
         } = declaration;
-        self.check_own_ports(&service, &spec.template)?;
         let state = self.proposed_state();
         let existing = state.service(&service);
         let runs = existing.and_then(|existing| state.revision(&service, existing.revision));

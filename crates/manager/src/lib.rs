@@ -10,7 +10,7 @@
 //! - Agents receive only committed assignments.
 //! - Followers have no sessions, no observations and no plans.
 //!
-//! Start reading at [`event`], then [`Manager::step`]. After that: `requests` (requests of users), `proposals`
+//! Start reading at [`event`], then [`Manager::step`]. After that: `requests` and `admission` (requests of users), `proposals`
 //! (commands on their way through the log), `leader` (the reconcile loop), `sessions`, `directory` and
 //! `endpoint_draining` (messages to agents), `membership` (the servers of the cluster) and `view` (the state that
 //! readers see).
@@ -20,16 +20,15 @@ pub mod event;
 pub mod upkeep;
 mod view;
 
+mod admission;
 mod applies;
-mod dependencies;
+pub mod drain;
 mod forecast;
 mod grants;
 mod images;
 pub mod limits;
 mod namespaces;
-mod own_ports;
 mod requests;
-mod restrictions;
 mod routes;
 mod running;
 mod runs;
@@ -71,9 +70,9 @@ use consensus::{Consensus, MemberId, Recovered, Status};
 use model::{FeatureLevel, IdSource, Millis, Name, Timestamp};
 use store::{Observations, State};
 
+pub use admission::{DependencyError, check_restore, others_in_group};
 pub use clock::ClockMapping;
 pub use codec::{Codec, CodecError};
-pub use dependencies::DependencyError;
 pub use event::{
     Applied, AppliedNamespace, AppliedService, AppliedValueSet, Effect, Event, Hello, ImageError,
     NodeRequest, ReadId, Reply, Report, Request, RequestError, RequestId, SessionId, ValueError, VolumeError,

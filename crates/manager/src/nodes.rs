@@ -11,10 +11,7 @@
 use model::{Millis, NodeId, Timestamp, UnreachableReason};
 use store::{Command, NodeChange};
 
-use crate::{
-    Codec, Manager, NodeRequest, Reply, RequestError, RequestId, leader::RETRY_DELAY, proposals::Origin,
-    timers::Timers,
-};
+use crate::{Codec, Manager, NodeRequest, leader::RETRY_DELAY, proposals::Origin, timers::Timers};
 
 /// The longest gap between two steps in normal operation, which takes many steps a second. A longer gap means that the
 /// process was stopped or starved.
@@ -126,16 +123,11 @@ impl<C: Codec> Manager<C> {
             self.leader.nodes.timers.set(&node, Some(now + RETRY_DELAY));
         }
     }
+}
 
-    /// Proposes the change that a user requested for a node.
-    pub(crate) fn node_request(
-        &mut self,
-        now: Timestamp,
-        id: RequestId,
-        node: NodeId,
-        request: NodeRequest,
-    ) -> Result<(), RequestError> {
-        let change = match request {
+impl NodeRequest {
+    pub(crate) fn change(self, now: Timestamp) -> NodeChange {
+        match self {
             NodeRequest::Cordon { reason } => NodeChange::Cordon { reason },
             NodeRequest::Uncordon => NodeChange::Uncordon,
             NodeRequest::Drain { within, reason } => {
@@ -143,13 +135,6 @@ impl<C: Codec> Manager<C> {
             }
             NodeRequest::Label { set, unset } => NodeChange::Label { set, unset },
             NodeRequest::Remove { force } => NodeChange::Remove { force },
-        };
-        self.propose_for_user(id, Command::Node { node, change, at: now })
-    }
-
-    pub(crate) fn propose_for_user(&mut self, id: RequestId, command: Command) -> Result<(), RequestError> {
-        let mut commands = self.restrictions_before([&command]);
-        commands.push(command);
-        self.propose(self.prepare(commands)?, Origin::User { id, reply: Reply::default() })
+        }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) enum Origin {
 /// An encoded command with its result.
 #[derive(Debug)]
 pub(crate) struct PreparedCommand {
-    pub(crate) before: State,
+    before: Version,
     pub(crate) after: State,
     pub(crate) outcome: Outcome,
     changes: Changes,
@@ -99,14 +99,14 @@ impl<C: Codec> Manager<C> {
     pub(crate) fn prepare(&self, commands: Vec<Command>) -> Result<Vec<PreparedCommand>, RequestError> {
         let mut prepared: Vec<PreparedCommand> = Vec::with_capacity(commands.len());
         let mut rejected = Vec::new();
-        let mut state = self.proposed_state().clone();
         for (index, command) in (self.next_index()..).zip(commands) {
+            let mut state = prepared.last().map_or(self.proposed_state(), |last| &last.after).clone();
             self.check_level(self.codec.needs(&command), state.level())?;
             let bytes = self.codec.encode_command(&command);
-            let before = state.clone();
+            let before = state.version();
             match state.apply(Version(index), command) {
                 Ok((outcome, changes)) => {
-                    prepared.push(PreparedCommand { before, after: state.clone(), outcome, changes, bytes });
+                    prepared.push(PreparedCommand { before, after: state, outcome, changes, bytes });
                 }
                 Err(reason) => rejected.push(reason),
             }
@@ -142,7 +142,6 @@ impl<C: Codec> Manager<C> {
             assert_eq!(proposed_at, index, "the command was prepared for another log index");
             let origin = origin.take_if(|_| number == count).unwrap_or(Origin::Internal);
             let PreparedCommand { before, after, changes, .. } = command;
-            let before = before.version();
             self.proposals.insert(index, Proposal { term, origin, before, after, changes, bytes });
         }
         Ok(())

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use backoff::Backoff;
 use model::{
     Event, EventKind, Generation, Millis, Name, NodeId, Service, ServiceKey, Slot, Timestamp, Transfer,
     TransferPurpose, VolumeKey,
@@ -13,13 +14,17 @@ use model::{
 use scheduler::{Move, MoveStatus, Obstacle, Volumes};
 use store::{Command, Rejected, Step, VolumeChange};
 
-use crate::{Codec, Manager, Reply, RequestError, RequestId, proposals::Origin};
+use crate::{
+    Codec, Manager, RequestError,
+    proposals::Origin,
+    requests::{Change, progress},
+};
 
 /// The time without changes of nodes before automatic moves start.
 const STABLE_FOR: Millis = Millis::from_secs(30);
 
-/// How often the pause between two examinations doubles.
-const MAX_DOUBLINGS: u32 = 6;
+/// The pauses between further examinations.
+const PAUSES: Backoff = Backoff::from_secs(60, 1_920);
 
 #[derive(Clone, Debug)]
 pub struct RebalanceRequest {
@@ -75,13 +80,11 @@ impl Rebalancing {
 }
 
 impl<C: Codec> Manager<C> {
-    /// Returns the answer, or `None` if moves were proposed and are answered once they are applied.
-    pub(crate) fn rebalance_request(
+    pub(crate) fn rebalancing(
         &mut self,
         now: Timestamp,
-        id: RequestId,
         request: RebalanceRequest,
-    ) -> Result<Option<Reply>, RequestError> {
+    ) -> Result<Change, RequestError> {
         let RebalanceRequest { namespace, services: names, dry_run, volumes } = request;
         let state = self.proposed_state().clone();
         let keys = names.iter().map(|name| ServiceKey { namespace: namespace.clone(), name: name.clone() });
@@ -100,12 +103,7 @@ impl<C: Codec> Manager<C> {
         }
         let planned = scheduler::rebalance(&state, &self.observed, &services, volumes);
         let (moves, commands) = self.start_moves(now, &planned);
-        let (prepared, reply) = (self.prepare(commands)?, Reply { moves, ..Reply::default() });
-        self.check_size(&prepared)?;
-        if dry_run || prepared.is_empty() {
-            return Ok(Some(reply));
-        }
-        self.propose(prepared, Origin::User { id, reply }).map(|()| None)
+        Ok(Change { commands, moves, is_dry_run: dry_run, ..Change::default() })
     }
 
     /// Examines the services with `placement.rebalance` if that is due. Returns whether it was.
@@ -126,8 +124,8 @@ impl<C: Codec> Manager<C> {
             return true;
         }
         let rebalancing = &mut self.leader.rebalancing;
-        rebalancing.rounds = (rebalancing.rounds + 1).min(MAX_DOUBLINGS);
-        rebalancing.due = Some(now + Millis(STABLE_FOR.0 << rebalancing.rounds));
+        rebalancing.rounds = rebalancing.rounds.saturating_add(1);
+        rebalancing.due = Some(now + Millis::from(PAUSES.pause_after(rebalancing.rounds)));
         let (_, commands) = self.start_moves(now, &planned);
         if let Err(error) = self.prepare(commands).and_then(|all| self.propose(all, Origin::Internal)) {
             tracing::debug!(%error, "automatic moves could not be proposed; they are planned again later");
@@ -177,12 +175,7 @@ impl<C: Codec> Manager<C> {
                     service: Some(key.clone()),
                     kind: EventKind::Applied { change, slot: None },
                 });
-                commands.push(Command::Progress {
-                    service: key.clone(),
-                    based_on: service.version,
-                    steps,
-                    at: now,
-                });
+                commands.push(progress(service, steps, now));
             }
         }
         commands.extend(

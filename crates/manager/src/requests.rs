@@ -1,29 +1,62 @@
-//! Requests of users: converted to commands, prepared, proposed, and answered once the commands are applied.
+//! Requests of users: converted to commands, admitted, proposed, and answered once the commands are applied.
 //!
 //! A request that writes nothing (a refusal, a dry run) is answered from the state once a quorum has confirmed that
 //! this server still leads: see `reads`.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use model::{
-    Declaration, ObjectKey, ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus,
-    RolloutPhase, Service, ServiceDeclaration, ServiceKey, Timestamp, ValueSetKey,
+    Declaration, FeatureLevel, FolderSurvey, Name, ObjectKey, ReplicaTemplate, Revision, RevisionHash,
+    RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey, Timestamp, ValueSetKey,
 };
 use sha2::{Digest as _, Sha256};
-use store::{Apply, Command, Rejected, State, Step};
+use store::{Apply, Command, PushChange, Rejected, State, Step, TrustChange};
 
 use crate::{
-    Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, Reply, Request, RequestError,
-    RequestId, RunError, VolumeError, applies, dependencies,
-    images::platforms,
+    Applied, AppliedService, AppliedValueSet, Codec, Effect, Manager, ReplicaMove, Reply, Request,
+    RequestError, RequestId, RunError, VolumeError, applies, limits,
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
-    routes, running,
-    value_sets::exceeded_limit,
-    value_warnings,
-    volumes::{Located, check_sharing},
+    running, value_warnings,
+    volumes::Located,
 };
+
+/// The commands of a request, with the facts that its admission and its answer need.
+#[derive(Default)]
+pub(crate) struct Change {
+    pub(crate) commands: Vec<Command>,
+    /// The objects that the answer describes, each with the index of its command.
+    pub(crate) objects: Vec<(ObjectKey, Option<usize>)>,
+    /// The objects that an apply names. The others only get new values.
+    pub(crate) declared: Vec<ObjectKey>,
+    pub(crate) surveys: BTreeMap<String, FolderSurvey>,
+    /// A namespace whose use can grow, besides those of the objects.
+    pub(crate) grows: Option<Name>,
+    pub(crate) moves: Vec<ReplicaMove>,
+    pub(crate) is_dry_run: bool,
+}
+
+impl Change {
+    fn of_objects(objects: impl IntoIterator<Item = ObjectChange>) -> Change {
+        let mut change = Change::default();
+        for (key, command) in objects {
+            change.objects.push((key, command.is_some().then_some(change.commands.len())));
+            change.commands.extend(command);
+        }
+        change
+    }
+}
+
+impl From<Command> for Change {
+    fn from(command: Command) -> Change {
+        Change {
+            grows: limits::growing_namespace(&command).cloned(),
+            commands: vec![command],
+            ..Change::default()
+        }
+    }
+}
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn request(&mut self, now: Timestamp, id: RequestId, request: Request) {
@@ -49,7 +82,7 @@ impl<C: Codec> Manager<C> {
 
     /// Returns the author to record in a command. During an upgrade, deploys work without one.
     pub(crate) fn author(&self) -> Option<model::Author> {
-        let is_stored = self.proposed_state().level() >= model::FeatureLevel::AUTHORS;
+        let is_stored = self.proposed_state().level() >= FeatureLevel::AUTHORS;
         self.requester().filter(|_| is_stored).map(|requester| requester.author.clone())
     }
 
@@ -64,125 +97,50 @@ impl<C: Codec> Manager<C> {
         id: RequestId,
         request: Request,
     ) -> Result<Option<Reply>, RequestError> {
-        match request {
-            Request::Node { node, request } => self.node_request(now, id, node, request).map(|()| None),
-            Request::Configure { node_lost_after } => {
-                self.propose_for_user(id, Command::Configure { node_lost_after, at: now }).map(|()| None)
-            }
-            Request::SetReplicaRange { range } => {
-                self.propose_for_user(id, Command::SetReplicaRange { range, at: now }).map(|()| None)
-            }
-            Request::ClearNamespace { name, is_expired } => {
-                self.check_grants_of_clearing(&name)?;
-                self.propose_for_user(id, Command::ClearNamespace { name, is_expired, at: now })
-                    .map(|()| None)
-            }
-            Request::Trust(change) => {
-                self.check_grants_of_login(&change)?;
-                let mut grows = None;
-                if let store::TrustChange::PutRegistryLogin { login } = &change {
-                    self.record_time_for_preview(now, &login.namespace)?;
-                    grows = Some(login.namespace.clone());
-                }
-                self.propose_within_limits(id, grows.as_ref(), Command::Trust(change)).map(|()| None)
-            }
-            Request::PushImage(change) => {
-                self.check_grants_of_push(&change)?;
-                self.push_request(now, id, change).map(|()| None)
-            }
-            Request::Volume(request) => self.volume_request(now, id, request).map(|()| None),
-            Request::Routing(change) => self.routing_request(now, id, change).map(|()| None),
-            Request::PutOutbox(outbox) => {
-                self.propose_for_user(id, Command::PutOutbox(outbox)).map(|()| None)
-            }
-            Request::Rebalance(request) => self.rebalance_request(now, id, request),
-            request => self.service_request(now, id, request),
-        }
-    }
-
-    fn service_request(
-        &mut self,
-        now: Timestamp,
-        id: RequestId,
-        request: Request,
-    ) -> Result<Option<Reply>, RequestError> {
-        let is_dry_run = matches!(request, Request::Apply { dry_run: true, .. });
-        let declarations =
-            if let Request::Apply { declarations, .. } = &request { &declarations[..] } else { &[] };
-        let declared: Vec<ObjectKey> = declarations.iter().map(Declaration::key).collect();
-        let services = declarations.iter().filter_map(Declaration::as_service);
-        let surveys = services.flat_map(|service| service.facts.folders.clone()).collect();
-        let changes = self.changes(now, request)?;
-        let of_declared = changes.iter().filter(|(key, _)| declared.contains(key));
-        let located = self.locate_data(of_declared.filter_map(|(_, command)| command.as_ref()), &surveys);
-        let mut commands =
-            self.restrictions_before(changes.iter().filter_map(|(_, command)| command.as_ref()));
+        self.check_request(&request)?;
+        let mut change = self.change(now, request)?;
+        let of_declared = change.objects.iter().filter(|(key, _)| change.declared.contains(key));
+        let located = self.locate_data(
+            of_declared.filter_map(|(_, index)| change.commands.get((*index)?)),
+            &change.surveys,
+        );
+        let mut commands = self.restrictions_before(&change.commands);
         commands.extend(located.iter().flat_map(|located| located.commands(now)));
-        let mut objects = Vec::new();
-        for (key, command) in changes {
-            objects.push((key, command.is_some().then_some(commands.len())));
-            commands.extend(command);
-        }
-        let before = self.proposed_state().clone();
-        let prepared = self.prepare(commands)?;
-        let after = prepared.last().map_or(&before, |last| &last.after);
-        self.check_result((&before, after), &declared, &objects)?;
-        if !is_dry_run {
-            self.check_protected_settings((&before, after), changed(&objects))?;
-        }
+        let first = commands.len();
+        commands.append(&mut change.commands);
+        let (before, prepared) = (self.proposed_state(), self.prepare(commands)?);
+        let after = prepared.last().map_or(before, |last| &last.after);
+        self.check_result(&change, after)?;
         // After the checks, so that nodes are not asked about paths that the user may not mount.
         let located = located?;
-        let applied = objects.into_iter().filter_map(|(key, command)| match key {
-            ObjectKey::Service(key) => Some(applied_service(key, prepared.get(command?)?, &located)),
-            ObjectKey::ValueSet(key) => Some(applied_value_set(key, &before, after)),
-            ObjectKey::Namespace(name) => Some(applied_namespace(name, &before, after)),
-        });
-        let mut reply = Reply { applied: applied.collect(), moves: Vec::new() };
         self.check_size(&prepared)?;
-        if is_dry_run {
+        let applied = change.objects.into_iter().filter_map(|(key, index)| match key {
+            ObjectKey::Service(key) => {
+                Some(applied_service(key, before, prepared.get(first + index?)?, &located))
+            }
+            ObjectKey::ValueSet(key) => Some(applied_value_set(key, before, after)),
+            ObjectKey::Namespace(name) => Some(applied_namespace(name, before, after)),
+        });
+        let mut reply = Reply { applied: applied.collect(), moves: change.moves };
+        if change.is_dry_run {
             self.add_forecast(after, &mut reply);
         }
-        if is_dry_run || prepared.is_empty() {
+        if change.is_dry_run || prepared.is_empty() {
             return Ok(Some(reply));
         }
         self.propose(prepared, Origin::User { id, reply }).map(|()| None)
     }
 
-    /// Checks the state after a request, and returns all its refusals. `objects` have the indexes of their commands.
-    fn check_result(
-        &self,
-        states: (&State, &State),
-        declared: &[ObjectKey],
-        objects: &[(ObjectKey, Option<usize>)],
-    ) -> Result<(), RequestError> {
-        let ((before, after), keys) = (states, objects.iter().map(|(key, _)| key));
-        let has_sets = declared.iter().any(|key| matches!(key, ObjectKey::ValueSet(_)));
-        let too_large = has_sets.then(|| exceeded_limit(before.value_sets(), after.value_sets())).flatten();
-        let results = [
-            self.check_grants(states, changed(objects)).map_err(RequestError::from),
-            // Services that only get new values keep their dependencies, which may have been deleted since.
-            dependencies::check(after, declared.iter().filter_map(ObjectKey::as_service))
-                .map_err(RequestError::Dependency),
-            routes::check(states, keys.clone()),
-            check_sharing(states, keys.clone().filter_map(ObjectKey::as_service)),
-            crate::limits::check(states, keys.map(ObjectKey::namespace)),
-            self.check_enforcement(states, declared),
-            platforms::check_global(states, declared),
-            too_large.map_or(Ok(()), |error| Err(RequestError::Values(vec![error]))),
-        ];
-        let mut refusals: Vec<RequestError> = results.into_iter().filter_map(Result::err).collect();
-        if refusals.len() > 1 {
-            Err(RequestError::Several(refusals))
-        } else {
-            refusals.pop().map_or(Ok(()), Err)
-        }
-    }
-
-    /// Converts a request that concerns declared objects to commands.
-    fn changes(&mut self, now: Timestamp, request: Request) -> Result<Vec<ObjectChange>, RequestError> {
-        let at = now;
-        let (service, command) = match request {
-            Request::Apply { declarations, .. } => return self.apply_changes(now, declarations),
+    fn change(&mut self, at: Timestamp, request: Request) -> Result<Change, RequestError> {
+        let of = |service, command| Change::of_objects([(ObjectKey::Service(service), Some(command))]);
+        Ok(match request {
+            Request::Apply { declarations, dry_run } => {
+                let declared = declarations.iter().map(Declaration::key).collect();
+                let services = declarations.iter().filter_map(Declaration::as_service);
+                let surveys = services.flat_map(|service| service.facts.folders.clone()).collect();
+                let objects = self.apply_changes(at, declarations)?;
+                Change { declared, surveys, is_dry_run: dry_run, ..Change::of_objects(objects) }
+            }
             Request::Delete { mut objects } => {
                 objects.sort_by_key(|key| Reverse(key.kind().stage()));
                 let delete = |key| match key {
@@ -190,48 +148,77 @@ impl<C: Codec> Manager<C> {
                     ObjectKey::ValueSet(set) => Command::DeleteValueSet { set, at },
                     ObjectKey::Namespace(name) => Command::DeleteNamespace { name, at },
                 };
-                return Ok(objects.into_iter().map(|key| (key.clone(), Some(delete(key)))).collect());
+                Change::of_objects(objects.into_iter().map(|key| (key.clone(), Some(delete(key)))))
             }
             Request::Scale { service, replicas } => {
-                (service.clone(), Command::Scale { service, replicas, at })
+                of(service.clone(), Command::Scale { service, replicas, at })
             }
-            Request::Undo { service, to } => {
-                let to = to.map_or_else(|| self.newest_other_stable(&service), Ok)?;
-                if let Some(revision) = self.proposed_state().revision(&service, to) {
-                    self.check_own_ports(&service, &revision.template)?;
-                    let state = self.proposed_state();
-                    if let Some(path) =
-                        state.service(&service).and_then(|it| state.data_hidden_by(it, &revision.template))
-                    {
-                        return Err(VolumeError::HiddenByUndo { service, path: path.to_owned() }.into());
+            Request::Undo { service, to } => of(service.clone(), self.undo_command(at, service, to)?),
+            Request::Restart { service } => of(service.clone(), self.restart_command(at, service)?),
+            Request::Pause { service } => of(service.clone(), self.pause_command(at, service)?),
+            Request::Promote { service, full } => {
+                of(service.clone(), self.promote_command(at, service, full)?)
+            }
+            Request::Abort { service } => of(service.clone(), self.abort_command(at, service)?),
+            Request::Maintenance { service, text } => {
+                let command = progress(self.kept_service(&service)?, vec![Step::Maintenance(text)], at);
+                of(service, command)
+            }
+            Request::Run { service, request } => of(service.clone(), self.run_command(at, service, request)?),
+            Request::Node { node, request } => Command::Node { node, change: request.change(at), at }.into(),
+            Request::Configure { node_lost_after } => Command::Configure { node_lost_after, at }.into(),
+            Request::SetReplicaRange { range } => Command::SetReplicaRange { range, at }.into(),
+            Request::ClearNamespace { name, is_expired } => {
+                Command::ClearNamespace { name, is_expired, at }.into()
+            }
+            Request::Trust(change) => {
+                if let TrustChange::PutRegistryLogin { login } = &change {
+                    self.record_time_for_preview(at, &login.namespace)?;
+                }
+                Command::Trust(change).into()
+            }
+            Request::PushImage(mut change) => {
+                if let PushChange::Put(image) = &mut change {
+                    image.pushed_at = at;
+                    if self.proposed_state().level() < FeatureLevel::STORED_SIZES {
+                        image.layers.clear();
                     }
                 }
-                (service.clone(), Command::Undo { service, to, author: self.author(), at })
+                Command::PushImage(change).into()
             }
-            Request::Restart { service } => (service.clone(), self.restart_command(now, service)?),
-            Request::Pause { service } => (service.clone(), self.pause_command(now, service)?),
-            Request::Promote { service, full } => {
-                (service.clone(), self.promote_command(now, service, full)?)
+            Request::Volume(request) => {
+                Command::Volumes { change: self.volume_change(at, request)?, at }.into()
             }
-            Request::Abort { service } => (service.clone(), self.abort_command(now, service)?),
-            Request::Maintenance { service, text } => {
-                (service.clone(), self.maintenance_command(now, service, text)?)
+            Request::Routing(change) => Command::Routing { change, at }.into(),
+            Request::PutOutbox(outbox) => Command::PutOutbox(outbox).into(),
+            Request::Rebalance(request) => self.rebalancing(at, request)?,
+        })
+    }
+
+    /// Returns a service that exists and is not being deleted.
+    pub(crate) fn kept_service(&self, key: &ServiceKey) -> Result<&Service, RequestError> {
+        let service = self.proposed_state().service(key).ok_or_else(|| no_service(key))?;
+        match service.deleting_since {
+            Some(_) => Err(RequestError::Rejected(vec![Rejected::Deleting(key.clone())])),
+            None => Ok(service),
+        }
+    }
+
+    fn undo_command(
+        &self,
+        at: Timestamp,
+        service: ServiceKey,
+        to: Option<RevisionNumber>,
+    ) -> Result<Command, RequestError> {
+        let to = to.map_or_else(|| self.newest_other_stable(&service), Ok)?;
+        let state = self.proposed_state();
+        if let Some(revision) = state.revision(&service, to) {
+            self.check_own_ports(&service, &revision.template)?;
+            if let Some(path) = state.data_hidden_by(self.kept_service(&service)?, &revision.template) {
+                return Err(VolumeError::HiddenByUndo { service, path: path.to_owned() }.into());
             }
-            Request::Run { service, request } => (service.clone(), self.run_command(now, service, request)?),
-            Request::Node { .. }
-            | Request::Configure { .. }
-            | Request::SetReplicaRange { .. }
-            | Request::ClearNamespace { .. }
-            | Request::Rebalance(_)
-            | Request::Routing(_)
-            | Request::PutOutbox(_)
-            | Request::Trust(_)
-            | Request::Volume(_)
-            | Request::PushImage(_) => {
-                unreachable!("requests that concern no service are handled in try_request")
-            }
-        };
-        Ok(vec![(ObjectKey::Service(service), Some(command))])
+        }
+        Ok(Command::Undo { service, to, author: self.author(), at })
     }
 
     /// Returns the changes of an apply, ordered by [`model::Kind::stage`].
@@ -259,20 +246,6 @@ impl<C: Codec> Manager<C> {
         Ok(changes)
     }
 
-    /// Refuses the changed copy of a service from a client that has dropped some of its fields.
-    pub(crate) fn check_client_level(&self, declared: &ServiceDeclaration) -> Result<(), RequestError> {
-        let state = self.proposed_state();
-        let Some(existing) = state.service(&declared.key).filter(|_| declared.is_copy()) else {
-            return Ok(());
-        };
-        let of_revision = state.target_template(existing).map(ReplicaTemplate::needs);
-        let needs = existing.spec.needs().max(of_revision.unwrap_or_default());
-        match needs > declared.client_level {
-            true => Err(RequestError::ClientTooOld { service: declared.key.clone(), needs }),
-            false => Ok(()),
-        }
-    }
-
     fn restart_command(&self, now: Timestamp, key: ServiceKey) -> Result<Command, RequestError> {
         let state = self.proposed_state();
         let service = state.service(&key).ok_or_else(|| no_service(&key))?;
@@ -297,8 +270,7 @@ impl<C: Codec> Manager<C> {
             let phase = service.rollout.phase.as_str();
             return Err(RequestError::NothingToPause { service: key, phase });
         }
-        let based_on = service.version;
-        Ok(Command::Progress { service: key, based_on, steps: vec![Step::PauseByUser], at })
+        Ok(progress(service, vec![Step::PauseByUser], at))
     }
 
     /// Returns the command that changes nothing but the template of a service.
@@ -343,8 +315,8 @@ impl<C: Codec> Manager<C> {
 /// An object of a request with the command that changes it. Services always have one; other objects only if they change.
 pub(crate) type ObjectChange = (ObjectKey, Option<Command>);
 
-fn changed(objects: &[(ObjectKey, Option<usize>)]) -> impl Iterator<Item = &ObjectKey> + Clone {
-    objects.iter().filter(|(_, command)| command.is_some()).map(|(key, _)| key)
+pub(crate) fn progress(service: &Service, steps: Vec<Step>, at: Timestamp) -> Command {
+    Command::Progress { service: service.key.clone(), based_on: service.version, steps, at }
 }
 
 /// Returns a nonce above that of every kept revision, which therefore makes a new one.
@@ -366,13 +338,18 @@ fn applied_value_set(key: ValueSetKey, before: &State, after: &State) -> Applied
     Applied::ValueSet(AppliedValueSet { previous: of(before), current: of(after), key })
 }
 
-fn applied_service(service: ServiceKey, command: &PreparedCommand, located: &Located) -> Applied {
-    let previous = command.before.service(&service).cloned();
+fn applied_service(
+    service: ServiceKey,
+    before: &State,
+    command: &PreparedCommand,
+    located: &Located,
+) -> Applied {
+    let previous = before.service(&service).cloned();
     let current = command.after.service(&service).cloned();
     let generation = current.as_ref().map(|service| service.generation).unwrap_or_default();
     let rules = current.as_ref().and_then(|service| command.after.namespace_rules(service));
     let namespace_rules = rules.map(<[_]>::to_vec);
-    let (before, outcome) = (&command.before, command.outcome.clone());
+    let outcome = command.outcome.clone();
     let running =
         previous.as_ref().map(|known| running::revisions(before, known, &outcome)).unwrap_or_default();
     let is_rolled_out = previous.as_ref().is_some_and(|known| running::replaces_replicas(known, &outcome));

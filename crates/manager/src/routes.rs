@@ -6,45 +6,11 @@ use model::{
     ListedProxies, ListedRoute, Name, ObjectKey, ProxyReport, RevisionNumber, Route, Service, ServiceKey,
     Timestamp, Tls, ValueSetKey, ValueSetKind,
 };
-use store::{Command, Rejected, RoutingChange, State, Step};
+use store::State;
 
-use crate::{
-    Codec, Manager, RequestError, RequestId, SessionId, ValueError, proposals::Origin, requests::no_service,
-};
+use crate::{Codec, Manager, RequestError, SessionId, ValueError};
 
 impl<C: Codec> Manager<C> {
-    pub(crate) fn routing_request(
-        &mut self,
-        at: Timestamp,
-        id: RequestId,
-        change: RoutingChange,
-    ) -> Result<(), RequestError> {
-        let moves_ports = matches!(change, RoutingChange::Configure(_));
-        let prepared = self.prepare(vec![Command::Routing { change, at }])?;
-        if let Some(last) = prepared.last().filter(|_| moves_ports) {
-            last.after.check_proxy_ports(&last.before)?;
-        }
-        self.propose(prepared, Origin::User { id, reply: Default::default() })
-    }
-
-    pub(crate) fn maintenance_command(
-        &self,
-        at: Timestamp,
-        key: ServiceKey,
-        text: Option<String>,
-    ) -> Result<Command, RequestError> {
-        let service = self.proposed_state().service(&key).ok_or_else(|| no_service(&key))?;
-        if service.deleting_since.is_some() {
-            return Err(RequestError::Rejected(vec![Rejected::Deleting(key)]));
-        }
-        Ok(Command::Progress {
-            based_on: service.version,
-            service: key,
-            steps: vec![Step::Maintenance(text)],
-            at,
-        })
-    }
-
     pub(crate) fn proxy_reported(&mut self, now: Timestamp, session: SessionId, report: ProxyReport) {
         if self.sessions.heard(session, now).is_some() {
             self.sessions.set_draining(session, report.draining);

@@ -4,9 +4,9 @@ use model::{
     Halt, Millis, Overlap, Run, RunCause, RunNumber, RunResult, Runs, Service, ServiceKey, Timestamp, Trigger,
 };
 use orchestrator::Plan;
-use store::{Command, Rejected, RunStep, Step};
+use store::{Command, RunStep, Step};
 
-use crate::{Codec, Manager, RequestError, requests::no_service};
+use crate::{Codec, Manager, RequestError, requests};
 
 /// The longest time for which a schedule is not compared with the time of day, which can be set meanwhile.
 const MAX_SCHEDULE_SLEEP: Millis = Millis::from_secs(600);
@@ -55,16 +55,13 @@ impl<C: Codec> Manager<C> {
         key: ServiceKey,
         request: RunRequest,
     ) -> Result<Command, RequestError> {
-        let service = self.proposed_state().service(&key).ok_or_else(|| no_service(&key))?;
-        if service.deleting_since.is_some() {
-            return Err(RequestError::Rejected(vec![Rejected::Deleting(key)]));
-        }
+        let service = self.kept_service(&key)?;
         let steps = match request {
             RunRequest::Start { cause } => start(service, cause)?,
             RunRequest::Cancel { run } => cancel(service, run)?,
         };
         let steps = steps.into_iter().map(Step::Run).collect();
-        Ok(Command::Progress { service: key, based_on: service.version, steps, at })
+        Ok(requests::progress(service, steps, at))
     }
 
     /// Adds the steps and the timer of a job's schedule to a plan.

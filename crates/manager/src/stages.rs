@@ -1,9 +1,9 @@
 //! Requests of users about the stages of a rollout, and the responses by which rollouts are judged.
 
 use model::{Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp};
-use store::{AFTER_STAGES, Command, Rejected, Step};
+use store::{AFTER_STAGES, Command, Step};
 
-use crate::{Codec, Manager, RequestError, RunError, requests::no_service};
+use crate::{Codec, Manager, RequestError, RunError, requests};
 
 /// The reason why a rollout cannot be promoted or aborted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +63,7 @@ impl<C: Codec> Manager<C> {
         }
         let index = if full { AFTER_STAGES } else { progress.index + 1 };
         let steps = vec![Step::Stage(Some(StageProgress { index, since: None, ..progress }))];
-        Ok(Command::Progress { service: key, based_on: service.version, steps, at })
+        Ok(requests::progress(service, steps, at))
     }
 
     pub(crate) fn abort_command(&self, at: Timestamp, key: ServiceKey) -> Result<Command, RequestError> {
@@ -80,16 +80,13 @@ impl<C: Codec> Manager<C> {
             RolloutPhase::Completed { .. } => return Err(StageError::Ended(key).into()),
         }
         match orchestrator::abort(self.proposed_state(), service) {
-            Some(steps) => Ok(Command::Progress { service: key, based_on: service.version, steps, at }),
+            Some(steps) => Ok(requests::progress(service, steps, at)),
             None => Err(StageError::NoWayBack(key).into()),
         }
     }
 
     fn service_with_rollouts(&self, key: &ServiceKey) -> Result<&Service, RequestError> {
-        let service = self.proposed_state().service(key).ok_or_else(|| no_service(key))?;
-        if service.deleting_since.is_some() {
-            return Err(RequestError::Rejected(vec![Rejected::Deleting(key.clone())]));
-        }
+        let service = self.kept_service(key)?;
         if service.spec.is_job() {
             return Err(RunError::NoRollouts(key.clone()).into());
         }

@@ -1,12 +1,11 @@
 //! Volumes: the orders for the nodes, their reports, and the removal of copies.
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
-//! `sharing` checks new shared mounts, and `locating` finds the data that new volumes begin with.
+//! `locating` finds the data that new volumes begin with.
 
 mod conflicts;
 mod locating;
 mod requests;
-mod sharing;
 mod transfers;
 
 use std::collections::BTreeSet;
@@ -20,7 +19,7 @@ use store::{Command, ReportedCopies, VolumeChange};
 pub use conflicts::explain_conflict;
 pub(crate) use conflicts::{explain_sharing_conflict, slot_conflict};
 pub(crate) use locating::{Located, add_image_volumes};
-pub(crate) use sharing::check_sharing;
+pub(crate) use requests::plan_transfer;
 pub(crate) use transfers::holds_attempts;
 
 use crate::{Codec, Manager, SessionId, proposals::Origin};
@@ -87,7 +86,7 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Compares the reports of nodes with the state after all proposals.
-    fn proposed_copies(&self) -> ReportedCopies<'_> {
+    pub(crate) fn proposed_copies(&self) -> ReportedCopies<'_> {
         ReportedCopies { state: self.proposed_state(), observed: &self.observed }
     }
 

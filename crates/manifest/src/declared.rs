@@ -98,6 +98,14 @@ pub fn check<'a>(declared: impl Into<Declared<'a>>) -> Result<(), Errors> {
     check_text(declared, &expected)
 }
 
+/// Returns the fields of a spec that contradict others, each with the reason and the remedy.
+pub fn contradictions(name: &Name, spec: &ServiceSpec) -> Vec<(String, String)> {
+    let worded = |rules::Violation { at, message, help, .. }| {
+        (at.to_string(), help.into_iter().fold(message, |message, help| format!("{message}; {help}")))
+    };
+    rules::service(name, spec).into_iter().map(worded).collect()
+}
+
 /// The parts of a config or secret that a manifest contains.
 #[derive(Clone, Copy, Debug)]
 pub struct DeclaredValues<'a> {

@@ -49,7 +49,7 @@ mod source_lines;
 
 pub use declared::{
     Declared, DeclaredNamespace, DeclaredValues, check, check_declaration, check_namespace, check_values,
-    namespace_to_json, to_json, to_yaml, values_to_json,
+    contradictions, namespace_to_json, to_json, to_yaml, values_to_json,
 };
 pub use diff::{Change, diff, diff_except, diff_namespace, differing_field, render_diff};
 pub use document::{

@@ -78,7 +78,11 @@ fn reason_of(error: &RequestError) -> Reason {
         RequestError::LeadershipLost => Reason::OutcomeUnknown,
         RequestError::Rejected(rejected) => rejected.first().map_or(Reason::Unspecified, rejection),
         RequestError::Images(_) => Reason::ImageUnresolved,
-        RequestError::Values(_) | RequestError::ClientTooOld { .. } => Reason::Invalid,
+        RequestError::Invalid(_) | RequestError::Values(_) | RequestError::ClientTooOld { .. } => {
+            Reason::Invalid
+        }
+        RequestError::NodeInUse(_) => Reason::NodeInUse,
+        RequestError::VolumeInUse(_) => Reason::VolumeInUse,
         RequestError::Limits(_) => Reason::LimitExceeded,
         RequestError::Volume(_) => Reason::Conflict,
         RequestError::Grant(_) => Reason::NotGranted,

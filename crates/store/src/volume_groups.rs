@@ -33,6 +33,11 @@ impl GroupUser<'_> {
 }
 
 impl VolumeGroup<'_> {
+    /// Whether a user asks that a drain moves the volumes.
+    pub fn leaves_on_drain(&self) -> bool {
+        self.users.iter().any(|user| user.service.spec.on_drain == OnDrain::Move)
+    }
+
     /// Returns the key for a transfer of all volumes. `None` if the group is empty.
     pub fn transfer_key(&self) -> Option<TransferKey> {
         let first = self.volumes.first()?.clone();
@@ -118,8 +123,7 @@ impl State {
     /// Whether the leader moves a volume by itself, because its node is drained and a user of its group asks for that.
     pub fn is_moved_by_drain(&self, volume: &Volume) -> bool {
         let node = self.node(volume.current.node);
-        let asks = |user: &GroupUser<'_>| user.service.spec.on_drain == OnDrain::Move;
         node.is_some_and(|node| matches!(node.scheduling, Scheduling::Draining { .. }))
-            && self.volume_group([&volume.key]).users.iter().any(asks)
+            && self.volume_group([&volume.key]).leaves_on_drain()
     }
 }

@@ -1,21 +1,19 @@
 //! Proposals for the actions on nodes.
-//!
-//! Servers have no dry run of a drain. The forecast covers volumes, required labels and paused rollouts. The room on
-//! other nodes and the other placement rules are left to the scheduler, and the forecast says so.
 
 use client::{
     Client, Error,
     query::{self, StatusQuery},
-    status::{ClusterStatus, NodeView, ServiceView},
+    status::{NodeView, ServiceView},
     text::{count, one_line},
-    volumes::{self, Listing, VolumeView},
 };
 use maud::{Markup, html};
-use model::{Mode, NodeReadiness, OnDrain, Replica, RolloutPhase, Scheduling};
+use model::{Replica, Scheduling, ServiceKey};
 use proto::v1::{
     self,
     change_node_request::{Change, Drain, Uncordon},
+    forecast_drain_response::{Replicas, Volume},
 };
+use tonic::Code;
 
 use super::{
     proposal::{Effect, Input, Plan, Proposal, Request, fingerprint, number},
@@ -25,14 +23,6 @@ use crate::{urls, visit::not_found, widgets};
 
 /// A year.
 const MAX_DEADLINE_MINUTES: u32 = 525_600;
-
-/// What a drain does with the replicas of one service. The order is that of the table: obstacles come first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    Stays(&'static str),
-    Moves(&'static str),
-    Ends(&'static str),
-}
 
 pub(super) async fn propose(client: &mut Client, verb: NodeVerb, input: &Input) -> Result<Proposal, Error> {
     let status = query::status(client, StatusQuery::all()).await?;
@@ -47,9 +37,16 @@ pub(super) async fn propose(client: &mut Client, verb: NodeVerb, input: &Input) 
         (Some(obstacle), _) => Err(obstacle.to_owned()),
         (None, NodeVerb::Uncordon) => Ok((Change::Uncordon(Uncordon {}), uncordon(node))),
         (None, NodeVerb::Drain) => {
-            let listing = volumes::list(client, None).await?;
+            let forecast = match client
+                .forecast_drain(v1::ForecastDrainRequest { node: node.node.info.id.0 })
+                .await
+            {
+                // The server is older, or the user may not read all namespaces.
+                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => None,
+                answer => Some(answer?.into_inner()),
+            };
             options(input, &mut arguments).map(|options| {
-                let effect = drain(&status, &listing, node, &options);
+                let effect = drain(forecast, node, &options);
                 (Change::Drain(options), effect)
             })
         }
@@ -109,18 +106,17 @@ fn uncordon(node: &NodeView) -> Effect {
     effect
 }
 
-fn drain(status: &ClusterStatus, listing: &Listing, node: &NodeView, options: &Drain) -> Effect {
-    let here = |found| replicas_on(found, node).collect::<Vec<_>>();
-    let rows = status.services.iter().map(|found| (found, here(found))).filter(|(_, here)| !here.is_empty());
-    let mut rows: Vec<_> =
-        rows.map(|(found, here)| (fate(status, listing, node, found), found, here)).collect();
-    rows.sort_by_key(|(fate, ..)| *fate);
-    let total = |is_meant: fn(&Fate) -> bool| {
-        rows.iter().filter(|(fate, ..)| is_meant(fate)).map(|(.., here)| here.len() as u64).sum::<u64>()
+fn drain(forecast: Option<v1::ForecastDrainResponse>, node: &NodeView, options: &Drain) -> Effect {
+    let is_known = forecast.is_some();
+    let v1::ForecastDrainResponse { replicas: rows, volumes } = forecast.unwrap_or_default();
+    let total = |is_meant: fn(&&Replicas) -> bool| {
+        rows.iter().filter(is_meant).map(|row| u64::from(row.count)).sum::<u64>()
     };
-    let (moving, staying) =
-        (total(|fate| matches!(fate, Fate::Moves(_))), total(|fate| matches!(fate, Fate::Stays(_))));
-    let mut effect = Effect::of(format!("Moves {moving} of {}.", count(total(|_| true), "replica")));
+    let (moving, staying) = (total(|row| row.moves), total(|row| row.stays));
+    let mut effect = Effect::of(match is_known {
+        true => format!("Moves {moving} of {}.", count(total(|_| true), "replica")),
+        false => "Moves the replicas that other nodes can take.".to_owned(),
+    });
     effect.sentences.push("The node gets no new replicas.".to_owned());
     effect.sentences.extend(
         (moving > 0).then(|| {
@@ -138,19 +134,15 @@ fn drain(status: &ClusterStatus, listing: &Listing, node: &NodeView, options: &D
             .down_since
             .map(|_| "The node is down. Its volumes can be moved only when it is back.".to_owned()),
     );
-    let volumes: Vec<&VolumeView> = listing.volumes.iter().filter(|one| is_on(one, node)).collect();
-    let row = |(fate, found, here): &(Fate, &ServiceView, Vec<&Replica>)| {
-        let (Fate::Stays(words) | Fate::Moves(words) | Fate::Ends(words)) = fate;
-        [widgets::service_link(&found.service.key), html! { (here.len()) }, widgets::message(words)]
+    let row = |row: &Replicas| {
+        let key = row.service.clone().and_then(|key| ServiceKey::try_from(key).ok());
+        [
+            key.as_ref().map(widgets::service_link).unwrap_or_default(),
+            html! { (row.count) },
+            widgets::message(&row.text),
+        ]
     };
-    let volume = |volume: &&VolumeView| {
-        let key = &volume.volume.key;
-        let words = match is_moved(status, volume) && node.node.down_since.is_none() {
-            true => "Is copied as soon as another node can take it.".to_owned(),
-            false => format!("Stays. `wharf volume move {key}` moves it."),
-        };
-        [html! { strong { (key) } }, widgets::message(&words)]
-    };
+    let volume = |volume: &Volume| [html! { strong { (volume.name) } }, widgets::message(&volume.text)];
     effect.details = Some(html! {
         @if !rows.is_empty() { (widgets::table(["Service", "Replicas", "Effect"], rows.iter().map(row))) }
         @if !volumes.is_empty() { (widgets::table(["Volume", "Effect"], volumes.iter().map(volume))) }
@@ -162,50 +154,4 @@ fn replicas_on<'a>(found: &'a ServiceView, node: &NodeView) -> impl Iterator<Ite
     let id = Some(node.node.info.id);
     let replicas = found.all_replicas().map(|view| &view.replica);
     replicas.filter(move |replica| replica.node == id && replica.desired != model::Desired::Stopped)
-}
-
-fn is_on(volume: &VolumeView, node: &NodeView) -> bool {
-    volume.volume.current.node == node.node.info.id
-}
-
-/// Whether a user of the volume has `onDrain: move`.
-fn is_moved(status: &ClusterStatus, volume: &VolumeView) -> bool {
-    let mut services = status.services.iter().map(|found| &found.service);
-    services.any(|service| service.spec.on_drain == OnDrain::Move && is_used_by(volume, &service.key))
-}
-
-fn is_used_by(volume: &VolumeView, key: &model::ServiceKey) -> bool {
-    volume.volume.key.namespace == key.namespace && volume.users().contains(key.name.as_str())
-}
-
-fn fate(status: &ClusterStatus, listing: &Listing, node: &NodeView, found: &ServiceView) -> Fate {
-    let service = &found.service;
-    let volumes = listing.volumes.iter().filter(|one| is_on(one, node) && is_used_by(one, &service.key));
-    let volumes: Vec<&VolumeView> = volumes.collect();
-    let can_take = |other: &NodeView| {
-        other.node.info.id != node.node.info.id
-            && other.node.scheduling == Scheduling::Open
-            && other.readiness != NodeReadiness::Down
-            && service.spec.placement.lacking(&other.labels).is_none()
-    };
-    match service.spec.mode {
-        Mode::Global => Fate::Ends("Stops after all other replicas have left."),
-        _ if replicas_on(found, node).all(|replica| replica.run.is_some()) => {
-            Fate::Ends("The drain waits until the run has ended.")
-        }
-        _ if !volumes.is_empty() && !volumes.iter().any(|volume| is_moved(status, volume)) => {
-            Fate::Stays("Cannot move: its volumes are on this node, and it has no `onDrain: move`.")
-        }
-        _ if !volumes.is_empty() && node.node.down_since.is_some() => {
-            Fate::Stays("Cannot move: its volumes cannot be copied while the node is down.")
-        }
-        _ if !status.nodes.iter().any(can_take) => Fate::Stays("Cannot move: no other node can take it."),
-        _ if matches!(service.rollout.phase, RolloutPhase::Paused { .. }) => {
-            Fate::Stays("Cannot move while its rollout is paused.")
-        }
-        _ if !volumes.is_empty() => {
-            Fate::Moves("Moves with its volumes, and stops for the last part of the copy.")
-        }
-        Mode::Replicated | Mode::Job(_) => Fate::Moves("Is replaced if another node can take it."),
-    }
 }

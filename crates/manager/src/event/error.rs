@@ -14,6 +14,12 @@ pub enum RequestError {
     NotLeader { leader: Option<u64> },
     #[error("{}", list(.0))]
     Rejected(Vec<Rejected>),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    NodeInUse(String),
+    #[error("{0}")]
+    VolumeInUse(String),
     /// Independent refusals of one request.
     #[error("{}", list(.0))]
     Several(Vec<RequestError>),
@@ -135,6 +141,9 @@ impl RequestError {
     pub(crate) fn depends_on_state(&self) -> bool {
         match self {
             RequestError::Rejected(_)
+            | RequestError::Invalid(_)
+            | RequestError::NodeInUse(_)
+            | RequestError::VolumeInUse(_)
             | RequestError::Images(_)
             | RequestError::Several(_)
             | RequestError::Values(_)

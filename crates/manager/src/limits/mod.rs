@@ -17,12 +17,12 @@ mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{FeatureLevel, Name, NamespaceLimits, PushedImage, Quantity, Timestamp, Version};
-use store::{Command, NamespaceContents, PushChange, State};
+use model::{Name, NamespaceLimits, PushedImage, Quantity, Version};
+use store::{Command, NamespaceContents, PushChange, State, TrustChange, VolumeChange};
 
 pub use self::error::{LimitError, Unlimited};
 use self::workload::Workload;
-use crate::{Codec, Manager, Reply, RequestError, RequestId, proposals::Origin};
+use crate::RequestError;
 
 /// The use of one quantity in a namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,39 +111,15 @@ pub fn check_push(state: &State, image: PushedImage) -> Result<(), RequestError>
     check((state, &after), [&namespace])
 }
 
-impl<C: Codec> Manager<C> {
-    /// Proposes a user's command that can raise the use of a namespace.
-    pub(crate) fn propose_within_limits(
-        &mut self,
-        id: RequestId,
-        namespace: Option<&Name>,
-        command: Command,
-    ) -> Result<(), RequestError> {
-        let mut commands = self.restrictions_before([&command]);
-        commands.push(command);
-        let prepared = self.prepare(commands)?;
-        if let Some(last) = prepared.last() {
-            check((self.proposed_state(), &last.after), namespace)?;
-        }
-        self.propose(prepared, Origin::User { id, reply: Reply::default() })
-    }
-
-    pub(crate) fn push_request(
-        &mut self,
-        now: Timestamp,
-        id: RequestId,
-        mut change: PushChange,
-    ) -> Result<(), RequestError> {
-        let namespace = match &mut change {
-            PushChange::Put(image) => {
-                image.pushed_at = now;
-                if self.proposed_state().level() < FeatureLevel::STORED_SIZES {
-                    image.layers.clear();
-                }
-                Some(image.name.namespace.clone())
-            }
-            PushChange::Remove { .. } => None,
-        };
-        self.propose_within_limits(id, namespace.as_ref(), Command::PushImage(change))
+/// Returns the namespace whose use can grow by a command that concerns no declared object.
+pub(crate) fn growing_namespace(command: &Command) -> Option<&Name> {
+    match command {
+        Command::Trust(TrustChange::PutRegistryLogin { login }) => Some(&login.namespace),
+        Command::PushImage(PushChange::Put(image)) => Some(&image.name.namespace),
+        Command::Volumes {
+            change: VolumeChange::Restore { volume, .. } | VolumeChange::Adopt { volume, .. },
+            ..
+        } => Some(&volume.namespace),
+        _ => None,
     }
 }

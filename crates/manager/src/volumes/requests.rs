@@ -6,38 +6,25 @@ use model::{
     CopyId, Desired, FeatureLevel, Mode, NodeId, Timestamp, Transfer, TransferKey, TransferPhase,
     TransferPurpose, VolumeCopy, VolumeKey,
 };
-use store::{Command, GroupUser, Rejected, State, VolumeChange, VolumeGroup};
+use store::{GroupUser, Rejected, ReportedCopies, State, VolumeChange, VolumeGroup};
 
 use super::{explain_conflict, transfers::paused_writer};
-use crate::{Codec, Manager, RequestError, RequestId, VolumeError, VolumeRequest};
+use crate::{Codec, Manager, RequestError, VolumeError, VolumeRequest};
 
 /// A transfer that is possible now.
-pub(super) struct PlannedTransfer {
+pub(crate) struct PlannedTransfer {
     key: TransferKey,
     to: NodeId,
     volumes: Vec<VolumeKey>,
 }
 
 impl<C: Codec> Manager<C> {
-    pub(crate) fn volume_request(
+    pub(crate) fn volume_change(
         &mut self,
         now: Timestamp,
-        id: RequestId,
         request: VolumeRequest,
-    ) -> Result<(), RequestError> {
-        let created_in = match &request {
-            VolumeRequest::Restore { volume, .. } | VolumeRequest::Adopt { volume, .. } => {
-                Some(volume.namespace.clone())
-            }
-            VolumeRequest::Move { .. }
-            | VolumeRequest::Snapshot { .. }
-            | VolumeRequest::Cancel { .. }
-            | VolumeRequest::Remove { .. }
-            | VolumeRequest::RemoveCopy { .. }
-            | VolumeRequest::Discard { .. } => None,
-        };
-        self.check_grants_of_volume(&request)?;
-        let change = match request {
+    ) -> Result<VolumeChange, RequestError> {
+        Ok(match request {
             VolumeRequest::Move { volume, to } => {
                 VolumeChange::Start(self.new_transfer(now, &volume, TransferPurpose::Move, to)?)
             }
@@ -60,8 +47,7 @@ impl<C: Codec> Manager<C> {
                 VolumeChange::Discard { copies: vec![self.removable_copy(volume, copy)?] }
             }
             VolumeRequest::Discard { copy } => VolumeChange::Discard { copies: vec![copy] },
-        };
-        self.propose_within_limits(id, created_in.as_ref(), Command::Volumes { change, at: now })
+        })
     }
 
     /// Creates a transfer of a volume. A move includes all other volumes of its group.
@@ -75,120 +61,10 @@ impl<C: Codec> Manager<C> {
         if self.proposed_state().volumes().get(volume).is_none() {
             return Err(RequestError::Rejected(vec![Rejected::NoVolume(volume.clone())]));
         }
-        let PlannedTransfer { key, to, volumes } = self.plan_transfer(volume, purpose, to)?;
+        let PlannedTransfer { key, to, volumes } =
+            plan_transfer(self.proposed_copies(), volume, purpose, to)?;
         let copies = volumes.into_iter().map(|volume| (volume, CopyId(self.ids.next_u64()))).collect();
         Ok(Transfer { key, purpose, to, copies, phase: TransferPhase::Copying, started_at: now })
-    }
-
-    /// Checks that an existing volume can be transferred. Without a target, it chooses one.
-    pub(super) fn plan_transfer(
-        &self,
-        volume: &VolumeKey,
-        purpose: TransferPurpose,
-        to: Option<NodeId>,
-    ) -> Result<PlannedTransfer, VolumeError> {
-        let (copies, state) = (self.proposed_copies(), self.proposed_state());
-        let group = state.volume_group([volume]);
-        if let Some(service) = state.slot_users(volume).next().filter(|_| group.users.is_empty()) {
-            return Err(VolumeError::Leaving { volume: volume.clone(), service: service.clone() });
-        }
-        let is_fixed = |user: &&GroupUser<'_>| {
-            user.service.spec.mode == Mode::Global && purpose == TransferPurpose::Move
-        };
-        if let Some(global) = group.users.iter().find(is_fixed) {
-            return Err(VolumeError::Global(global.service.key.clone()));
-        }
-        if let Some(paused) = paused_writer(copies, &group.volumes) {
-            return Err(VolumeError::Paused(paused.clone()));
-        }
-        let folder = state.volumes().get(volume).map(|it| it.current).filter(|it| it.id.is_host_folder());
-        // The move of a host folder to its own node converts it.
-        let is_in_place =
-            purpose == TransferPurpose::Snapshot || folder.is_some_and(|it| Some(it.node) == to);
-        let to = to.or_else(|| meeting_place(state, &group));
-        let included =
-            if is_in_place { alone(state, volume)? } else { movable(state, &group, to)? }.into_iter();
-        let sources: BTreeMap<VolumeKey, VolumeCopy> =
-            included.filter_map(|key| Some((key.clone(), state.volumes().get(key)?.current))).collect();
-        for (source, copy) in &sources {
-            if let Some(conflict) = explain_conflict(copies, source) {
-                return Err(VolumeError::Conflict(conflict));
-            }
-            if state.node(copy.node).is_none_or(|node| node.down_since.is_some()) {
-                return Err(VolumeError::SourceDown(state.node_name(copy.node)));
-            }
-        }
-        let present: BTreeSet<NodeId> = sources.values().map(|copy| copy.node).collect();
-        let to = match (is_in_place, to) {
-            (true, _) => self.node_of_snapshot(&present)?,
-            (false, Some(to)) => self.check_target(&group, to, &present)?,
-            (false, None) => {
-                // After a failure, another node may have more space.
-                let failed = state.volumes().transfer_of(volume).filter(|last| last.has_failed());
-                // Volumes on different nodes come together on one of them.
-                let is_split = present.len() > 1;
-                let is_preferred =
-                    |node| present.contains(&node) == is_split && failed.is_none_or(|last| last.to != node);
-                self.choose_target(&group, is_preferred)
-                    .or_else(|_| self.choose_target(&group, |node| is_split || !present.contains(&node)))?
-            }
-        };
-        if self.observed.node(to).is_none_or(|report| report.level < FeatureLevel::VOLUMES) {
-            return Err(VolumeError::NotReady(state.node_name(to)));
-        }
-        let key = group.transfer_key().ok_or(VolumeError::NoData)?;
-        Ok(PlannedTransfer { key, to, volumes: sources.into_keys().collect() })
-    }
-
-    /// Returns the present node. It has to start the successor of the replica.
-    fn node_of_snapshot(&self, present: &BTreeSet<NodeId>) -> Result<NodeId, VolumeError> {
-        let (state, node) = (self.proposed_state(), *present.first().ok_or(VolumeError::NoData)?);
-        match state.node(node).is_some_and(|node| node.scheduling.is_open()) {
-            true => Ok(node),
-            false => Err(VolumeError::CannotRestart(state.node_name(node))),
-        }
-    }
-
-    fn check_target(
-        &self,
-        group: &VolumeGroup<'_>,
-        to: NodeId,
-        present: &BTreeSet<NodeId>,
-    ) -> Result<NodeId, VolumeError> {
-        let state = self.proposed_state();
-        let name = state.node_name(to);
-        if present.iter().all(|node| *node == to) {
-            return Err(VolumeError::AlreadyThere(name));
-        }
-        if !state.node(to).is_some_and(|node| node.scheduling.is_open()) {
-            return Err(VolumeError::Cordoned(name));
-        }
-        if !self.observed.is_ready(to) {
-            return Err(VolumeError::NotReady(name));
-        }
-        VolumeError::check_fit(state, &self.observed, group, to).map(|()| to)
-    }
-
-    /// Returns the node that the scheduler prefers for the replicas. An unused volume goes to the node with the fewest.
-    fn choose_target(
-        &self,
-        group: &VolumeGroup<'_>,
-        is_candidate: impl Fn(NodeId) -> bool,
-    ) -> Result<NodeId, VolumeError> {
-        let state = self.proposed_state();
-        if group.users.is_empty() {
-            let open = state.nodes().filter(|node| node.scheduling.is_open()).map(|node| node.info.id);
-            let ready = open.filter(|node| self.observed.is_ready(*node) && is_candidate(*node));
-            let volumes =
-                |node: &NodeId| state.volumes().iter().filter(|one| one.current.node == *node).count();
-            return ready.min_by_key(volumes).ok_or(VolumeError::NoOtherNode);
-        }
-        scheduler::place_elsewhere(state, &self.observed, group, is_candidate).map_err(|unfit| {
-            match unfit.reason.nodes {
-                0 => VolumeError::NoOtherNode,
-                _ => VolumeError::NoTarget(unfit.explain(ToString::to_string)),
-            }
-        })
     }
 
     /// Checks the adoption of the named copy, or else of the one with the last data.
@@ -235,6 +111,113 @@ impl<C: Codec> Manager<C> {
         let unknown = copies.unknown(&volume).into_iter().map(|unknown| unknown.copy);
         unknown.chain(kept).find(|copy| copy.id == id).ok_or(VolumeError::NoCopy { volume, copy: id })
     }
+}
+
+/// Checks that an existing volume can be transferred. Without a target, it chooses one.
+pub(crate) fn plan_transfer(
+    copies: ReportedCopies<'_>,
+    volume: &VolumeKey,
+    purpose: TransferPurpose,
+    to: Option<NodeId>,
+) -> Result<PlannedTransfer, VolumeError> {
+    let state = copies.state;
+    let group = state.volume_group([volume]);
+    if let Some(service) = state.slot_users(volume).next().filter(|_| group.users.is_empty()) {
+        return Err(VolumeError::Leaving { volume: volume.clone(), service: service.clone() });
+    }
+    let is_fixed =
+        |user: &&GroupUser<'_>| user.service.spec.mode == Mode::Global && purpose == TransferPurpose::Move;
+    if let Some(global) = group.users.iter().find(is_fixed) {
+        return Err(VolumeError::Global(global.service.key.clone()));
+    }
+    if let Some(paused) = paused_writer(copies, &group.volumes) {
+        return Err(VolumeError::Paused(paused.clone()));
+    }
+    let folder = state.volumes().get(volume).map(|it| it.current).filter(|it| it.id.is_host_folder());
+    // The move of a host folder to its own node converts it.
+    let is_in_place = purpose == TransferPurpose::Snapshot || folder.is_some_and(|it| Some(it.node) == to);
+    let to = to.or_else(|| meeting_place(state, &group));
+    let included = if is_in_place { alone(state, volume)? } else { movable(state, &group, to)? }.into_iter();
+    let sources: BTreeMap<VolumeKey, VolumeCopy> =
+        included.filter_map(|key| Some((key.clone(), state.volumes().get(key)?.current))).collect();
+    for (source, copy) in &sources {
+        if let Some(conflict) = explain_conflict(copies, source) {
+            return Err(VolumeError::Conflict(conflict));
+        }
+        if state.node(copy.node).is_none_or(|node| node.down_since.is_some()) {
+            return Err(VolumeError::SourceDown(state.node_name(copy.node)));
+        }
+    }
+    let present: BTreeSet<NodeId> = sources.values().map(|copy| copy.node).collect();
+    let to = match (is_in_place, to) {
+        (true, _) => node_of_snapshot(copies, &present)?,
+        (false, Some(to)) => check_target(copies, &group, to, &present)?,
+        (false, None) => {
+            // After a failure, another node may have more space.
+            let failed = state.volumes().transfer_of(volume).filter(|last| last.has_failed());
+            // Volumes on different nodes come together on one of them.
+            let is_split = present.len() > 1;
+            let is_preferred =
+                |node| present.contains(&node) == is_split && failed.is_none_or(|last| last.to != node);
+            choose_target(copies, &group, is_preferred)
+                .or_else(|_| choose_target(copies, &group, |node| is_split || !present.contains(&node)))?
+        }
+    };
+    if copies.observed.node(to).is_none_or(|report| report.level < FeatureLevel::VOLUMES) {
+        return Err(VolumeError::NotReady(state.node_name(to)));
+    }
+    let key = group.transfer_key().ok_or(VolumeError::NoData)?;
+    Ok(PlannedTransfer { key, to, volumes: sources.into_keys().collect() })
+}
+
+/// Returns the present node. It has to start the successor of the replica.
+fn node_of_snapshot(copies: ReportedCopies<'_>, present: &BTreeSet<NodeId>) -> Result<NodeId, VolumeError> {
+    let (state, node) = (copies.state, *present.first().ok_or(VolumeError::NoData)?);
+    match state.node(node).is_some_and(|node| node.scheduling.is_open()) {
+        true => Ok(node),
+        false => Err(VolumeError::CannotRestart(state.node_name(node))),
+    }
+}
+
+fn check_target(
+    copies: ReportedCopies<'_>,
+    group: &VolumeGroup<'_>,
+    to: NodeId,
+    present: &BTreeSet<NodeId>,
+) -> Result<NodeId, VolumeError> {
+    let state = copies.state;
+    let name = state.node_name(to);
+    if present.iter().all(|node| *node == to) {
+        return Err(VolumeError::AlreadyThere(name));
+    }
+    if !state.node(to).is_some_and(|node| node.scheduling.is_open()) {
+        return Err(VolumeError::Cordoned(name));
+    }
+    if !copies.observed.is_ready(to) {
+        return Err(VolumeError::NotReady(name));
+    }
+    VolumeError::check_fit(state, copies.observed, group, to).map(|()| to)
+}
+
+/// Returns the node that the scheduler prefers for the replicas. An unused volume goes to the node with the fewest.
+fn choose_target(
+    copies: ReportedCopies<'_>,
+    group: &VolumeGroup<'_>,
+    is_candidate: impl Fn(NodeId) -> bool,
+) -> Result<NodeId, VolumeError> {
+    let state = copies.state;
+    if group.users.is_empty() {
+        let open = state.nodes().filter(|node| node.scheduling.is_open()).map(|node| node.info.id);
+        let ready = open.filter(|node| copies.observed.is_ready(*node) && is_candidate(*node));
+        let volumes = |node: &NodeId| state.volumes().iter().filter(|one| one.current.node == *node).count();
+        return ready.min_by_key(volumes).ok_or(VolumeError::NoOtherNode);
+    }
+    scheduler::place_elsewhere(state, copies.observed, group, is_candidate).map_err(|unfit| {
+        match unfit.reason.nodes {
+            0 => VolumeError::NoOtherNode,
+            _ => VolumeError::NoTarget(unfit.explain(ToString::to_string)),
+        }
+    })
 }
 
 /// Returns the node of a host folder, if other volumes of its group are elsewhere.

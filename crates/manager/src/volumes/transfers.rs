@@ -75,13 +75,18 @@ impl<C: Codec> Manager<C> {
         let mut volumes = uses.iter().filter_map(|one| state.volumes().get(&one.key));
         let volume = volumes.find(|one| state.is_moved_by_drain(one))?;
         let last = state.volumes().transfer_of(&volume.key).map(|last| &last.phase);
-        Some(match (self.plan_transfer(&volume.key, TransferPurpose::Move, None), last) {
-            (Err(error), _) => format!("cannot leave the drained node yet: {error}"),
-            (Ok(_), Some(TransferPhase::Failed { reason, .. })) => {
-                format!("are moved again {RETRY_MOVE_AFTER} after this failure: {reason}")
-            }
-            (Ok(_), _) => "are being copied to another node".to_owned(),
-        })
+        Some(
+            match (
+                super::plan_transfer(self.proposed_copies(), &volume.key, TransferPurpose::Move, None),
+                last,
+            ) {
+                (Err(error), _) => format!("cannot leave the drained node yet: {error}"),
+                (Ok(_), Some(TransferPhase::Failed { reason, .. })) => {
+                    format!("are moved again {RETRY_MOVE_AFTER} after this failure: {reason}")
+                }
+                (Ok(_), _) => "are being copied to another node".to_owned(),
+            },
+        )
     }
 }
 

@@ -124,6 +124,10 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
                 .or_else(|| set_scheduling(&mut declaration.spec, name, value));
         }
     }
+    if ["volume", "partition"].contains(&name) {
+        // As in a manifest, these make stop-first the default.
+        declaration.spec.update = declaration.spec.with_template(declaration.spec.template.clone()).update;
+    }
     Some(())
 }
 

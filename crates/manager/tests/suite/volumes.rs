@@ -397,3 +397,12 @@ fn the_data_of_a_host_that_has_joined_again_without_its_removal_is_adopted_and_n
     test.adopt(None);
     assert_eq!((test.writers(), test.unknown()), (vec![VolumeCopy { id, node: NodeId(4) }], vec![]));
 }
+
+#[test]
+fn a_restore_and_the_removal_of_a_node_are_checked_when_they_are_written() {
+    let mut test = Test::new("");
+    test.run("cordon # n2");
+    let copy = VolumeCopy { id: CopyId(7), node: NodeId(2) };
+    assert_contains(&test.ask(VolumeRequest::Restore { volume: data(), copy }), "n2 takes no replicas");
+    assert_contains(&test.run("delete # db; drain # n1; rm # n1"), "n1 has the only copy of");
+}

@@ -7209,6 +7209,44 @@ pub struct ChangeNodeResponse {
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForecastDrainRequest {
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForecastDrainResponse {
+    /// Those that cannot move are first.
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<forecast_drain_response::Replicas>,
+    #[prost(message, repeated, tag = "2")]
+    pub volumes: ::prost::alloc::vec::Vec<forecast_drain_response::Volume>,
+}
+/// Nested message and enum types in `ForecastDrainResponse`.
+pub mod forecast_drain_response {
+    /// Replicas that neither move nor stay end on the node.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Replicas {
+        #[prost(message, optional, tag = "1")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+        #[prost(uint32, tag = "2")]
+        pub count: u32,
+        #[prost(bool, tag = "3")]
+        pub moves: bool,
+        #[prost(bool, tag = "4")]
+        pub stays: bool,
+        #[prost(string, tag = "5")]
+        pub text: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Volume {
+        /// As commands take it.
+        #[prost(string, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(string, tag = "2")]
+        pub text: ::prost::alloc::string::String,
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusRequest {
     /// Whether to include nodes.
@@ -8345,6 +8383,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("wharf.v1.Control", "ChangeNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the effects that a drain of a node would have now.
+        pub async fn forecast_drain(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ForecastDrainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastDrainResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/ForecastDrain",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "ForecastDrain"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns the problems that the caller may see, and a summary of each service and job. It never waits for a node.
         pub async fn get_overview(
             &mut self,
@@ -8832,6 +8895,14 @@ pub mod control_server {
             request: tonic::Request<super::ChangeNodeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ChangeNodeResponse>,
+            tonic::Status,
+        >;
+        /// Returns the effects that a drain of a node would have now.
+        async fn forecast_drain(
+            &self,
+            request: tonic::Request<super::ForecastDrainRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ForecastDrainResponse>,
             tonic::Status,
         >;
         /// Returns the problems that the caller may see, and a summary of each service and job. It never waits for a node.
@@ -10104,6 +10175,51 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/ForecastDrain" => {
+                    #[allow(non_camel_case_types)]
+                    struct ForecastDrainSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ForecastDrainRequest>
+                    for ForecastDrainSvc<T> {
+                        type Response = super::ForecastDrainResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ForecastDrainRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::forecast_drain(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ForecastDrainSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -266,6 +266,7 @@ calls! { |asked|
     };
 
     ChangeNodeRequest needs cluster_wide(ManageNodes), logs "change node" about changed_node(asked);
+    ForecastDrainRequest needs cluster_wide(Read);
     ListImagesRequest needs cluster_wide(ReadCluster);
     GetVersionRequest needs cluster_wide(ReadCluster);
     GetCallerRequest needs cluster_wide(ReadCluster);

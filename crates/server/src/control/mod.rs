@@ -24,7 +24,6 @@ mod pushed;
 mod read;
 mod rebalance;
 mod registries;
-mod route_secrets;
 mod routes;
 mod runs;
 mod traffic;
@@ -87,6 +86,7 @@ authorized_calls! {
         list_images(v1::ListImagesRequest) -> v1::ListImagesResponse = do_list_images;
         measure(v1::MeasureRequest) -> v1::MeasureResponse = do_measure;
         get_history(v1::GetHistoryRequest) -> v1::GetHistoryResponse = do_get_history;
+        forecast_drain(v1::ForecastDrainRequest) -> v1::ForecastDrainResponse = do_forecast_drain;
         list_routes(v1::ListRoutesRequest) -> v1::ListRoutesResponse = do_list_routes;
         measure_routes(v1::MeasureRoutesRequest) -> v1::MeasureRoutesResponse = do_measure_routes;
     }

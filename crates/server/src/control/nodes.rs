@@ -2,13 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use manager::{NodeRequest, Request, View};
+use manager::{
+    NodeRequest, Request, View,
+    drain::{self, Fate},
+};
 use model::{
     Millis, Name, Node, NodeId,
     node::{check_label_name, check_label_value},
 };
-use proto::v1::{self, Reason, change_node_request::Change};
-use store::{ReportedCopies, sole_copies};
+use proto::v1::{
+    self, Reason,
+    change_node_request::Change,
+    forecast_drain_response::{Replicas, Volume},
+};
 use tonic::Status;
 
 use super::Control;
@@ -19,6 +25,24 @@ use crate::{
 };
 
 impl Control {
+    pub(super) async fn do_forecast_drain(
+        &self,
+        asked: Authorized<v1::ForecastDrainRequest>,
+    ) -> Result<v1::ForecastDrainResponse, Status> {
+        let (view, node) = (self.view_with_agents(|_, _| true).await?, NodeId(asked.node));
+        let text = |(Fate::Stays(text) | Fate::Moves(text) | Fate::Ends(text))| text;
+        let replicas = drain::replicas(&view, node).into_iter().map(|((fate, service), count)| Replicas {
+            service: Some(service.into()),
+            count,
+            moves: matches!(fate, Fate::Moves(_)),
+            stays: matches!(fate, Fate::Stays(_)),
+            text: text(fate),
+        });
+        let volumes =
+            drain::volumes(&view, node).map(|(fate, key)| Volume { name: key.to_string(), text: text(fate) });
+        Ok(v1::ForecastDrainResponse { replicas: replicas.collect(), volumes: volumes.collect() })
+    }
+
     pub(super) async fn do_change_node(
         &self,
         asked: Authorized<v1::ChangeNodeRequest>,
@@ -37,53 +61,9 @@ impl Control {
             check_label_count(&found, set.keys(), unset)?;
         }
         let (node, name) = (found.info.id, found.info.name.to_string());
-        if matches!(asked, NodeRequest::Remove { force: false }) {
-            check_images(&view, node, &name)?;
-            check_volumes(&view, node, &name)?;
-        }
         self.request(Request::Node { node, request: asked }).await?;
         Ok(v1::ChangeNodeResponse { node: node.0, name })
     }
-}
-
-/// Refuses to remove a node that has the only copy of an image that no registry has.
-fn check_images(view: &View, node: NodeId, name: &str) -> Result<(), Status> {
-    let images = sole_copies(&view.state, &view.observed, node).len();
-    if images == 0 {
-        return Ok(());
-    }
-    let message = format!(
-        "node {name} has the only copy of {images} images that services or pushed names need; other nodes copy them once it is \
-         drained (`wharf node drain {name}`), so try again shortly, or remove it with --force"
-    );
-    Err(refuse(Reason::NodeInUse, message))
-}
-
-/// Refuses to remove a node that has the data of volumes.
-fn check_volumes(view: &View, node: NodeId, name: &str) -> Result<(), Status> {
-    let volumes = view.state.volumes().iter().filter(|volume| volume.current.node == node);
-    let unknown = ReportedCopies { state: &view.state, observed: &view.observed }.all_unknown();
-    let unknown = unknown.iter().filter(|unknown| unknown.copy.node == node && !unknown.is_partial);
-    let unknown: Vec<String> =
-        unknown.map(|unknown| format!("{} --copy {}", unknown.volume, unknown.copy.id)).collect();
-    let volumes: Vec<String> = volumes.map(|volume| volume.key.to_string()).collect();
-    if let Some(first) = unknown.first().filter(|_| volumes.is_empty()) {
-        let message = format!(
-            "node {name} has copies of volumes that the cluster does not know, which `wharf volume ls -A` lists: adopt \
-             and move them, or delete them, as with `wharf volume rm {first}`, or remove the node with --force; the data \
-             then stays on its disk"
-        );
-        return Err(refuse(Reason::NodeInUse, message));
-    }
-    if volumes.is_empty() {
-        return Ok(());
-    }
-    let message = format!(
-        "node {name} has the only copy of {}: move them with `wharf volume move`, or remove the node with --force; the \
-         data then stays on its disk",
-        volumes.join(", ")
-    );
-    Err(refuse(Reason::NodeInUse, message))
 }
 
 fn read(change: Change) -> Result<NodeRequest, Status> {

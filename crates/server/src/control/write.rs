@@ -17,9 +17,6 @@ use crate::{
     grpc_errors::{invalid, request_error, stopped},
 };
 
-/// The most replicas of a service, as in manifests.
-const MAX_REPLICAS: u32 = 10_000;
-
 impl Control {
     pub(super) async fn do_apply(
         &self,
@@ -40,7 +37,6 @@ impl Control {
             }
         }
         pushed::check_namespaces(&self.event_loop.local_view().state, &declarations, may_read.as_ref())?;
-        self.check_route_secrets(&declarations, dry_run, &binding).await?;
         if dry_run {
             super::registries::assume_images(&mut declarations, &assumed_images.into_iter().collect());
         }
@@ -94,10 +90,6 @@ impl Control {
         let request = asked.into_inner();
         let service = read_key(request.service)?;
         let replicas = request.replicas;
-        if replicas > MAX_REPLICAS {
-            let message = format!("service {service}: {replicas} replicas are more than {MAX_REPLICAS}");
-            return Err(invalid(message));
-        }
         let applied = self.request_one(Request::Scale { service, replicas }, may_read).await?;
         Ok(v1::ScaleResponse {
             generation: applied.generation.0,

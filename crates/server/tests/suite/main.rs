@@ -9,6 +9,7 @@ mod fixture;
 mod founded;
 
 mod access;
+mod admission;
 mod apply;
 mod namespaces;
 mod problems;

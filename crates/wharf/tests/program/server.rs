@@ -358,6 +358,13 @@ impl v1::control_server::Control for Control {
         Ok(Response::new(v1::RebalanceResponse::default()))
     }
 
+    async fn forecast_drain(
+        &self,
+        _: Request<v1::ForecastDrainRequest>,
+    ) -> Answer<v1::ForecastDrainResponse> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn change_node(&self, request: Request<v1::ChangeNodeRequest>) -> Answer<v1::ChangeNodeResponse> {
         self.may_change()?;
         Ok(Response::new(v1::ChangeNodeResponse { node: 1, name: request.into_inner().node }))

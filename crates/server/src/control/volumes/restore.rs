@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use manager::{Request, View, VolumeError, VolumeRequest};
+use manager::{Request, View, VolumeRequest, check_restore, others_in_group};
 use model::{CopyId, Node, VolumeCopy, VolumeKey};
 use proto::v1::{self, Reason, open, relay_frame::Frame, restore_volume_request::Part};
-use store::{ReportedCopies, State};
+use store::ReportedCopies;
 use tonic::{Status, Streaming};
 
 use super::volume_key;
@@ -28,10 +28,11 @@ impl Control {
         };
         let key = volume_key(start.volume)?;
         let view = self.view_with_agents(|_, _| true).await?;
-        // The manager checks again after the upload.
+        // These checks save a useless upload. The manager repeats them after it.
         crate::control::grants::check(&view.state, &binding, |check| check.volume(&key))?;
         let node = self.restore_target(&view, &key, start.node.as_deref())?;
-        check_restore_target(&view, &key, &node)?;
+        check_restore(ReportedCopies { state: &view.state, observed: &view.observed }, &key, node.info.id)
+            .map_err(request_error)?;
         let id = crate::random().map_err(|error| Status::internal(error.to_string()))?;
         let copy = VolumeCopy { id: CopyId(id), node: node.info.id };
         let write = open::WriteVolume { copy: copy.id.0, volume: Some((&key).into()) };
@@ -79,51 +80,6 @@ impl Control {
             _ => Err(invalid(format!("there is no volume {key} yet: name the node for it with --node"))),
         }
     }
-}
-
-/// Refuses a node on which the replica could not start with the restored data, and a restore that a run blocks.
-fn check_restore_target(view: &View, key: &VolumeKey, node: &Node) -> Result<(), Status> {
-    let (state, name) = (&view.state, &node.info.name);
-    if !node.scheduling.is_open() {
-        let message =
-            format!("node {name} takes no replicas: it is cordoned or being drained; name another one");
-        return Err(refuse(Reason::VolumeInUse, message));
-    }
-    let run = ReportedCopies { state, observed: &view.observed }.active_run([key]);
-    if let Some(run) = run.filter(|_| state.is_shared(key)) {
-        let message = format!(
-            "{run} uses volume {key}, and a restore stops all its users: try again when the run has ended, or cancel it"
-        );
-        return Err(refuse(Reason::VolumeInUse, message));
-    }
-    let group = state.volume_group([key]);
-    if state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id) {
-        let fit = VolumeError::check_fit(state, &view.observed, &group, node.info.id);
-        fit.map_err(|unfit| request_error(unfit.into()))?;
-    }
-    match others_in_group(state, key).find(|(_, there)| there.info.id != node.info.id) {
-        None => Ok(()),
-        Some((volume, there)) => {
-            let message = format!(
-                "its users also need volume {}.{} on node {}: restore {key} there, then move both with `wharf volume \
-                 move`",
-                volume.name, volume.slot, there.info.name
-            );
-            Err(refuse(Reason::VolumeInUse, message))
-        }
-    }
-}
-
-/// Iterates over the other volumes in the group of a volume whose nodes are up, with these nodes.
-fn others_in_group<'a>(
-    state: &'a State,
-    key: &'a VolumeKey,
-) -> impl Iterator<Item = (VolumeKey, &'a Arc<Node>)> {
-    let others = state.volume_group([key]).volumes.into_iter().filter(move |volume| volume != key);
-    others.filter_map(|volume| {
-        let node = state.node(state.volumes().next_copy(&volume)?.node)?;
-        node.down_since.is_none().then_some((volume, node))
-    })
 }
 
 /// Forwards the archive of a user to a node, until the node has restored it.

@@ -1,24 +1,20 @@
 //! Refuses an apply that would give a route a secret that proxies cannot use, or replace its working certificate by one
 //! that clients reject.
 //!
-//! A running proxy keeps its previous certificate, so the mistake would otherwise show only at its next start. The check
-//! precedes the write and is not atomic with it; the list of routes reports what two concurrent requests let through.
+//! A running proxy keeps its previous certificate, so the mistake would otherwise show only at its next start.
 
 use model::{
-    Declaration, HostName, Name, RoleBinding, Route, ServiceKey, Timestamp, Tls, ValueSetKey, ValueSetKind,
-    Values, basic_auth,
+    HostName, Name, Route, ServiceKey, Timestamp, Tls, ValueSetKey, ValueSetKind, Values, basic_auth,
     certificate::{CHAIN_KEY, PRIVATE_KEY},
     schedule::utc,
 };
 use store::State;
-use tonic::Status;
 use trust::{
     permissions::{Permission, RequestScope, authorize},
     routes::{Unusable, inspect},
 };
 
-use super::Control;
-use crate::grpc_errors::invalid;
+use crate::{Codec, Manager, RequestError, requests::Change};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
@@ -34,54 +30,41 @@ struct Use {
     host: HostName,
 }
 
-impl Control {
-    pub(super) async fn check_route_secrets(
+impl<C: Codec> Manager<C> {
+    pub(super) fn check_route_secrets(
         &self,
-        declarations: &[Declaration],
-        dry_run: bool,
-        binding: &RoleBinding,
-    ) -> Result<(), Status> {
-        let is_concerned = |declaration: &Declaration| match declaration {
-            Declaration::Service(service) => {
-                service.spec.routes.iter().flat_map(Route::secrets).next().is_some()
-            }
-            Declaration::ValueSet(set) => set.key.kind == ValueSetKind::Secret,
-            Declaration::Namespace(_) => false,
+        states: (&State, &State),
+        change: &Change,
+    ) -> Result<(), RequestError> {
+        let may_write = |namespace: &Name| {
+            let scope = RequestScope::Namespace(namespace);
+            self.requester().is_none_or(|it| authorize(&it.binding, Permission::WriteSecrets, scope).is_ok())
         };
-        if !declarations.iter().any(is_concerned) {
-            return Ok(());
-        }
         // A viewer's dry run must tell nothing about the characters of a secret.
-        let may_know = |namespace: &Name| {
-            !dry_run
-                || authorize(binding, Permission::WriteSecrets, RequestScope::Namespace(namespace)).is_ok()
+        let is_checked = |namespace: &Name| {
+            change.declared.iter().any(|key| key.namespace() == namespace)
+                && (!change.is_dry_run || may_write(namespace))
         };
-        check(&self.leaders_view().await?.state, declarations, may_know, crate::clock::wall())
-            .map_err(invalid)
+        check(states, is_checked, self.clock.wall()).map_err(RequestError::Invalid)
     }
 }
 
 /// Checks new uses and new values. A secret that is unusable already does not prevent other changes.
 fn check(
-    state: &State,
-    declarations: &[Declaration],
-    may_know: impl Fn(&Name) -> bool,
+    (state, after): (&State, &State),
+    is_checked: impl Fn(&Name) -> bool,
     now: Timestamp,
 ) -> Result<(), String> {
-    let before: Vec<(&ServiceKey, Use)> =
-        state.routed_services().flat_map(|service| uses(&service.key, &service.spec.routes)).collect();
-    let services = declarations.iter().filter_map(|declaration| match declaration {
-        Declaration::Service(service) => Some(service),
-        Declaration::ValueSet(_) | Declaration::Namespace(_) => None,
+    let [before, wanted] = [state, after].map(|state| {
+        let services = state.routed_services().filter(|service| is_checked(&service.key.namespace));
+        services.flat_map(|service| uses(&service.key, &service.spec.routes)).collect::<Vec<_>>()
     });
-    let declared: Vec<_> = services.clone().flat_map(|it| uses(&it.key, &it.spec.routes)).collect();
-    let kept = before.iter().filter(|(key, _)| services.clone().all(|service| service.key != **key));
-    for (service, used) in kept.chain(&declared).filter(|(service, _)| may_know(&service.namespace)) {
-        let current = state.value_sets().current(&used.secret).map(|content| &content.values);
-        let changed = declared_values(declarations, &used.secret, current).filter(|new| Some(new) != current);
-        let is_new = || before.iter().all(|(_, known)| known != used);
-        // The manager reports secrets that do not exist.
-        let Some(values) = changed.as_ref().or_else(|| current.filter(|_| is_new())) else { continue };
+    for (service, used) in &wanted {
+        let [old, new] = [state, after]
+            .map(|state| state.value_sets().current(&used.secret).map(|content| &content.values));
+        let is_new = old != new || before.iter().all(|(_, known)| known != used);
+        // The check of the routes reports secrets that do not exist.
+        let Some(values) = new.filter(|_| is_new) else { continue };
         let replaces_working = || {
             used.purpose == Purpose::Certificate
                 && before.iter().any(|(_, known)| known.host == used.host && is_working(state, known, now))
@@ -108,21 +91,6 @@ fn uses<'a>(service: &'a ServiceKey, routes: &'a [Route]) -> impl Iterator<Item 
             (service, Use { secret, purpose, host: route.host.clone() })
         })
     })
-}
-
-/// Returns the values that a secret will have, if the request sets any.
-fn declared_values(
-    declarations: &[Declaration],
-    secret: &ValueSetKey,
-    current: Option<&Values>,
-) -> Option<Values> {
-    let declared = declarations.iter().find_map(|declaration| match declaration {
-        Declaration::ValueSet(set) => (set.key == *secret).then_some(set),
-        Declaration::Service(_) | Declaration::Namespace(_) => None,
-    })?;
-    let mut values = current.filter(|_| declared.merge).cloned().unwrap_or_default();
-    values.extend(declared.values.clone()?);
-    Some(values)
 }
 
 /// Whether a route uses a secret whose present certificate is valid for it.

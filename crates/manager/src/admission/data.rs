@@ -1,0 +1,99 @@
+//! The checks that keep data usable: before the removal of a node, and before a restore.
+
+use std::sync::Arc;
+
+use model::{Node, NodeId, VolumeKey};
+use store::{Rejected, ReportedCopies, State, sole_copies};
+
+use crate::{RequestError, VolumeError};
+
+pub(super) fn check_removal(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), RequestError> {
+    let name = copies.state.node_name(node);
+    check_images(copies, node, &name)?;
+    check_volumes(copies, node, &name)
+}
+
+/// Refuses to remove a node that has the only copy of an image that no registry has.
+fn check_images(copies: ReportedCopies<'_>, node: NodeId, name: &str) -> Result<(), RequestError> {
+    let images = sole_copies(copies.state, copies.observed, node).len();
+    if images == 0 {
+        return Ok(());
+    }
+    let message = format!(
+        "node {name} has the only copy of {images} images that services or pushed names need; other nodes copy them once it is \
+         drained (`wharf node drain {name}`), so try again shortly, or remove it with --force"
+    );
+    Err(RequestError::NodeInUse(message))
+}
+
+/// Refuses to remove a node that has the data of volumes.
+fn check_volumes(copies: ReportedCopies<'_>, node: NodeId, name: &str) -> Result<(), RequestError> {
+    let volumes = copies.state.volumes().iter().filter(|volume| volume.current.node == node);
+    let unknown = copies.all_unknown();
+    let unknown = unknown.iter().filter(|unknown| unknown.copy.node == node && !unknown.is_partial);
+    let unknown: Vec<String> =
+        unknown.map(|unknown| format!("{} --copy {}", unknown.volume, unknown.copy.id)).collect();
+    let volumes: Vec<String> = volumes.map(|volume| volume.key.to_string()).collect();
+    if let Some(first) = unknown.first().filter(|_| volumes.is_empty()) {
+        let message = format!(
+            "node {name} has copies of volumes that the cluster does not know, which `wharf volume ls -A` lists: adopt \
+             and move them, or delete them, as with `wharf volume rm {first}`, or remove the node with --force; the data \
+             then stays on its disk"
+        );
+        return Err(RequestError::NodeInUse(message));
+    }
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "node {name} has the only copy of {}: move them with `wharf volume move`, or remove the node with --force; the \
+         data then stays on its disk",
+        volumes.join(", ")
+    );
+    Err(RequestError::NodeInUse(message))
+}
+
+/// Refuses a node on which the replica could not start with the restored data, and a restore that a run blocks.
+pub fn check_restore(copies: ReportedCopies<'_>, key: &VolumeKey, node: NodeId) -> Result<(), RequestError> {
+    let node = copies.state.node(node).ok_or(RequestError::Rejected(vec![Rejected::NoNode(node)]))?;
+    let (state, name) = (copies.state, &node.info.name);
+    if !node.scheduling.is_open() {
+        let message =
+            format!("node {name} takes no replicas: it is cordoned or being drained; name another one");
+        return Err(RequestError::VolumeInUse(message));
+    }
+    let run = copies.active_run([key]);
+    if let Some(run) = run.filter(|_| state.is_shared(key)) {
+        let message = format!(
+            "{run} uses volume {key}, and a restore stops all its users: try again when the run has ended, or cancel it"
+        );
+        return Err(RequestError::VolumeInUse(message));
+    }
+    let group = state.volume_group([key]);
+    if state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id) {
+        VolumeError::check_fit(state, copies.observed, &group, node.info.id)?;
+    }
+    match others_in_group(state, key).find(|(_, there)| there.info.id != node.info.id) {
+        None => Ok(()),
+        Some((volume, there)) => {
+            let message = format!(
+                "its users also need volume {}.{} on node {}: restore {key} there, then move both with `wharf volume \
+                 move`",
+                volume.name, volume.slot, there.info.name
+            );
+            Err(RequestError::VolumeInUse(message))
+        }
+    }
+}
+
+/// Iterates over the other volumes in the group of a volume whose nodes are up, with these nodes.
+pub fn others_in_group<'a>(
+    state: &'a State,
+    key: &'a VolumeKey,
+) -> impl Iterator<Item = (VolumeKey, &'a Arc<Node>)> {
+    let others = state.volume_group([key]).volumes.into_iter().filter(move |volume| volume != key);
+    others.filter_map(|volume| {
+        let node = state.node(state.volumes().next_copy(&volume)?.node)?;
+        node.down_since.is_none().then_some((volume, node))
+    })
+}
