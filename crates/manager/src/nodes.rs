@@ -106,7 +106,12 @@ impl<C: Codec> Manager<C> {
     }
 
     fn node_timer_expired(&mut self, now: Timestamp, node: NodeId) {
+        let lost_after = self.proposed_state().settings().node_lost_after;
         match self.observed.unreachable_since(node) {
+            // A user has raised the time since the timer started.
+            Some(since) if now < since + lost_after => {
+                self.leader.nodes.timers.set(&node, Some(since + lost_after))
+            }
             Some(since) => {
                 self.propose_node_change(now, node, NodeChange::Down { silent_for: now.since(since) });
             }
