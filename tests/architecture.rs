@@ -152,6 +152,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &[
             "error_chain",
             "model",
+            "manifest",
+            "subnet",
             "store",
             "consensus",
             "orchestrator",

@@ -13,6 +13,7 @@ use std::{
 use agent_core::{Action, Change, Core, Event, Published, Record, ShutdownReason};
 use manager::{Report, SessionId};
 use model::{Directory, EventKind, Millis, Name, NodeId, NodeInfo, ReplicaId, Timestamp, VolumeOrders};
+use subnet::Policies;
 
 use crate::{
     bug::Bug,
@@ -71,6 +72,7 @@ struct BalancerUpdate {
     serial: u64,
     ports: Vec<Published>,
     directory: Arc<Directory>,
+    policies: Option<Arc<Policies>>,
 }
 
 #[derive(Debug, Default)]
@@ -254,8 +256,8 @@ impl World {
         }
         match action {
             Action::Save(changes) => self.begin_save(node, changes),
-            Action::Balance { serial, ports, directory, services: _, policies: _ } => {
-                self.balance(node, BalancerUpdate { serial, ports, directory });
+            Action::Balance { serial, ports, directory, services: _, policies } => {
+                self.balance(node, BalancerUpdate { serial, ports, directory, policies });
             }
             Action::ConfirmDirectory { version } => self.report_directory_applied(node, version),
             Action::Report(observed) => self.report(node, Report { observed, ..Report::default() }),

@@ -101,10 +101,26 @@ pub enum Bug {
     HideErrors,
     /// Proxies report errors that the new revision does not have.
     BlameNewRevision,
+    /// The log has specs with a rollout policy that manifests cannot contain.
+    StoreInvalidSpec,
+    /// Requests for a maintenance page lose their text.
+    IgnoreMaintenance,
+    /// Firewalls confirm network policies without applying them.
+    IgnorePolicies,
+    /// Requests of the role `ci` reach the manager without their caller.
+    ForgetCaller,
+    /// The limits of a namespace do not reach the server.
+    DropLimits,
+    /// A node confirms the restore of a volume without writing the data.
+    EmptyRestore,
+    /// A node denies that it has files in a pinned path.
+    HideFolder,
+    /// The restart policy of a script does not reach the server.
+    RestartScripts,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 49] = [
+    pub const ALL: [Bug; 57] = [
         Bug::AcknowledgeBeforeSync,
         Bug::LoseLastGroup,
         Bug::StaleSnapshot,
@@ -154,5 +170,13 @@ impl Bug {
         Bug::ShrinkBaseline,
         Bug::HideErrors,
         Bug::BlameNewRevision,
+        Bug::StoreInvalidSpec,
+        Bug::IgnoreMaintenance,
+        Bug::IgnorePolicies,
+        Bug::ForgetCaller,
+        Bug::DropLimits,
+        Bug::EmptyRestore,
+        Bug::HideFolder,
+        Bug::RestartScripts,
     ];
 }

@@ -4,11 +4,15 @@
 //! - [`agreement`]: one leader per term, stable committed entries, and equal states and snapshots on all servers.
 //! - [`history`]: all requests of users and their responses. No acknowledged write is lost, and the history of each
 //!   service is linearizable ([`linear`] is the algorithm, [`service`] the sequential model).
+//! - [`effects`]: the list of all kinds of requests. Each acknowledged one has its effect on the state.
+//! - [`manifests`]: every spec that is stored, or that runs after a rollback, is a valid manifest.
+//! - [`access`]: grants, limits and network policies hold.
 //! - [`availability`]: rollouts keep the promised number of replicas available.
 //! - [`timing`]: minimum durations are respected, regardless of the hosts' clocks.
 //! - [`node_loss`]: nodes are not declared down, and their replicas not replaced, too early.
 //! - [`serving`]: load balancers do not keep endpoints that do not serve.
 //! - [`runs`]: no run starts twice, and stored results agree with the processes.
+//! - [`scripts`]: only deploys start a script again.
 //! - [`schedules`]: no scheduled time runs twice, or is dropped without an event.
 //! - [`migrations`]: replicas start only after their migration, and migrations do not overlap.
 //! - [`stages`]: canary and blue-green rollouts keep their shares, pauses and baselines, and fail only bad releases.
@@ -18,17 +22,21 @@
 //! Other checks are made where the checked events happen, for example in `leases.rs`, `volumes.rs`, `values.rs` and
 //! `agents/orders.rs`.
 
+mod access;
 pub(crate) mod agreement;
 mod availability;
 pub(crate) mod convergence;
+pub(crate) mod effects;
 mod global;
 pub(crate) mod history;
 pub mod linear;
 pub(crate) mod logs;
+mod manifests;
 pub(crate) mod migrations;
 pub(crate) mod node_loss;
 pub(crate) mod runs;
 pub(crate) mod schedules;
+pub(crate) mod scripts;
 pub(crate) mod service;
 mod serving;
 pub(crate) mod stages;

@@ -71,6 +71,11 @@ impl Codec for SimCodec {
         if matches!(self.bug, Some(Bug::SkipPause | Bug::ShrinkBaseline)) {
             return WireCodec.encode_command(&self.with_wrong_stages(command.clone()));
         }
+        if let (Some(Bug::StoreInvalidSpec), Command::Apply(apply)) = (self.bug, command) {
+            let mut apply = apply.clone();
+            apply.spec.update.min_ready = apply.spec.update.progress_deadline;
+            return WireCodec.encode_command(&Command::Apply(apply));
+        }
         WireCodec.encode_command(command)
     }
 

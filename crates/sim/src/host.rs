@@ -12,6 +12,7 @@ use model::{
     Assignment, Bytes, Directory, Exit, ExitCause, MilliCpu, ReplicaId, ReplicaTemplate, ServiceKey, Slot,
     Subnet, Timestamp,
 };
+use subnet::Policies;
 
 use crate::{
     behaviour::{Behaviour, Lifecycle},
@@ -27,6 +28,8 @@ pub(crate) struct Host {
     pub(crate) in_force: Vec<Published>,
     /// The directory of other nodes that was stored last.
     pub(crate) directory: Arc<Directory>,
+    /// The current configuration of the firewall.
+    pub(crate) policies: Arc<Policies>,
     /// The latest lease that any agent received since the host started.
     pub(crate) leased_until: Timestamp,
     /// The end of the last period without a lease.
@@ -81,6 +84,7 @@ impl Host {
             sandboxes: BTreeMap::new(),
             in_force: Vec::new(),
             directory: Arc::default(),
+            policies: Arc::default(),
             leased_until: Timestamp(0),
             lapsed_until: Timestamp(0),
             not_serving: BTreeMap::new(),

@@ -42,13 +42,14 @@ mod volumes;
 mod world;
 
 pub use bug::Bug;
+pub use check::effects::REQUEST_KINDS;
 /// Public for the histories of real processes.
 pub use check::linear;
 pub use outcome::{Outcome, Violation};
 pub use plan::{has_further_workloads, has_shared_volumes, has_stages};
 pub use shrink::{Shrunk, shrink};
 
-use crate::{plan::Plan, trace::BEGINNING, world::World};
+use crate::{plan::Plan, world::World};
 
 /// Whether a run keeps the lines of its trace, which costs time, or only their hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +64,5 @@ pub fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Outcome {
 }
 
 fn run_plan(plan: Plan, bug: Option<Bug>, detail: Detail) -> Outcome {
-    let (violation, ended_at, trace) = World::new(plan, bug, detail == Detail::Lines).run();
-    let (hash, trace) = trace.finish();
-    Outcome { violation, virtual_ms: ended_at.since(BEGINNING).0, hash, trace }
+    World::new(plan, bug, detail == Detail::Lines).run()
 }

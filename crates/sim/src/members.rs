@@ -7,6 +7,7 @@ use model::{MemberId, MemberPart, Millis, Name};
 
 use crate::{
     bug::Bug,
+    check::effects::Sent,
     disk::SimDisk,
     plan::{MembershipRequest, UserRequest, name},
     server::Server,
@@ -44,6 +45,16 @@ impl World {
         let part = |server, part| MemberRequest::SetPart { member: member(server), part };
         let request = match what {
             MembershipRequest::Introduce(server) => self.add_request(server, MemberPart::Voter),
+            MembershipRequest::Announce(server) if !self.servers[server].is_up() => return,
+            MembershipRequest::Announce(server) => {
+                let (name, address) = name_and_address(server);
+                MemberRequest::Announce {
+                    id: member(server),
+                    name,
+                    address,
+                    level: self.servers[server].level,
+                }
+            }
             MembershipRequest::Join => {
                 let joins = self.server_that_joins(planned);
                 self.add_request(joins, MemberPart::Voter)
@@ -63,6 +74,7 @@ impl World {
         self.cx.log(format_args!("user: requests server {server} #{number} {request:?}"));
         self.users.members.insert(RequestId(number), (planned, attempt, server));
         self.cx.after_between(8_000, 20_000, SimEvent::UserGivesUp { number });
+        self.expect_effect(RequestId(number), Sent::Members(request.clone()));
         self.server_receives(server, Event::Members { id: RequestId(number), request });
     }
 
@@ -73,6 +85,7 @@ impl World {
                 self.users.joining.get(&planned).copied()
             }
             MembershipRequest::Introduce(server)
+            | MembershipRequest::Announce(server)
             | MembershipRequest::Promote(server)
             | MembershipRequest::Demote(server)
             | MembershipRequest::Remove(server)
@@ -108,7 +121,10 @@ impl World {
             return;
         };
         match result {
-            Ok(()) => self.cx.log(format_args!("user: #{} is done", id.0)),
+            Ok(()) => {
+                self.cx.log(format_args!("user: #{} is done", id.0));
+                self.check_effect(id);
+            }
             Err(MemberError::NotLeader { leader }) => {
                 self.note_hint(planned, leader);
                 self.retry(planned, attempt);

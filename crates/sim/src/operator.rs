@@ -77,6 +77,8 @@ impl World {
         let declared = self.plan.requests.iter().flat_map(|(_, request)| request.drafts());
         let mut of_job = declared.filter(|(key, draft)| **key == job.key && draft.spec.schedule().is_some());
         let mut draft = of_job.next_back()?.1.clone();
+        // Other settings for runs could exceed the limits of the namespace.
+        draft.spec.mode = job.spec.mode.clone();
         if let Mode::Job(spec) = &mut draft.spec.mode
             && let Trigger::Schedule(schedule) = &mut spec.trigger
         {

@@ -1,6 +1,6 @@
 //! The result of a run.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,4 +24,6 @@ pub struct Outcome {
     pub hash: u64,
     /// Empty unless the lines were requested.
     pub trace: Vec<String>,
+    /// Those of [`crate::REQUEST_KINDS`] that a server has acknowledged.
+    pub accepted: BTreeSet<&'static str>,
 }

@@ -1,6 +1,8 @@
 //! The plan of a run: its nodes, the requests of users, and the faults with their times. The seed determines the plan.
 //! Parts of it can be removed to find the smallest plan that still fails.
 
+mod access;
+mod administration;
 mod data;
 mod draw;
 mod manifest;
@@ -9,20 +11,22 @@ mod sharing;
 mod stages;
 mod workloads;
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use model::{Bytes, MilliCpu, Millis, ServiceKey, Timestamp};
 
 use crate::{clocks::HostClock, random::Random, trace::BEGINNING, volumes::Pass};
 use draw::{Hosts, draw_membership_requests, draw_net, draw_node, draw_requests, moment};
 
+pub(crate) use access::admin_client;
+pub(crate) use administration::ci_binding;
 pub(crate) use data::first_volume;
-pub(crate) use manifest::{ServiceDraft, images, key, name};
-pub(crate) use request::{MembershipRequest, NodeAction, UserRequest};
+pub(crate) use manifest::{PORT, ServiceDraft, images, key, name};
+pub(crate) use request::{MembershipRequest, NodeAction, UserRequest, VolumeAction};
 pub use sharing::has_shared_volumes;
 pub use stages::has_stages;
-pub(crate) use workloads::ZONE;
 pub use workloads::has_further_workloads;
+pub(crate) use workloads::{ZONE, script};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -49,6 +53,10 @@ pub(crate) struct Plan {
     pub(crate) stop_first: Option<ServiceKey>,
     /// A time in which all revisions answer with errors.
     pub(crate) outage: Option<Range<Timestamp>>,
+    /// The times of the requests that the role `ci` sends. Unlike indexes, they stay valid while a plan is reduced.
+    pub(crate) sent_by_ci: BTreeSet<Timestamp>,
+    /// The limit in all declarations of the services' namespace.
+    pub(crate) max_replicas: Option<u32>,
 }
 
 /// The faults of the network between servers.
@@ -267,6 +275,8 @@ impl Plan {
             may_lose_volumes: false,
             stop_first: None,
             outage: None,
+            sent_by_ci: BTreeSet::new(),
+            max_replicas: None,
             net,
             tick,
             nodes,
@@ -291,6 +301,23 @@ impl Plan {
         }
         if let Some(mut for_sharing) = sharing::generator(self.seed) {
             self.add_shared_volumes(&mut for_sharing);
+        }
+        for number in 1..=3 {
+            draw::drafts_of(key(number), &mut self.requests).for_each(ServiceDraft::resolve_contradictions);
+        }
+        self.add_volume_requests(&mut random.fork());
+        let parts = [
+            (5, Plan::add_policies as fn(&mut Plan, &mut Random)),
+            (5, Plan::add_interventions),
+            (6, Plan::add_restrictions),
+            (6, Plan::add_administration),
+            (8, Plan::add_script),
+        ];
+        for (one_in, add) in parts {
+            let mut random = random.fork();
+            if random.one_in(one_in) {
+                add(self, &mut random);
+            }
         }
         self.requests.sort_by_key(|(at, _)| *at);
         self.faults.sort_by_key(|(at, _)| *at);

@@ -1,31 +1,36 @@
 //! Simulated users and CI jobs. They send requests to any server, follow redirects to the leader, retry without a
 //! response, and remember what was acknowledged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use manager::{
     Applied, Event, NodeRequest, ReadId, RebalanceRequest, Reply, Request, RequestError, RequestId,
     RunRequest, View, VolumeRequest,
 };
 use model::{
-    Declaration, Millis, ObjectKey, RunCause, ServiceDeclaration, ServiceKey, Timestamp, Version, VolumeKey,
+    Author, Declaration, Millis, ObjectKey, Requester, RestartWhen, RunCause, ServiceDeclaration, ServiceKey,
+    Timestamp, Version, VolumeKey,
 };
 use store::Rejected;
 
 use crate::{
     bug::Bug,
     check::{
+        effects::Sent,
         history::OperationRef,
-        service::{Action, NOTE, note_of},
+        service::{Action, NOTE},
     },
-    plan::{NodeAction, ServiceDraft, UserRequest, key},
+    plan::{NodeAction, ServiceDraft, UserRequest, ci_binding, key},
     values,
     world::{SimEvent, World},
 };
 
 const MAX_ATTEMPTS: u32 = 30;
 const RETRY_PAUSE: Millis = Millis(500);
-/// The maximum number of services in a plan.
+/// The maximum number of services in a plan, without its script.
 const MAX_SERVICES: u64 = 3;
 
 #[derive(Debug, Default)]
@@ -45,6 +50,8 @@ pub(crate) struct Users {
     hints: BTreeMap<usize, usize>,
     /// Services that any user has ever asked to delete.
     pub(crate) asked_to_delete: BTreeSet<ServiceKey>,
+    /// Whether any user has asked to delete everything in the namespace of the services.
+    pub(crate) asked_to_clear: bool,
 }
 
 #[derive(Debug)]
@@ -95,17 +102,31 @@ impl World {
     }
 
     fn user_writes(&mut self, server: usize, planned: usize, attempt: u32, what: UserRequest) {
+        let Some(mut request) = self.request(planned, what.clone()) else { return };
         let number = self.next_number();
-        self.cx.log(format_args!("user: asks server {server} #{number} {}", what.describe()));
-        let (actions, request) = self.request(planned, what);
-        let histories = actions
+        let role = if self.is_of_ci(planned) { " as ci" } else { "" };
+        self.cx.log(format_args!("user: asks server {server}{role} #{number} {}", what.describe()));
+        let histories = operations(planned, what)
             .into_iter()
             .map(|(service, action)| (service.clone(), self.history.begin_request(service, action)))
             .collect();
         let id = RequestId(number);
         self.users.writes.insert(id, PendingWrite { planned, attempt, server, histories });
         self.cx.after_between(8_000, 20_000, SimEvent::UserGivesUp { number });
-        self.server_receives(server, Event::Request { id, request, requester: None });
+        self.expect_effect(id, Sent::Write(request.clone()));
+        if let Request::Maintenance { text, .. } = &mut request {
+            text.take_if(|_| self.cx.has(Bug::IgnoreMaintenance));
+        }
+        let requester = (self.is_of_ci(planned) && !self.cx.has(Bug::ForgetCaller)).then(|| {
+            let author = Author { name: "ci".to_owned(), job: None, is_ci: true };
+            Arc::new(Requester { author, binding: ci_binding() })
+        });
+        self.server_receives(server, Event::Request { id, request, requester });
+    }
+
+    fn is_of_ci(&self, planned: usize) -> bool {
+        let (at, request) = &self.plan.requests[planned];
+        self.plan.sent_by_ci.contains(at) && request.is_open_to_ci()
     }
 
     pub(crate) fn next_number(&mut self) -> u64 {
@@ -113,102 +134,100 @@ impl World {
         self.users.last_id
     }
 
-    /// Converts a request to the form for servers, and to operations in the histories of its services.
-    fn request(&mut self, planned: usize, what: UserRequest) -> (Vec<(ServiceKey, Action)>, Request) {
-        match what {
+    /// Converts a request to the form for servers. `None` if its object does not exist now.
+    fn request(&mut self, planned: usize, what: UserRequest) -> Option<Request> {
+        let apply = |declarations| Request::Apply { declarations, dry_run: false };
+        let of_node = |node: usize, request| Request::Node { node: self.nodes[node].info.id, request };
+        Some(match what {
             UserRequest::Read | UserRequest::Members(_) => unreachable!("{} is no request", what.describe()),
-            UserRequest::Apply(writes) => self.apply(planned, writes, false),
-            UserRequest::Create(service, draft) => self.apply(planned, vec![(service, draft)], true),
-            UserRequest::Scale(service, replicas) => {
-                let action = Action::Scale { replicas, told: None };
-                (vec![(service.clone(), action)], Request::Scale { service, replicas })
+            UserRequest::Plain(request) => request,
+            UserRequest::Apply(writes) => apply(self.declarations(planned, writes, None)),
+            UserRequest::Create(service, draft) => {
+                let expects = (!self.cx.has(Bug::SkipCompareAndSet)).then_some(Version(0));
+                apply(self.declarations(planned, vec![(service, draft)], expects))
             }
-            UserRequest::Undo(service) => {
-                let action = Action::Retemplate { told: None };
-                (vec![(service.clone(), action)], Request::Undo { service, to: None })
+            UserRequest::DryRun(service, draft) => {
+                let declarations = self.declarations(planned, vec![(service, draft)], None);
+                Request::Apply { declarations, dry_run: true }
             }
-            UserRequest::Restart(service) => {
-                let action = Action::Retemplate { told: None };
-                (vec![(service.clone(), action)], Request::Restart { service })
+            UserRequest::Namespace(mut declared) => {
+                declared.allowance.limits.replicas.take_if(|_| self.cx.has(Bug::DropLimits));
+                apply(vec![Declaration::Namespace(declared)])
             }
-            UserRequest::Promote { service, full } => (Vec::new(), self.promotion(service, full)),
-            UserRequest::Abort(service) => (Vec::new(), Request::Abort { service }),
-            UserRequest::Configure(service) => {
-                let declarations = vec![values::declaration(&service, planned)];
-                let action = Action::Retemplate { told: None };
-                let request = Request::Apply { declarations, dry_run: false };
-                (vec![(service, action)], request)
-            }
+            UserRequest::Configure(service) => apply(vec![values::declaration(&service, planned)]),
+            UserRequest::Scale(service, replicas) => Request::Scale { service, replicas },
+            UserRequest::Undo(service) => Request::Undo { service, to: None },
+            UserRequest::Restart(service) => Request::Restart { service },
+            UserRequest::Promote { service, full } => self.promotion(service, full),
+            UserRequest::Abort(service) => Request::Abort { service },
             UserRequest::MoveVolume(service, slot) => {
                 let volume = VolumeKey { namespace: service.namespace, name: service.name, slot };
-                (Vec::new(), Request::Volume(VolumeRequest::Move { volume, to: None }))
+                Request::Volume(VolumeRequest::Move { volume, to: None })
             }
-            UserRequest::CancelTransfer(volume) => {
-                (Vec::new(), Request::Volume(VolumeRequest::Cancel { volume }))
-            }
-            UserRequest::Adopt(volume) => {
-                (Vec::new(), Request::Volume(VolumeRequest::Adopt { volume, copy: None }))
-            }
+            UserRequest::CancelTransfer(volume) => Request::Volume(VolumeRequest::Cancel { volume }),
+            UserRequest::Adopt(volume) => Request::Volume(VolumeRequest::Adopt { volume, copy: None }),
+            UserRequest::Volume(action) => Request::Volume(self.volume_request(action)?),
             UserRequest::DrainDatabase => {
-                let node = self.node_of_database().unwrap_or(0);
-                self.request(planned, UserRequest::Node(node, NodeAction::Drain { within: None }))
+                of_node(self.node_of_database().unwrap_or(0), NodeAction::Drain { within: None }.request())
             }
-            UserRequest::Uncordon(node) => {
-                (Vec::new(), Request::Node { node: self.nodes[node].info.id, request: NodeRequest::Uncordon })
-            }
-            UserRequest::Node(node, action) => {
-                (Vec::new(), Request::Node { node: self.nodes[node].info.id, request: action.request() })
-            }
+            UserRequest::Uncordon(node) => of_node(node, NodeRequest::Uncordon),
+            UserRequest::Node(node, action) => of_node(node, action.request()),
             UserRequest::Rebalance => {
                 let (namespace, volumes) = (key(1).namespace, scheduler::Volumes::Stay);
                 let request = RebalanceRequest { namespace, services: Vec::new(), dry_run: false, volumes };
-                (Vec::new(), Request::Rebalance(request))
+                Request::Rebalance(request)
             }
             UserRequest::StartRun(service) => {
                 let request = RunRequest::Start { cause: RunCause::Request { key: planned as u64 } };
-                (Vec::new(), Request::Run { service, request })
+                Request::Run { service, request }
             }
             UserRequest::CancelRuns(service) => {
-                (Vec::new(), Request::Run { service, request: RunRequest::Cancel { run: None } })
+                Request::Run { service, request: RunRequest::Cancel { run: None } }
             }
             UserRequest::Delete(service) => {
                 self.users.asked_to_delete.insert(service.clone());
-                (
-                    vec![(service.clone(), Action::Delete)],
-                    Request::Delete { objects: vec![ObjectKey::Service(service)] },
-                )
+                Request::Delete { objects: vec![ObjectKey::Service(service)] }
             }
-        }
+            UserRequest::Clear => {
+                self.users.asked_to_clear = true;
+                self.users.asked_to_delete.extend((1..=MAX_SERVICES).map(key));
+                Request::ClearNamespace { name: key(1).namespace, is_expired: false }
+            }
+        })
     }
 
-    fn apply(
+    fn declarations(
         &mut self,
         planned: usize,
         writes: Vec<(ServiceKey, ServiceDraft)>,
-        creates: bool,
-    ) -> (Vec<(ServiceKey, Action)>, Request) {
+        expects: Option<Version>,
+    ) -> Vec<Declaration> {
         // The annotation is long enough to fill several sectors of the log, so that a crash can tear them. All attempts
         // of a request have the same annotation, so that a repeated apply may change nothing.
         let annotation = format!("{planned}:{}", "x".repeat(planned % 4 * 700));
-        let expects = (creates && !self.cx.has(Bug::SkipCompareAndSet)).then_some(Version(0));
-        let mut actions = Vec::new();
         let mut declarations = Vec::new();
         for (service, mut draft) in writes {
             if self.cx.has(Bug::SkipMigration) {
                 draft.spec.template.pre_deploy.clear();
             }
+            if self.cx.has(Bug::RestartScripts) {
+                draft.spec.template.restart.when = RestartWhen::Always;
+            }
             if draft.spec.template.value_refs().next().is_some() {
                 declarations.push(values::declaration(&service, planned));
             }
-            let (note, replicas) = (note_of(&annotation), draft.spec.replicas);
+            let mut declared = ServiceDeclaration::new(service, draft.spec);
+            self.check_declared(&declared);
+            let folders = declared.spec.template.host_folders();
+            declared.facts.folders =
+                folders.filter_map(|it| Some((it.path.to_owned(), self.folder_survey()?))).collect();
             declarations.push(Declaration::Service(ServiceDeclaration {
                 annotations: BTreeMap::from([(NOTE.to_owned(), annotation.clone())]),
                 expects,
-                ..ServiceDeclaration::new(service.clone(), draft.spec)
+                ..declared
             }));
-            actions.push((service, Action::Apply { note, replicas, creates, told: None }));
         }
-        (actions, Request::Apply { declarations, dry_run: false })
+        declarations
     }
 
     pub(crate) fn retry(&mut self, planned: usize, attempt: u32) {
@@ -230,6 +249,15 @@ impl World {
             return self.no_response(pending);
         }
         match result {
+            // Neither response lists changes. The deletions of a clearing stay open in the histories.
+            Ok(_)
+                if matches!(
+                    self.plan.requests[pending.planned].1,
+                    UserRequest::DryRun(..) | UserRequest::Clear
+                ) =>
+            {
+                self.check_effect(id)
+            }
             Ok(reply) => {
                 self.write_succeeded(id, &pending, &reply);
                 if let UserRequest::CancelTransfer(volume) = self.plan.requests[pending.planned].1.clone() {
@@ -250,6 +278,11 @@ impl World {
     }
 
     fn write_succeeded(&mut self, id: RequestId, pending: &PendingWrite, reply: &Reply) {
+        self.check_effect(id);
+        self.check_limit(reply);
+        if self.is_of_ci(pending.planned) {
+            self.check_grants(reply);
+        }
         for (applied, (_, asked)) in reply.services().zip(&pending.histories) {
             let (service, outcome, generation) = (&applied.service, &applied.outcome, applied.generation);
             self.cx.log(format_args!("user: #{} {service} is {outcome:?}, generation {generation}", id.0));
@@ -278,6 +311,8 @@ impl World {
             RequestError::NoNodes
             | RequestError::NoReadyNodes { .. }
             | RequestError::NodeNotReported { .. }
+            | RequestError::NeedsFacts { .. }
+            | RequestError::NotEnforced { .. }
             | RequestError::Overloaded => {
                 self.cx.log(format_args!("user: #{} is to try again: {error}", id.0));
                 self.retry(planned, attempt);
@@ -376,6 +411,26 @@ impl World {
         let members: Vec<(usize, u32, usize)> =
             self.users.members.extract_if(.., |_, (_, _, at)| *at == server).map(|(_, m)| m).collect();
         members.into_iter().for_each(|(planned, attempt, _)| self.retry(planned, attempt));
+    }
+}
+
+/// Returns the operations of a request in the histories of its services.
+fn operations(planned: usize, what: UserRequest) -> Vec<(ServiceKey, Action)> {
+    let apply = |(service, draft): (ServiceKey, ServiceDraft), creates| {
+        let (note, replicas) = (planned.to_string(), draft.spec.replicas);
+        (service, Action::Apply { note, replicas, creates, told: None })
+    };
+    match what {
+        UserRequest::Apply(writes) => writes.into_iter().map(|write| apply(write, false)).collect(),
+        UserRequest::Create(service, draft) => vec![apply((service, draft), true)],
+        UserRequest::Scale(service, replicas) => vec![(service, Action::Scale { replicas, told: None })],
+        UserRequest::Undo(service) | UserRequest::Restart(service) | UserRequest::Configure(service) => {
+            vec![(service, Action::Retemplate { told: None })]
+        }
+        UserRequest::Delete(service) => vec![(service, Action::Delete)],
+        UserRequest::Clear => (1..=MAX_SERVICES).map(|number| (key(number), Action::Delete)).collect(),
+        // A new generation after any other request violates the history.
+        _ => Vec::new(),
     }
 }
 

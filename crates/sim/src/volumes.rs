@@ -4,14 +4,18 @@
 //! complete if it contains the last number that any replica has written to the volume.
 //!
 //! `orders` executes the orders of the leader, and `recovery` follows what happens after a failure or a restore.
+//! `requests` follows the users who replace or delete data.
 
 mod orders;
 mod recovery;
+mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent_core::ContainerId;
-use model::{Assignment, CopyHistory, CopyId, Millis, Mount, Slot, Timestamp, VolumeKey, VolumeUse};
+use model::{
+    Assignment, CopyHistory, CopyId, FolderSurvey, Millis, Mount, Slot, Timestamp, VolumeKey, VolumeUse,
+};
 
 use crate::{
     bug::Bug,
@@ -23,6 +27,8 @@ pub(crate) use orders::{DiskFill, Pass};
 
 /// The time in which a report of one node has its effects on another one.
 const REACTION: Millis = Millis(3_000);
+/// The node that has the files in pinned paths.
+const NODE_WITH_FOLDERS: usize = 0;
 
 #[derive(Debug, Default)]
 pub(crate) struct Volumes {
@@ -39,6 +45,13 @@ pub(crate) struct Volumes {
     forked: BTreeSet<VolumeKey>,
     /// Volumes whose transfer has failed and that no replica has used since, with the time of the failure.
     interrupted: BTreeMap<VolumeKey, Timestamp>,
+    /// The contents of the restored backups that have not become the current copy yet.
+    uploaded: BTreeMap<CopyId, u64>,
+    /// Copies whose data a user has replaced or removed. A node that has not learnt of that may still write to them.
+    abandoned: BTreeSet<CopyId>,
+    /// Copies whose deletion a user has asked for.
+    released: BTreeSet<CopyId>,
+    asked_to_remove: BTreeSet<VolumeKey>,
     pub(crate) next_fill: Option<DiskFill>,
     last: u64,
 }
@@ -66,7 +79,9 @@ impl Volumes {
         self.last += 1;
         let (content, used_at) = (Some(self.last), Some(now));
         self.copies.insert(id, Directory { content, used_at, ..Directory::empty(volume, node) });
-        self.written.insert(volume.clone(), (self.last, id));
+        if !self.abandoned.contains(&id) {
+            self.written.insert(volume.clone(), (self.last, id));
+        }
     }
 
     fn is_used(&self, id: CopyId) -> bool {
@@ -82,7 +97,9 @@ impl Volumes {
     /// Iterates over the processes that must not run beside one with this use of a copy.
     fn excluded_by(&self, own: &VolumeUse, copy: CopyId) -> impl Iterator<Item = &ContainerId> {
         let may_overlap = move |(other, id): &(VolumeUse, CopyId)| {
-            other.key != own.key || other.is_shared && own.is_shared && *id == copy
+            other.key != own.key
+                || *id != copy && self.abandoned.contains(id)
+                || other.is_shared && own.is_shared && *id == copy
         };
         self.users.iter().filter(move |(_, used)| !used.iter().all(may_overlap)).map(|(id, _)| id)
     }
@@ -123,7 +140,14 @@ impl World {
                 self.cx.log(format_args!("node {node}: the data of {volume} forks"));
                 self.volumes.forked.insert(volume.clone());
             }
-            let is_checked = !self.volumes.forked.contains(volume);
+            if copy.is_host_folder() && node != NODE_WITH_FOLDERS {
+                self.cx.violate(
+                    "pinned paths are mounted on the node with their files",
+                    format!("{id} on node {node}"),
+                );
+            }
+            let is_left_over = self.volumes.abandoned.contains(copy) && !self.is_wanted(id.replica);
+            let is_checked = !self.volumes.forked.contains(volume) && !is_left_over;
             if is_checked && has != last {
                 let detail = format!("{id} on node {node}: copy {copy} of {volume} has {has:?} of {last:?}");
                 self.cx.violate("replicas start with all data", detail);
@@ -180,6 +204,15 @@ impl World {
         if self.cx.has(Bug::UnmountedVolumes) {
             self.volumes.copies.retain(|_, directory| directory.node != node);
         }
+    }
+
+    /// Returns the answers of the nodes about a pinned path. `None` until the node with its files has joined.
+    pub(crate) fn folder_survey(&self) -> Option<FolderSurvey> {
+        let holder =
+            self.logs.state_at(self.agreement.newest())?.node(self.nodes[NODE_WITH_FOLDERS].info.id)?;
+        let content = (!self.cx.has(Bug::HideFolder)).then(|| (holder.info.name.clone(), "files".to_owned()));
+        let answered = self.nodes.iter().map(|node| node.info.name.clone()).collect();
+        Some(FolderSurvey { with_content: content.into_iter().collect(), answered })
     }
 
     /// Returns the node with the first volume of the plan's database, according to the committed state.

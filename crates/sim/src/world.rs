@@ -21,10 +21,11 @@ use crate::{
     agents::Node,
     bug::Bug,
     check::{
-        agreement::Agreement, convergence::Convergence, history::History, logs::Logs, node_loss::NodeLosses,
-        runs::Attempts, schedules::Schedules, stages::Stages, timing::Timing,
+        agreement::Agreement, convergence::Convergence, effects::Effects, history::History, logs::Logs,
+        node_loss::NodeLosses, runs::Attempts, schedules::Schedules, scripts::ScriptStarts, stages::Stages,
+        timing::Timing,
     },
-    outcome::Violation,
+    outcome::{Outcome, Violation},
     plan::{Fault, Harm, NodePlan, Plan},
     queue::Queue,
     random::Random,
@@ -149,11 +150,13 @@ pub(crate) struct World {
     pub(crate) logs: Logs,
     pub(crate) agreement: Agreement,
     pub(crate) history: History,
+    pub(crate) effects: Effects,
     pub(crate) convergence: Convergence,
     pub(crate) timing: Timing,
     pub(crate) losses: NodeLosses,
     pub(crate) attempts: Attempts,
     pub(crate) schedules: Schedules,
+    pub(crate) scripts: ScriptStarts,
     pub(crate) stages: Stages,
     pub(crate) volumes: Volumes,
     pub(crate) values: NodeValues,
@@ -205,11 +208,13 @@ impl World {
             logs: Logs::default(),
             agreement: Agreement::default(),
             history: History::default(),
+            effects: Effects::default(),
             convergence: Convergence::default(),
             timing: Timing::default(),
             losses: NodeLosses::default(),
             attempts: Attempts::default(),
             schedules: Schedules::default(),
+            scripts: ScriptStarts::default(),
             stages: Stages::default(),
             volumes: Volumes::default(),
             values: NodeValues::default(),
@@ -220,7 +225,7 @@ impl World {
     }
 
     /// Runs until the cluster has converged or an invariant is violated.
-    pub(crate) fn run(mut self) -> (Option<Violation>, Timestamp, Trace) {
+    pub(crate) fn run(mut self) -> Outcome {
         while let Some((at, event)) = self.cx.queue.pop() {
             self.cx.now = at;
             let happened = catch_unwind(AssertUnwindSafe(|| self.handle(event)));
@@ -233,7 +238,9 @@ impl World {
                 break;
             }
         }
-        (self.cx.violation, self.cx.now, self.cx.trace)
+        let (hash, trace) = self.cx.trace.finish();
+        let virtual_ms = self.cx.now.since(BEGINNING).0;
+        Outcome { violation: self.cx.violation, virtual_ms, hash, trace, accepted: self.effects.accepted }
     }
 
     fn handle(&mut self, event: SimEvent) {

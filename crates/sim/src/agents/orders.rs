@@ -168,6 +168,7 @@ impl World {
         let pid = self.nodes[node].host.start(now, &id, assignment, lifecycle);
         self.runs_start(node, &id, assignment);
         self.check_start(node, &id, assignment);
+        self.check_script_start(node, &id, assignment);
         self.volumes_open(node, &id, assignment);
         self.values_open(node, &id, assignment);
         self.record_start(node, &id);
@@ -269,12 +270,17 @@ impl World {
 
     pub(crate) fn balanced(&mut self, node: usize, incarnation: u32) {
         let Some(agent) = self.nodes[node].agent_of(incarnation) else { return };
-        let Some(BalancerUpdate { serial, ports, directory }) = agent.balancing.take() else { return };
+        let Some(BalancerUpdate { serial, ports, directory, policies }) = agent.balancing.take() else {
+            return;
+        };
         let next = agent.next_balancer_update.take();
         let is_stuck = self.cx.has(Bug::StuckBalancer) && !self.nodes[node].host.in_force.is_empty();
         if !is_stuck {
             self.nodes[node].host.in_force = ports;
             self.nodes[node].host.directory = directory;
+            if let Some(policies) = policies.filter(|_| !self.cx.has(Bug::IgnorePolicies)) {
+                self.nodes[node].host.policies = policies;
+            }
             self.check_shares(node);
         }
         self.agent_receives(node, incarnation, Event::Balanced { serial });
@@ -334,7 +340,7 @@ impl World {
     }
 
     /// Whether a replica should be running or prepared according to the committed state.
-    fn is_wanted(&self, id: ReplicaId) -> bool {
+    pub(crate) fn is_wanted(&self, id: ReplicaId) -> bool {
         let state = self.logs.state_at(self.agreement.newest());
         let replica = state.and_then(|state| state.replica(id));
         replica.is_some_and(|replica| replica.desired != Desired::Stopped)

@@ -52,7 +52,7 @@ impl Agreement {
         next.map(|(&index, &term)| Position { index, term })
     }
 
-    fn committed_at(&self, index: u64) -> Option<Position> {
+    pub(super) fn committed_at(&self, index: u64) -> Option<Position> {
         self.committed.get(&index).map(|&term| Position { index, term })
     }
 

@@ -68,6 +68,10 @@ impl World {
         if let Some(why) = self.unreported_result() {
             return Some(("recorded results are reported", why));
         }
+        let view = self.servers[self.leading()?].published.as_ref()?;
+        if let Some(why) = self.nodes.iter().find_map(|node| self.unenforced(view, node)) {
+            return Some(("nodes enforce the declared access", why));
+        }
         let why = self.wrong_global_replicas(self.logs.state_at(self.agreement.newest())?)?;
         Some(("exactly the eligible nodes have a global replica", why))
     }
@@ -177,7 +181,7 @@ impl World {
             .then(|| format!("{}: balances to {found:?}, expected {expected:?}", node.info.name))
     }
 
-    fn converges(&self, view: &View, replica: &Replica) -> bool {
+    pub(super) fn converges(&self, view: &View, replica: &Replica) -> bool {
         let revision = view.state.revision(&replica.service, replica.revision);
         revision.is_some_and(|revision| Behaviour::of(&revision.template.main).converges())
     }
@@ -203,7 +207,10 @@ impl World {
                 let phase = node.ledger.get(id).map(|record| record.phase);
                 let service = view.state.service(&replica.service)?;
                 let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
-                if phase == Some(Phase::Failed) && !is_paused {
+                if phase == Some(Phase::Failed)
+                    && !is_paused
+                    && !service.spent_slots().contains_key(&replica.slot)
+                {
                     return Some(format!("{id} has failed and is not replaced"));
                 }
                 if is_paused && running.is_empty() && differs_in_sharing(view, replica) {

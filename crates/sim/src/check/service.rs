@@ -189,7 +189,7 @@ impl ServiceState {
 }
 
 /// Returns the identifying part of an annotation. The part after the colon only makes it longer.
-pub(crate) fn note_of(annotation: &str) -> String {
+fn note_of(annotation: &str) -> String {
     annotation.split(':').next().unwrap_or_default().to_owned()
 }
 

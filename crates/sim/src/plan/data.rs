@@ -3,7 +3,7 @@
 
 use model::{Millis, Mode, OnDrain, PlacementRules, ServiceKey, Settings, Slot, Timestamp, VolumeKey};
 
-use super::{Fault, Plan, ServiceDraft, UserRequest, draw_node, moment};
+use super::{Fault, Plan, ServiceDraft, UserRequest, VolumeAction, draw_node, moment};
 use crate::{behaviour::Behaviour, clocks::HOUR_MS, random::Random, trace::BEGINNING, volumes::Pass};
 
 /// Returns the volume that these sequences concern.
@@ -44,6 +44,29 @@ impl Plan {
         add_risk(&mut sequence);
     }
 
+    /// Lets users back up and restore volumes, or delete them.
+    pub(super) fn add_volume_requests(&mut self, random: &mut Random) {
+        // A restored cluster forgets these requests, so no checker could tell which data is the right one.
+        if self.faults.iter().any(|(_, fault)| *fault == Fault::Restore) {
+            return;
+        }
+        if random.one_in(20) {
+            return self.add_in_order(vec![UserRequest::Clear], random);
+        }
+        let Some((service, _)) = self.database() else { return };
+        self.older_servers = 0;
+        let node = random.between(0, self.nodes.len() as u64 - 1) as usize;
+        let restore = UserRequest::Volume(VolumeAction::Restore { node });
+        let (first, last) = match random.between(1, 4) {
+            1 => (vec![UserRequest::Delete(service)], VolumeAction::Remove),
+            2 => (vec![UserRequest::Volume(VolumeAction::Snapshot); 3], VolumeAction::RemoveCopy),
+            3 => (vec![restore; 3], VolumeAction::RemoveCopy),
+            _ => (vec![restore; 3], VolumeAction::AbortRestore { node }),
+        };
+        self.add_in_order(first, random);
+        self.requests.extend(vec![(self.calm_at, UserRequest::Volume(last)); 3]);
+    }
+
     /// Returns a declaration of a service with a volume, changed to a sound database with one or two replicas.
     fn database(&self) -> Option<(ServiceKey, ServiceDraft)> {
         let mut declared = self.requests.iter().flat_map(|(_, request)| match request {
@@ -55,8 +78,7 @@ impl Plan {
                 draft.spec.mode == Mode::Replicated && !draft.spec.template.volumes().is_empty()
             })?
             .clone();
-        draft.behaviour = Behaviour::Lingering;
-        draft.spec.template.main.args = Some(vec![draft.behaviour.as_str().to_owned()]);
+        draft.behave(Behaviour::Lingering);
         draft.spec.replicas = draft.spec.replicas.clamp(1, 2);
         draft.spec.depends_on.clear();
         draft.spec.depends_on_start.clear();

@@ -1,16 +1,18 @@
 //! Random services of many kinds, as users declare them.
 
 use model::{
-    Backoff, Bytes, ContainerSpec, CountOrPercent, Digest, Health, ImageRef, MilliCpu, Millis, Mode, Name,
-    NodeImage, NodeLoss, OnFailure, OnPartition, Port, Probe, ProbeAction, Protocol, ReplicaTemplate,
-    Resources, RestartPolicy, RestartWhen, ServiceKey, ServiceSpec, Strategy, UpdateOrder, UpdatePolicy,
-    probe::ProbePort,
+    Allowance, Backoff, Bytes, ContainerSpec, CountOrPercent, Digest, Health, ImageRef, MilliCpu, Millis,
+    Mode, Name, NamespaceDeclaration, NodeImage, NodeLoss, OnDrain, OnFailure, OnPartition, Port, Probe,
+    ProbeAction, Protocol, ReplicaTemplate, Resources, RestartPolicy, RestartWhen, ServiceKey, ServiceSpec,
+    Strategy, UpdateOrder, UpdatePolicy, probe::ProbePort,
 };
 
 use crate::{behaviour::Behaviour, random::Random, traffic};
 
 /// The number of images, which every node has.
 const IMAGE_COUNT: u64 = 4;
+/// The port on which all services listen.
+pub(crate) const PORT: u16 = 80;
 
 /// A service as a user declares it.
 #[derive(Clone, Debug)]
@@ -27,16 +29,22 @@ pub(crate) fn name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|error| panic!("{text:?}: {error}"))
 }
 
+pub(super) fn namespace(name: Name, allowance: Allowance) -> NamespaceDeclaration {
+    let (labels, annotations) = Default::default();
+    NamespaceDeclaration { name, labels, annotations, allow_from: None, domains: None, allowance }
+}
+
+pub(super) fn digest(number: u64) -> Digest {
+    format!("sha256:{number:064x}").parse().expect("it has 64 hex digits")
+}
+
 fn reference(number: u64) -> String {
     format!("app:{number}")
 }
 
 /// The images that every agent reports.
 pub(crate) fn images() -> Vec<NodeImage> {
-    let digest = |number: u64| format!("sha256:{number:064x}").parse::<Digest>();
-    (1..=IMAGE_COUNT)
-        .filter_map(|number| Some(NodeImage::named(reference(number), digest(number).ok()?)))
-        .collect()
+    (1..=IMAGE_COUNT).map(|number| NodeImage::named(reference(number), digest(number))).collect()
 }
 
 impl ServiceDraft {
@@ -54,6 +62,37 @@ impl ServiceDraft {
         words.extend((update.strategy != Strategy::Rolling).then(|| format!("{:?}", update.strategy)));
         words.extend(traffic::is_bad(template).then(|| "with errors".to_owned()));
         words.join(" ")
+    }
+
+    pub(super) fn behave(&mut self, behaviour: Behaviour) {
+        self.behaviour = behaviour;
+        self.spec.template.main.args = Some(vec![behaviour.as_str().to_owned()]);
+    }
+
+    /// Makes the draft a valid manifest. The parts of a plan draw its fields independently of each other.
+    pub(super) fn resolve_contradictions(&mut self) {
+        let ServiceSpec { mode, replicas, update, placement, on_drain, template, .. } = &mut self.spec;
+        if template.volumes().is_empty() {
+            *on_drain = OnDrain::Wait;
+        }
+        if *replicas > 1 && template.shared_volumes().next().is_some() {
+            placement.one_per = None;
+        }
+        if let Mode::Job(job) = mode {
+            job.retry_unknown &= job.retries > 0;
+            return;
+        }
+        let (none, one) = (CountOrPercent::Count(0), CountOrPercent::Count(1));
+        if template.runs_once() || update.order == UpdateOrder::StopFirst {
+            (update.order, update.max_surge) = (UpdateOrder::StopFirst, none);
+            if update.max_unavailable == none
+                || *replicas > 0 && update.max_unavailable.of_rounded_down(*replicas) == 0
+            {
+                update.max_unavailable = one;
+            }
+        } else if update.max_surge == none {
+            update.max_surge = one;
+        }
     }
 
     pub(crate) fn draw(service: u64, behaviours: &[Behaviour], random: &mut Random) -> ServiceDraft {
@@ -118,7 +157,7 @@ fn draw_template(service: u64, behaviour: Behaviour, gentle: bool, random: &mut 
     let has_init = !gentle && random.one_in(6);
     let init = if has_init { vec![draw_container("fetch", random)] } else { Vec::new() };
     let publish = random.one_in(2).then_some(8_000 + service as u16);
-    let port = Port { protocol: Protocol::Tcp, publish, ..Port::new(name("http"), 80) };
+    let port = Port { protocol: Protocol::Tcp, publish, ..Port::new(name("http"), PORT) };
     let when = match random.between(1, 8) {
         1 if !gentle => RestartWhen::Never,
         2 if !gentle => RestartWhen::OnFailure,
@@ -138,7 +177,7 @@ fn draw_template(service: u64, behaviour: Behaviour, gentle: bool, random: &mut 
 /// Most containers have a liveness probe, because nothing else detects a hanging program.
 fn draw_health(gentle: bool, random: &mut Random) -> Health {
     let mut probe = |failures| {
-        let action = ProbeAction::Http { port: ProbePort::Number(80), path: "/".to_owned() };
+        let action = ProbeAction::Http { port: ProbePort::Number(PORT), path: "/".to_owned() };
         let interval = random.millis(200, 2_000);
         Probe { action, interval, timeout: Millis(500), successes: 1, failures }
     };
@@ -151,7 +190,7 @@ fn draw_health(gentle: bool, random: &mut Random) -> Health {
     }
 }
 
-fn draw_container(container: &str, random: &mut Random) -> ContainerSpec {
+pub(super) fn draw_container(container: &str, random: &mut Random) -> ContainerSpec {
     let memory = Bytes(random.between(1, 3) * (64 << 20));
     let cpu = random.one_in(3).then(|| MilliCpu(random.between(1, 8) * 100));
     let image = ImageRef::named(reference(random.between(1, IMAGE_COUNT)));

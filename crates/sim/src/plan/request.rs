@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::NodeRequest;
-use model::{Millis, ServiceKey, Slot, VolumeKey};
+use manager::{NodeRequest, Request};
+use model::{Millis, NamespaceDeclaration, ServiceKey, Slot, VolumeKey};
 
 use super::ServiceDraft;
 
@@ -12,6 +12,10 @@ pub(crate) enum UserRequest {
     Apply(Vec<(ServiceKey, ServiceDraft)>),
     /// Creates a service only if it does not exist.
     Create(ServiceKey, ServiceDraft),
+    DryRun(ServiceKey, ServiceDraft),
+    Namespace(NamespaceDeclaration),
+    /// Deletes everything in the namespace of the services.
+    Clear,
     Scale(ServiceKey, u32),
     Undo(ServiceKey),
     Restart(ServiceKey),
@@ -28,6 +32,7 @@ pub(crate) enum UserRequest {
     CancelTransfer(VolumeKey),
     /// Uses the copy of a volume that the cluster proposes.
     Adopt(VolumeKey),
+    Volume(VolumeAction),
     /// Drains the node that has the first volume of the database.
     DrainDatabase,
     Uncordon(usize),
@@ -36,13 +41,31 @@ pub(crate) enum UserRequest {
     StartRun(ServiceKey),
     /// Cancels the active runs of a job or service.
     CancelRuns(ServiceKey),
+    /// A request that changes no spec, and does not depend on the course of the run.
+    Plain(Request),
     Read,
     Members(MembershipRequest),
+}
+
+/// A request that concerns any of the volumes that exist at its time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum VolumeAction {
+    Snapshot,
+    Restore {
+        node: usize,
+    },
+    /// Uploads a backup, and discards it.
+    AbortRestore {
+        node: usize,
+    },
+    RemoveCopy,
+    Remove,
 }
 
 /// A request that concerns a node.
 #[derive(Clone, Debug)]
 pub(crate) enum NodeAction {
+    Cordon,
     Drain { within: Option<Millis> },
     Label(&'static str, String),
     Unlabel(&'static str),
@@ -54,6 +77,8 @@ pub(crate) enum NodeAction {
 pub(crate) enum MembershipRequest {
     /// Registers one of the initial servers, which gives it a name.
     Introduce(usize),
+    /// Lets a running server report its address.
+    Announce(usize),
     Join,
     JoinAsLearner,
     Promote(usize),
@@ -70,6 +95,12 @@ impl UserRequest {
             UserRequest::Create(key, draft) => vec![(key, draft)],
             _ => Vec::new(),
         }
+    }
+
+    /// Whether servers pass the request on to the manager if its caller has the role `ci`.
+    pub(crate) fn is_open_to_ci(&self) -> bool {
+        use UserRequest::{DrainDatabase, Members, Node, Plain, Uncordon};
+        !matches!(self, DrainDatabase | Members(_) | Node(..) | Plain(_) | Uncordon(_))
     }
 
     pub(crate) fn describe(&self) -> String {
@@ -97,6 +128,11 @@ impl UserRequest {
             UserRequest::Rebalance => "rebalance".to_owned(),
             UserRequest::StartRun(job) => format!("run {job}"),
             UserRequest::CancelRuns(key) => format!("cancel the runs of {key}"),
+            UserRequest::DryRun(key, draft) => format!("try {key} {}", draft.describe()),
+            UserRequest::Namespace(declared) => format!("{declared:?}"),
+            UserRequest::Clear => "clear the namespace".to_owned(),
+            UserRequest::Volume(action) => format!("a volume: {action:?}"),
+            UserRequest::Plain(request) => format!("{request:?}"),
             UserRequest::Read => "read".to_owned(),
             UserRequest::Members(what) => format!("members: {what:?}"),
         }
@@ -106,6 +142,7 @@ impl UserRequest {
 impl NodeAction {
     pub(crate) fn request(self) -> NodeRequest {
         match self {
+            NodeAction::Cordon => NodeRequest::Cordon { reason: None },
             NodeAction::Drain { within } => NodeRequest::Drain { within, reason: None },
             NodeAction::Label(name, value) => {
                 NodeRequest::Label { set: BTreeMap::from([(name.to_owned(), value)]), unset: BTreeSet::new() }

@@ -1,7 +1,9 @@
 //! The parts of a plan for shared volumes. The services form a chain: the second one shares a volume with each of the
 //! others. The own volume of the first one becomes shared in some of its declarations.
 
-use model::{Millis, Mode, Mount, Name, OnDrain, ServiceKey, Settings, Slot, Strategy, UpdateOrder};
+use model::{
+    Millis, Mode, Mount, Name, OnDrain, ServiceKey, Settings, Slot, Strategy, UpdateOrder, volume_names,
+};
 
 use super::{
     Fault, NodeAction, Plan, UserRequest,
@@ -61,6 +63,22 @@ impl Plan {
         if random.one_in(2) {
             self.add_single_writer(random);
         }
+        if !self.may_lose_volumes && random.one_in(3) {
+            self.pin_path(&right.name);
+        }
+    }
+
+    /// Replaces a shared volume with a pinned path.
+    fn pin_path(&mut self, volume: &Name) {
+        let path = format!("/srv/{volume}");
+        let pin = Some(volume_names::of_host_path(&path));
+        let pinned =
+            Mount::HostPath { source: path.clone(), target: path, read_only: false, create: false, pin };
+        for number in 1..=3 {
+            let mounts =
+                drafts_of(key(number), &mut self.requests).flat_map(|one| &mut one.spec.template.main.mounts);
+            mounts.filter(|mount| mount.volume() == Some(volume)).for_each(|mount| *mount = pinned.clone());
+        }
     }
 
     /// Makes the second service a stop-first one that is slow to stop, and replaces its replicas while all nodes are down.
@@ -73,8 +91,7 @@ impl Plan {
             return;
         }
         for draft in drafts {
-            draft.behaviour = Behaviour::Lingering;
-            draft.spec.template.main.args = Some(vec![draft.behaviour.as_str().to_owned()]);
+            draft.behave(Behaviour::Lingering);
             draft.spec.template.stop_grace = Millis(4_000);
             draft.spec.update.order = UpdateOrder::StopFirst;
         }

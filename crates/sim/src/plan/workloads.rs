@@ -3,16 +3,17 @@
 //! Some services of a drawn plan are converted to these kinds, so that the simulation does not take longer.
 
 use model::{
-    EnvValue, Health, JobSpec, Millis, Mode, Node, OnFailure, Overlap, PlacementRules, PreDeploy, Schedule,
-    ServiceKey, Timestamp, Trigger,
+    EnvValue, Health, JobSpec, Millis, Mode, Node, Overlap, PlacementRules, PreDeploy, ReplicaTemplate,
+    RestartWhen, Schedule, ServiceKey, ServiceSpec, Timestamp, Trigger, UpdatePolicy,
 };
 
 use super::{
     Fault, Harm, NodeAction, NodePlan, Plan, ServiceDraft, UserRequest,
     draw::{drafts_of, draw_node, moment},
     key,
+    manifest::draw_container,
 };
-use crate::{check::migrations, random::Random, task::Task, trace::BEGINNING};
+use crate::{behaviour::Behaviour, check::migrations, random::Random, task::Task, trace::BEGINNING};
 
 /// The label that every agent reports, with the value `a` or `b`.
 pub(crate) const ZONE: &str = "zone";
@@ -29,6 +30,11 @@ pub fn has_further_workloads(seed: u64) -> bool {
     generator(seed).is_some()
 }
 
+/// Returns the service that is a script in some plans.
+pub(crate) fn script() -> ServiceKey {
+    key(4)
+}
+
 /// Changes a plan.
 struct Conversion<'a> {
     plan: &'a mut Plan,
@@ -38,6 +44,22 @@ struct Conversion<'a> {
 }
 
 impl Plan {
+    pub(super) fn add_script(&mut self, random: &mut Random) {
+        // After these, the cluster has no record of the script's start.
+        if self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Restore | Fault::HostLost { .. }))
+            || self.requests.iter().any(|(_, request)| matches!(request, UserRequest::Clear))
+        {
+            return;
+        }
+        self.older_servers = 0;
+        let mut spec = ServiceSpec::new(ReplicaTemplate::new(draw_container("main", random)));
+        spec.update.progress_deadline = Millis::from_secs(40);
+        spec.template.restart.when = RestartWhen::Once;
+        spec.template.main.command = Some(vec![Task::draw(random).as_str().to_owned()]);
+        let create = UserRequest::Create(script(), ServiceDraft { behaviour: Behaviour::Healthy, spec });
+        self.add_in_order(vec![create, UserRequest::Restart(script())], random);
+    }
+
     pub(super) fn add_workloads(&mut self, random: &mut Random) {
         let span = self.calm_at.since(BEGINNING).0;
         let mut conversion = Conversion { plan: self, random, span };
@@ -246,7 +268,8 @@ fn convert_to_job(draft: &mut ServiceDraft, mut trigger: Trigger, random: &mut R
     };
     let spec = &mut draft.spec;
     (spec.mode, spec.replicas) = (Mode::Job(job), 0);
-    spec.update.on_failure = OnFailure::Rollback;
+    // Manifests of jobs do not have these fields.
+    (spec.update, spec.template.restart.when) = (UpdatePolicy::default(), RestartWhen::Always);
     spec.template.ports.clear();
     spec.template.main.health = Health::default();
     spec.template.main.args = None;
@@ -259,7 +282,7 @@ fn draw_trigger(random: &mut Random) -> Trigger {
         3 => Trigger::Request,
         // The checker of schedules needs intervals that divide a minute.
         _ => Trigger::Schedule(Schedule {
-            deadline: Millis::from_secs(random.pick(&[2, 10, 60])),
+            deadline: Millis::from_secs(random.pick(&[10, 10, 60])),
             ..Schedule::new(format!("*/{} * * * * *", random.pick(&[4, 6, 10])))
         }),
     }

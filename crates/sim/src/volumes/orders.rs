@@ -139,7 +139,8 @@ impl World {
     fn delete_copy(&mut self, id: CopyId) -> bool {
         if self.volumes.is_used(id) {
             // A restored cluster does not know the replicas that are still stopping.
-            if !self.backups.was_restored() && !self.cx.has(Bug::DeleteEarlierCopies) {
+            let may_be_used = self.backups.was_restored() || self.volumes.abandoned.contains(&id);
+            if !may_be_used && !self.cx.has(Bug::DeleteEarlierCopies) {
                 self.cx.violate("copies in use are not deleted", id.to_string());
             }
             return false;
@@ -155,7 +156,7 @@ impl World {
         let is_newest = last.is_some_and(|(write, copy)| *copy == id && !is_moved_on(*write));
         let is_checked = !self.backups.was_restored() || is_newest && !self.volumes.forked.contains(&volume);
         let age = self.cx.now.since(used_at);
-        if is_checked && age < Volume::KEPT_FOR {
+        if is_checked && age < Volume::KEPT_FOR && !self.volumes.released.contains(&id) {
             let detail = format!("copy {id} of {volume} is deleted {age} after its last write");
             self.cx.violate("copies that replicas have used are kept for a day", detail);
         }

@@ -16,22 +16,40 @@ const OF_STAGES: [(Bug, &str); 6] = [
     (Bug::BlameNewRevision, "good releases do not fail for errors"),
 ];
 
+/// The bugs that concern the admission and the effects of requests, with the rules that have to detect them.
+const OF_REQUESTS: [(Bug, &str); 7] = [
+    (Bug::StoreInvalidSpec, "stored specs are valid manifests"),
+    (Bug::IgnoreMaintenance, "acknowledged requests have their effect"),
+    (Bug::IgnorePolicies, "nodes enforce the declared access"),
+    (Bug::ForgetCaller, "the role ci stays within its grants"),
+    (Bug::DropLimits, "namespaces do not grow beyond their limits"),
+    (Bug::EmptyRestore, "replicas start with all data"),
+    (Bug::HideFolder, "pinned paths are mounted on the node with their files"),
+];
+
 /// Seeds that reveal the bugs which few seeds reveal. They are tried first, which saves minutes. If a change of the
 /// simulation makes one useless, the search continues, and the test prints the new one.
-const REVEALING_SEEDS: [(Bug, u64); 13] = [
+const REVEALING_SEEDS: [(Bug, u64); 20] = [
     (Bug::LoseLastSave, 103),
     (Bug::ForgetBreaks, 199),
     (Bug::ReadAlone, 160),
     (Bug::EndlessLease, 233),
-    (Bug::IdleKeepers, 268),
+    (Bug::IdleKeepers, 334),
     (Bug::AgentByTheWall, 307),
     (Bug::HideHistory, 46),
-    (Bug::RetryOnFullDisk, 101),
-    (Bug::MixValues, 31),
-    (Bug::IgnoreStopFirst, 316),
+    (Bug::RetryOnFullDisk, 120),
+    (Bug::MixValues, 20),
+    (Bug::IgnoreStopFirst, 171),
     (Bug::RepeatScheduledTime, 54),
     (Bug::HideLabels, 94),
     (Bug::PromoteUnasked, 51),
+    (Bug::BlameNewRevision, 199),
+    (Bug::IncompleteCopy, 49),
+    (Bug::IgnorePolicies, 206),
+    (Bug::DropLimits, 383),
+    (Bug::EmptyRestore, 62),
+    (Bug::HideFolder, 372),
+    (Bug::RestartScripts, 97),
 ];
 
 fn concerns_stages(bug: Bug) -> bool {
@@ -42,6 +60,7 @@ fn concerns_stages(bug: Bug) -> bool {
 fn intended_rule(bug: Bug) -> Option<&'static str> {
     let rules = [
         (Bug::RestartAttempts, "no run starts twice"),
+        (Bug::RestartScripts, "only deploys start scripts again"),
         (Bug::ClaimSuccess, "stored results agree with what happened"),
         (Bug::RepeatScheduledTime, "no scheduled time runs twice"),
         (Bug::SkipSilently, "no scheduled time is dropped without an event"),
@@ -49,7 +68,7 @@ fn intended_rule(bug: Bug) -> Option<&'static str> {
         (Bug::HideLabels, "exactly the eligible nodes have a global replica"),
         (Bug::IgnoreStopFirst, "a stop-first slot has one writer"),
     ];
-    rules.into_iter().chain(OF_STAGES).find(|(of, _)| *of == bug).map(|(_, rule)| rule)
+    rules.into_iter().chain(OF_STAGES).chain(OF_REQUESTS).find(|(of, _)| *of == bug).map(|(_, rule)| rule)
 }
 
 #[test]
@@ -58,7 +77,7 @@ fn every_deliberate_bug_is_detected() {
 }
 
 #[test]
-fn bugs_of_runs_and_global_services_violate_the_intended_rules() {
+fn bugs_of_requests_runs_and_global_services_violate_the_intended_rules() {
     let is_meant = |bug| intended_rule(bug).is_some() && !concerns_stages(bug) && bug != Bug::IgnoreStopFirst;
     check_detected(Bug::ALL.into_iter().filter(|bug| is_meant(*bug)));
 }

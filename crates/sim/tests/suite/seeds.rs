@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use sim::{Detail, Shrunk, run, shrink};
+use sim::{Detail, REQUEST_KINDS, Shrunk, run, shrink};
 
 const SEEDS: u64 = 300;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
@@ -44,6 +44,19 @@ fn no_seed_violates_an_invariant() {
     let Outcome { done, failed } = campaign.run();
     let Some(first) = failed.first() else { return println!("{done} seeds, none failed") };
     panic!("{} of {done} seeds fail: {failed:?}\n{}", failed.len(), explain(*first));
+}
+
+#[test]
+fn every_kind_of_request_is_accepted_in_the_first_seeds() {
+    let mut missing = REQUEST_KINDS.to_vec();
+    for seed in 0..100 {
+        let accepted = run(seed, None, Detail::Hash).accepted;
+        missing.retain(|kind| !accepted.contains(kind));
+        if missing.is_empty() {
+            return println!("all {} kinds are accepted by seed {seed}", REQUEST_KINDS.len());
+        }
+    }
+    panic!("no plan sends these with success; add them in `src/plan`: {missing:#?}");
 }
 
 /// The seeds to run.

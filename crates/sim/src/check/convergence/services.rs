@@ -24,7 +24,10 @@ impl World {
         }
         let replicas: Vec<&Replica> =
             view.state.replicas_of(key).map(|replica| &**replica).filter(|one| one.run.is_none()).collect();
-        let slots: BTreeSet<u32> = replicas.iter().map(|replica| replica.slot.get()).collect();
+        // The slot of a script that has run needs no replica.
+        let spent = service.spent_slots();
+        let slots = replicas.iter().map(|replica| &replica.slot).chain(spent.keys());
+        let slots: BTreeSet<u32> = slots.map(|slot| slot.get()).collect();
         let wanted: BTreeSet<u32> = (1..=service.spec.replicas).collect();
         // Slots stay vacant until the first migration has succeeded.
         let is_held = service.rollout.awaited_run.is_some() && slots.is_subset(&wanted);
@@ -38,7 +41,9 @@ impl World {
                 Some(format!("{key}: {:?}, waiting on {:?}", service.rollout, view.waiting_on(key)))
             }
             RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => {
-                let required = required_slots(&view.state, service);
+                let mut required = required_slots(&view.state, service);
+                required
+                    .retain(|slot| !spent.contains_key(slot) || replicas.iter().any(|one| one.slot == *slot));
                 let is_left_out =
                     |one: &Replica| service.spec.mode == Mode::Global && !required.contains(&one.slot);
                 let replicas: Vec<&Replica> = replicas.into_iter().filter(|one| !is_left_out(one)).collect();

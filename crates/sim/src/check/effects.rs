@@ -1,0 +1,188 @@
+//! The kinds of requests, and the effect that each has on the committed state before it is acknowledged.
+//!
+//! A new kind does not compile without a row in the table. A test then fails until a plan sends it with success.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use consensus::format::Position;
+use manager::{MemberRequest, NodeRequest, Request, RequestId, RunRequest, VolumeRequest};
+use model::{Declaration, ObjectKey, RolloutPhase, Scheduling, TransferPurpose, VolumeKey};
+use store::{OidcChange, PushChange, RoutingChange, State, TrustChange};
+
+use self::Sent::{Members, Write};
+use crate::world::World;
+
+#[derive(Debug)]
+pub(crate) enum Sent {
+    Write(Request),
+    Members(MemberRequest),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    /// Each request, with the newest committed entry at the time at which it was sent.
+    sent: BTreeMap<RequestId, (Sent, Position)>,
+    pub(crate) accepted: BTreeSet<&'static str>,
+}
+
+impl World {
+    pub(crate) fn expect_effect(&mut self, id: RequestId, request: Sent) {
+        self.effects.sent.insert(id, (request, self.agreement.newest()));
+    }
+
+    /// Checks an acknowledged request. Other requests may have reversed its effect since, so any state counts that was
+    /// the committed one while the user waited.
+    pub(crate) fn check_effect(&mut self, id: RequestId) {
+        let Some((request, since)) = self.effects.sent.remove(&id) else { return };
+        let entries = std::iter::successors(Some(since), |at| self.agreement.committed_after(Some(*at)));
+        match entries.filter_map(|at| self.logs.state_at(at)).find_map(|state| kind_if_done(&request, state))
+        {
+            Some(kind) => self.effects.accepted.extend([kind]),
+            None => self.cx.violate("acknowledged requests have their effect", format!("{request:?}")),
+        }
+    }
+}
+
+/// Defines the match over all kinds together with their list, which therefore cannot miss one.
+macro_rules! effects {
+    ($state:ident; $($group:ident { $($kind:pat => $is_done:expr,)* })*) => {
+        /// The patterns of all kinds of requests.
+        pub const REQUEST_KINDS: &[&str] = &[$($(stringify!($kind),)*)*];
+
+        /// Returns the kind of a request if the state shows its effect.
+        fn kind_if_done(request: &Sent, $state: &State) -> Option<&'static str> {
+            match request {
+                $($($group($kind) => $is_done.then_some(stringify!($kind)),)*)*
+            }
+        }
+    };
+}
+
+effects! {
+    state;
+    // Other checkers judge these: `history` by generations, `stages` by pauses, `availability` by the moved replicas.
+    Write {
+        Request::Apply { dry_run: true, .. } => true,
+        Request::Undo { .. } => true,
+        Request::Promote { .. } => true,
+        Request::Rebalance(_) => true,
+    }
+    Write {
+        Request::Apply { declarations, dry_run: false } => declarations.iter().all(|one| is_stored(state, one)),
+        Request::Delete { objects } => objects.iter().all(|key| is_deleted(state, key)),
+        Request::ClearNamespace { name, is_expired: false } => state.is_clearing(name) || state.is_empty(name),
+        Request::ClearNamespace { name, is_expired: true } => state.preview(name).is_none(),
+        Request::Scale { service, replicas } => state.service(service).is_some_and(|it| it.spec.replicas == *replicas),
+        Request::Restart { service } => state.service(service).is_some_and(|it| it.spec.template.restart_nonce > 0),
+        Request::Pause { service } =>
+            state.service(service).is_some_and(|it| matches!(it.rollout.phase, RolloutPhase::Paused { .. })),
+        Request::Abort { service } => state.service(service).is_some_and(|it| it.revision != it.rollout.to),
+        Request::Maintenance { service, text } => state.service(service).is_some_and(|it| it.maintenance == *text),
+        Request::Run { service, request: RunRequest::Start { cause } } =>
+            state.service(service).is_some_and(|it| it.runs.iter().any(|run| run.cause == *cause)),
+        Request::Run { service, request: RunRequest::Cancel { .. } } =>
+            state.service(service).is_some_and(|it| it.runs.active().all(|run| run.halt.is_some())),
+
+        Request::Node { node, request: NodeRequest::Cordon { .. } } =>
+            state.node(*node).is_some_and(|it| !it.scheduling.is_open()),
+        Request::Node { node, request: NodeRequest::Uncordon } =>
+            state.node(*node).is_some_and(|it| it.scheduling.is_open()),
+        Request::Node { node, request: NodeRequest::Drain { .. } } =>
+            state.node(*node).is_some_and(|it| matches!(it.scheduling, Scheduling::Draining { .. })),
+        Request::Node { node, request: NodeRequest::Label { set, unset } } => state.node(*node).is_some_and(|it| {
+            set.keys().chain(unset).all(|key| it.effective_labels().get(key) == set.get(key))
+        }),
+        Request::Node { node, request: NodeRequest::Remove { .. } } => state.node(*node).is_none(),
+
+        Request::Volume(VolumeRequest::Move { volume, .. }) => transfer(state, volume) == Some(TransferPurpose::Move),
+        Request::Volume(VolumeRequest::Snapshot { volume }) =>
+            transfer(state, volume) == Some(TransferPurpose::Snapshot),
+        Request::Volume(VolumeRequest::Cancel { volume }) => transfer(state, volume).is_none(),
+        Request::Volume(VolumeRequest::Restore { volume, copy }) => state.volumes().next_copy(volume) == Some(*copy),
+        Request::Volume(VolumeRequest::Adopt { volume, .. }) => state.volumes().get(volume).is_some(),
+        Request::Volume(VolumeRequest::Remove { volume }) => state.volumes().get(volume).is_none(),
+        Request::Volume(VolumeRequest::RemoveCopy { copy, .. }) => state.volumes().unwanted().any(|it| it.id == *copy),
+        Request::Volume(VolumeRequest::Discard { copy }) =>
+            state.volumes().is_unwanted(*copy) || state.node(copy.node).is_none(),
+
+        Request::Configure { node_lost_after } => state.settings().node_lost_after == *node_lost_after,
+        Request::SetReplicaRange { range } => state.settings().replica_range == *range,
+        Request::PutOutbox(outbox) =>
+            is(state.outbox(&outbox.receiver), outbox) || state.receiver(&outbox.receiver).is_none(),
+        Request::PushImage(PushChange::Put(image)) =>
+            state.pushed_images().get(&image.name).is_some_and(|it| it.digest == image.digest),
+        Request::PushImage(PushChange::Remove { name, .. }) => state.pushed_images().get(name).is_none(),
+
+        Request::Routing(RoutingChange::Configure(settings)) => **state.routing().settings() == *settings,
+        Request::Routing(RoutingChange::PutAccount(account)) => is(state.routing().account(&account.issuer), account),
+        Request::Routing(RoutingChange::PutCertificate(new)) => is(state.routing().certificate(&new.host), new),
+        Request::Routing(RoutingChange::RemoveCertificate(host)) => state.routing().certificate(host).is_none(),
+
+        Request::Trust(TrustChange::Bootstrap { .. }) => state.trust().is_some(),
+        Request::Trust(TrustChange::Rotate { trust, .. }) => state.trust().is_some_and(|it| it.bundle == trust.bundle),
+        Request::Trust(TrustChange::ReportHost { host, trust }) =>
+            state.trust().is_none_or(|it| it.hosts.get(host) == Some(trust)),
+        Request::Trust(TrustChange::PutJoinToken { token, .. }) => is(state.join_token(token.id), token),
+        Request::Trust(TrustChange::RemoveJoinToken { id }) => state.join_token(*id).is_none(),
+        Request::Trust(TrustChange::PutAccessToken { token }) => is(state.access_token(token.id), token),
+        Request::Trust(TrustChange::RemoveAccessToken { id }) => state.access_token(*id).is_none(),
+        Request::Trust(TrustChange::Restrict { namespace, .. }) => state.is_used_by_ci(namespace),
+        Request::Trust(TrustChange::PutRegistryLogin { login }) =>
+            is(state.registry_login(&login.namespace, &login.registry), login),
+        Request::Trust(TrustChange::RemoveRegistryLogin { namespace, registry }) =>
+            state.registry_login(namespace, registry).is_none(),
+        Request::Trust(TrustChange::PutReceiver { receiver }) => is(state.receiver(&receiver.key), receiver),
+        Request::Trust(TrustChange::RemoveReceiver { key }) =>
+            state.receiver(key).is_none() && state.outbox(key).is_none(),
+
+        Request::Trust(TrustChange::Oidc(OidcChange::PutRule { rule, .. })) => is(state.oidc().rule(&rule.name), rule),
+        Request::Trust(TrustChange::Oidc(OidcChange::RemoveRule { name })) =>
+            state.oidc().rule(name).is_none() && state.logins(name).next().is_none(),
+        Request::Trust(TrustChange::Oidc(OidcChange::PutKeys { issuer })) =>
+            state.oidc().issuer(&issuer.url).is_none_or(|it| **it == *issuer),
+        Request::Trust(TrustChange::Oidc(OidcChange::LogIn { token, .. })) => is(state.access_token(token.id), token),
+        Request::Trust(TrustChange::Oidc(OidcChange::Prune { at })) =>
+            state.access_tokens().all(|it| it.job.is_none() || it.expires_at > Some(*at)),
+    }
+    Members {
+        MemberRequest::Add { id, part, .. } => state.member(*id).is_some_and(|it| it.part == *part),
+        MemberRequest::Announce { id, address, .. } => state.member(*id).is_some_and(|it| it.address == *address),
+        MemberRequest::SetPart { member, part } => state.member(*member).is_some_and(|it| it.part == *part),
+        // The state does not name the leader.
+        MemberRequest::Transfer { .. } => true,
+    }
+}
+
+fn is<T: PartialEq>(stored: Option<&Arc<T>>, expected: &T) -> bool {
+    stored.is_some_and(|stored| **stored == *expected)
+}
+
+/// Returns the purpose of the active transfer of a volume.
+fn transfer(state: &State, volume: &VolumeKey) -> Option<TransferPurpose> {
+    state.volumes().transfer_of(volume).filter(|it| !it.has_failed()).map(|it| it.purpose)
+}
+
+fn is_stored(state: &State, declaration: &Declaration) -> bool {
+    match declaration {
+        Declaration::Service(new) => {
+            state.service(&new.key).is_some_and(|it| it.annotations == new.annotations)
+        }
+        Declaration::ValueSet(new) => {
+            state.value_sets().current(&new.key).map(|it| &it.values) == new.values.as_ref()
+        }
+        Declaration::Namespace(new) => state
+            .namespace(&new.name)
+            .is_some_and(|it| it.allowance == new.allowance && it.allow_from == new.allow_from),
+    }
+}
+
+fn is_deleted(state: &State, key: &ObjectKey) -> bool {
+    match key {
+        ObjectKey::Service(key) => state.service(key).is_none_or(|it| it.deleting_since.is_some()),
+        ObjectKey::ValueSet(key) => state.value_sets().get(key).is_none(),
+        ObjectKey::Namespace(name) => state.namespace(name).is_none(),
+    }
+}

@@ -1,0 +1,226 @@
+//! The parts of a plan for the requests of administrators and of the servers' own loops. Keys, certificates and
+//! addresses are arbitrary texts, because the manager only stores them.
+
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+use manager::Request;
+use model::{
+    AccessRole, AccessToken, Allowance, Certificate, ClusterTrust, Declaration, HostName, HostRole,
+    HostTrust, Issuer, IssuerAccount, JobIdentity, JoinToken, Millis, NodeId, ObjectKey, OidcIssuer,
+    OidcKeys, OidcRule, Outbox, Platforms, Previews, ProxySettings, PushedImage, PushedName, Reach, Receiver,
+    ReceiverFormat, ReceiverKey, RegistryLogin, RemainingUses, ReplicaRange, RoleBinding, Scope, SecretHash,
+    SecretText, Severity, Subnet, TokenId,
+};
+use store::{OidcChange, PushChange, RoutingChange, TrustChange};
+
+use super::{
+    MembershipRequest, NodeAction, Plan, UserRequest,
+    draw::moment,
+    key,
+    manifest::{digest, namespace},
+    name,
+};
+use crate::{random::Random, trace::BEGINNING};
+
+/// Returns the permissions of the CI jobs of all plans.
+pub(crate) fn ci_binding() -> RoleBinding {
+    RoleBinding { role: AccessRole::Ci, scope: Scope::Namespaces([key(1).namespace].into()) }
+}
+
+impl Plan {
+    pub(super) fn add_administration(&mut self, random: &mut Random) {
+        for requests in
+            [settings(random), authority(), credentials(), logins(), routing(), receiver(), preview()]
+        {
+            if random.one_in(2) {
+                self.add_in_order(requests.into_iter().map(UserRequest::Plain).collect(), random);
+            }
+        }
+        let node = random.between(0, self.nodes.len() as u64 - 1) as usize;
+        self.add_in_order(
+            vec![UserRequest::Node(node, NodeAction::Cordon), UserRequest::Uncordon(node)],
+            random,
+        );
+        let server = random.between(0, self.servers as u64 - 1) as usize;
+        self.add_in_order(vec![UserRequest::Members(MembershipRequest::Announce(server))], random);
+    }
+
+    /// Lets dry runs, pauses, aborts and maintenance pages follow some applies.
+    pub(super) fn add_interventions(&mut self, random: &mut Random) {
+        let mut added = Vec::new();
+        for (at, request) in &self.requests {
+            let Some((service, draft)) = request.drafts().pop() else { continue };
+            let (service, text) = (service.clone(), (!random.one_in(3)).then(|| "back soon".to_owned()));
+            let request = match random.between(1, 6) {
+                1 => UserRequest::DryRun(service, draft.clone()),
+                2 => UserRequest::Plain(Request::Pause { service }),
+                3 => UserRequest::Abort(service),
+                4 => UserRequest::Plain(Request::Maintenance { service, text }),
+                _ => continue,
+            };
+            added.push(((*at + random.millis(0, 3_000)).min(self.calm_at), request));
+        }
+        self.requests.extend(added);
+    }
+
+    /// Spreads requests over the whole plan, in their order.
+    pub(super) fn add_in_order(&mut self, requests: Vec<UserRequest>, random: &mut Random) {
+        let mut times: Vec<_> =
+            requests.iter().map(|_| moment(self.calm_at.since(BEGINNING).0, random)).collect();
+        times.sort_unstable();
+        self.requests.extend(times.into_iter().zip(requests));
+    }
+}
+
+fn secret() -> SecretText {
+    SecretText("secret".to_owned())
+}
+
+fn settings(random: &mut Random) -> Vec<Request> {
+    let range = Subnet::containing(Ipv4Addr::new(10, 0, 0, 0), 8).and_then(|all| ReplicaRange::new(all).ok());
+    vec![
+        Request::Configure { node_lost_after: Millis::from_secs(random.between(8, 25)) },
+        Request::SetReplicaRange { range: range.expect("the prefix is in the allowed range") },
+    ]
+}
+
+fn authority() -> Vec<Request> {
+    let trust = |bundle: &str| ClusterTrust {
+        bundle: bundle.to_owned(),
+        authority: secret(),
+        next_authority: None,
+        hosts: BTreeMap::new(),
+    };
+    let (id, uses) = (TokenId(1), RemainingUses::Limited(1));
+    let token = JoinToken { id, secret: SecretHash([1; 32]), role: HostRole::Agent, expires_at: None, uses };
+    let changes = [
+        TrustChange::Bootstrap { trust: trust("first"), tokens: Vec::new() },
+        TrustChange::PutJoinToken { token, replaces: None },
+        TrustChange::Rotate { trust: trust("second"), replaces: "first".to_owned() },
+        TrustChange::ReportHost { host: NodeId(1), trust: HostTrust { generation: 2, signed_by: None } },
+        TrustChange::RemoveJoinToken { id },
+    ];
+    changes.map(Request::Trust).into()
+}
+
+fn access_token(id: TokenId, job: Option<JobIdentity>) -> AccessToken {
+    let (secret, expires_at) = (SecretHash([2; 32]), Some(BEGINNING));
+    AccessToken {
+        id,
+        secret,
+        name: name("ci"),
+        binding: ci_binding(),
+        created_at: BEGINNING,
+        expires_at,
+        job,
+    }
+}
+
+fn credentials() -> Vec<Request> {
+    let (namespace, registry) = (key(1).namespace, "registry.test".to_owned());
+    let login = RegistryLogin {
+        namespace: namespace.clone(),
+        registry: registry.clone(),
+        username: "user".to_owned(),
+        password: secret(),
+    };
+    let changes = [
+        TrustChange::PutRegistryLogin { login },
+        TrustChange::Restrict { namespace: namespace.clone(), service: None },
+        TrustChange::PutAccessToken { token: access_token(TokenId(2), None) },
+        TrustChange::RemoveAccessToken { id: TokenId(2) },
+        TrustChange::RemoveRegistryLogin { namespace, registry },
+    ];
+    changes.map(Request::Trust).into()
+}
+
+fn logins() -> Vec<Request> {
+    let url = "https://issuer.test".to_owned();
+    let token = access_token(TokenId(3), Some(JobIdentity::new(&url, "shop/web", "abc", "1")));
+    let rule = OidcRule {
+        name: name("ci"),
+        issuer: url.clone(),
+        audience: None,
+        claims: BTreeMap::new(),
+        binding: ci_binding(),
+        lifetime: Millis::from_secs(600),
+        created_at: BEGINNING,
+    };
+    let keys = Some(OidcKeys { json: "{}".to_owned(), fetched_at: BEGINNING });
+    let changes = [
+        OidcChange::PutRule { rule, ca: None },
+        OidcChange::PutKeys { issuer: OidcIssuer { url, ca: None, keys } },
+        OidcChange::LogIn { token, rule_created_at: BEGINNING, extends: false },
+        OidcChange::Prune { at: BEGINNING },
+        OidcChange::RemoveRule { name: name("ci") },
+    ];
+    changes.map(|change| Request::Trust(TrustChange::Oidc(change))).into()
+}
+
+fn routing() -> Vec<Request> {
+    let host: HostName = "svc-1.test".parse().expect("it is a host name");
+    let mut settings = ProxySettings::default();
+    settings.listeners.https_port = 8_443;
+    let certificate =
+        Certificate { host: host.clone(), issuer: Issuer::Local, issued: None, order: None, failure: None };
+    let changes = [
+        RoutingChange::Configure(settings),
+        RoutingChange::PutAccount(IssuerAccount {
+            issuer: Issuer::Local,
+            public: "ca".to_owned(),
+            secret: secret(),
+        }),
+        RoutingChange::PutCertificate(certificate),
+        RoutingChange::RemoveCertificate(host),
+    ];
+    changes.map(Request::Routing).into()
+}
+
+fn receiver() -> Vec<Request> {
+    let key = ReceiverKey { namespace: None, name: name("chat") };
+    let receiver = Box::new(Receiver {
+        key: key.clone(),
+        format: ReceiverFormat::Slack,
+        address: secret(),
+        includes_previews: false,
+        announces_deploys: false,
+        least_severity: Severity::Warning,
+        ca: None,
+        dashboard: None,
+        reach: Reach::Public,
+        declared_at: BEGINNING,
+    });
+    vec![
+        Request::Trust(TrustChange::PutReceiver { receiver }),
+        Request::PutOutbox(Outbox::new(key.clone())),
+        Request::Trust(TrustChange::RemoveReceiver { key }),
+    ]
+}
+
+/// Pushes images into a preview, which then expires.
+fn preview() -> Vec<Request> {
+    let previews = Some(Previews { max: 1, delete_after: Some(Millis::from_secs(1)) });
+    let parent = namespace(name("shop"), Allowance { previews, ..Allowance::default() });
+    let image = |number| PushedImage {
+        name: PushedName {
+            namespace: name("shop-1"),
+            repository: "web".to_owned(),
+            tag: format!("v{number}"),
+        },
+        digest: digest(number),
+        pushed_digest: digest(number),
+        size_bytes: 1,
+        platforms: Platforms::default(),
+        manifests: BTreeMap::new(),
+        layers: BTreeMap::new(),
+        pushed_at: BEGINNING,
+    };
+    vec![
+        Request::Apply { declarations: vec![Declaration::Namespace(parent)], dry_run: false },
+        Request::PushImage(PushChange::Put(image(1))),
+        Request::PushImage(PushChange::Put(image(2))),
+        Request::PushImage(PushChange::Remove { name: image(1).name, digest: digest(1) }),
+        Request::ClearNamespace { name: name("shop-1"), is_expired: true },
+        Request::Delete { objects: vec![ObjectKey::Namespace(name("shop"))] },
+    ]
+}
