@@ -119,7 +119,7 @@ pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
 pub use replica::{Desired, Replica, StopReason};
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
-pub use rollout::{AwaitedRun, Rollout, RolloutPhase};
+pub use rollout::{AwaitedRun, PauseCause, Rollout, RolloutPhase};
 pub use route::{BackendProtocol, Route, RouteTimeouts, Tls};
 pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, RunResult, Runs};
 pub use schedule::{Schedule, ScheduleError, Timetable};

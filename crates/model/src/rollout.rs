@@ -48,7 +48,16 @@ pub enum RolloutPhase {
     RolledBack { back_to: RevisionNumber, reason: String, at: Timestamp },
     /// The rollout or its rollback failed. Outdated replicas are kept until a user continues with `rollout undo` or
     /// another apply, or until all slots become available at the target after all.
-    Paused { reason: String, at: Timestamp },
+    Paused { reason: String, cause: PauseCause, at: Timestamp },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseCause {
+    /// A replica, a run or a dependency failed, or a deadline passed.
+    Failure,
+    /// The replicas are ready, but answer with errors.
+    ErrorRate,
+    User,
 }
 
 impl RolloutPhase {

@@ -340,9 +340,9 @@ impl<'a> Draft<'a> {
         self.rollout.phase = RolloutPhase::RollingBack { back_to, reason };
     }
 
-    pub(crate) fn pause(&mut self, reason: String) {
-        self.steps.push(Step::Pause { reason: reason.clone() });
-        self.rollout.phase = RolloutPhase::Paused { reason, at: self.now };
+    pub(crate) fn pause(&mut self, reason: String, cause: model::PauseCause) {
+        self.steps.push(Step::Pause { reason: reason.clone(), cause });
+        self.rollout.phase = RolloutPhase::Paused { reason, cause, at: self.now };
     }
 
     pub(crate) fn complete(&mut self) {

@@ -1,12 +1,11 @@
 //! Rollouts whose replicas are ready, but answer with errors. [`store::ResponseCounts`] compares the revisions.
 
-use model::{ReplicaTemplate, RevisionNumber, RolloutPhase};
+use model::{PauseCause, ReplicaTemplate, RevisionNumber, RolloutPhase};
 use store::{Comparison, Finding};
 
 use crate::draft::Draft;
 
-/// The beginning of the reason, by which a paused rollout is recognized. A rollout without stages has no other sign of
-/// it. The text is stored with the rollout, so it must not change.
+/// Servers below feature level 22 recognize the pause by these words, also during an upgrade.
 const REASON: &str = "too many 5xx responses";
 
 /// Returns the reason if the target has clearly more errors than the previous revision.
@@ -38,5 +37,5 @@ pub(crate) fn both(draft: &Draft<'_>) -> Option<String> {
 
 /// Whether the rollout is paused because of its errors. Available replicas do not prove that it has recovered.
 pub(crate) fn have_paused(draft: &Draft<'_>) -> bool {
-    matches!(&draft.rollout.phase, RolloutPhase::Paused { reason, .. } if reason.starts_with(REASON))
+    matches!(&draft.rollout.phase, RolloutPhase::Paused { cause: PauseCause::ErrorRate, .. })
 }

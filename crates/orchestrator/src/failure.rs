@@ -10,8 +10,8 @@
 use std::sync::Arc;
 
 use model::{
-    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, Phase, Revision, RevisionNumber,
-    RevisionStatus, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
+    ContainerObserved, ContainerState, ExitCause, Observed, OnFailure, PauseCause, Phase, Revision,
+    RevisionNumber, RevisionStatus, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp,
 };
 use store::State;
 
@@ -26,7 +26,7 @@ use crate::{
 pub(crate) enum Verdict {
     Continue,
     RollBack { back_to: RevisionNumber, reason: String },
-    Pause { reason: String },
+    Pause { reason: String, cause: PauseCause },
 }
 
 pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
@@ -35,6 +35,7 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
         RolloutPhase::RollingBack { back_to, .. } => {
             return missed_progress_deadline(draft).map_or(Verdict::Continue, |reason| Verdict::Pause {
                 reason: format!("the rollback to revision {back_to} failed as well: {reason}"),
+                cause: PauseCause::Failure,
             });
         }
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } | RolloutPhase::Paused { .. } => {
@@ -47,17 +48,19 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
     if on_failure == OnFailure::Continue && !matches!(draft.dependencies, Dependencies::RunFailed { .. }) {
         return Verdict::Continue;
     }
-    let reason = failed_dependency(draft)
+    let failed = |reason| (reason, PauseCause::Failure);
+    let found = failed_dependency(draft)
         .or_else(|| failed_replica(draft))
-        .or_else(|| error_rates::failure(draft))
-        .or_else(|| missed_progress_deadline(draft));
-    let Some(reason) = reason else { return Verdict::Continue };
+        .map(failed)
+        .or_else(|| Some((error_rates::failure(draft)?, PauseCause::ErrorRate)))
+        .or_else(|| missed_progress_deadline(draft).map(failed));
+    let Some((reason, cause)) = found else { return Verdict::Continue };
     match on_failure {
         OnFailure::Rollback => match rollback_target(draft.state, draft.service, draft.target) {
             Some(back_to) => Verdict::RollBack { back_to, reason },
-            None => Verdict::Pause { reason },
+            None => Verdict::Pause { reason, cause },
         },
-        OnFailure::Pause | OnFailure::Continue => Verdict::Pause { reason },
+        OnFailure::Pause | OnFailure::Continue => Verdict::Pause { reason, cause },
     }
 }
 
@@ -73,11 +76,11 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, verdict: Verdict) {
             draft.roll_back(back_to, reason);
             rollout::record_progress(draft);
         }
-        Verdict::Pause { reason } => {
+        Verdict::Pause { reason, cause } => {
             if let Some((_, progress)) = draft.stage() {
                 draft.set_stage(Some(StageProgress { traffic: 0, since: None, ..progress }));
             }
-            draft.pause(reason);
+            draft.pause(reason, cause);
         }
     }
 }

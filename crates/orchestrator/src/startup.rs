@@ -103,7 +103,7 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
                 return Dependencies::Awaited { service: key.name };
             }
             // The new revision of this service may need the new revision of the dependency.
-            RolloutPhase::Paused { reason, at } | RolloutPhase::RolledBack { reason, at, .. }
+            RolloutPhase::Paused { reason, at, .. } | RolloutPhase::RolledBack { reason, at, .. }
                 if *at >= draft.rollout.started_at || !runs_stable_revision(draft, dependency) =>
             {
                 return Dependencies::Failed { service: key.name, reason: reason.clone() };

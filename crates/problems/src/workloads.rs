@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use manager::View;
 use model::{
-    Desired, Millis, Mode, Problem, ProblemKind, ProblemLogs, Replica, RevisionStatus, RolloutPhase, Service,
+    Desired, Millis, Mode, PauseCause, Problem, ProblemKind, ProblemLogs, Replica, RolloutPhase, Service,
     ServiceKey, Severity, Subject, Timestamp, Trigger, Unplaceable, WaitingOn,
 };
 
@@ -209,7 +209,7 @@ impl Workload<'_> {
                 return waiting(reason, rollout.stage.and_then(|stage| stage.since));
             }
             RolloutPhase::Progressing | RolloutPhase::Completed { .. } => return None,
-            RolloutPhase::Paused { reason, at } if !self.is_paused_by_failure(reason) => {
+            RolloutPhase::Paused { reason, at, cause: PauseCause::User } => {
                 let next =
                     format!("`wharf rollout resume {key}` continues, `wharf rollout undo {key}` goes back");
                 return waiting(
@@ -217,7 +217,7 @@ impl Workload<'_> {
                     Some(*at),
                 );
             }
-            RolloutPhase::Paused { reason, at } => {
+            RolloutPhase::Paused { reason, at, .. } => {
                 let next =
                     format!("apply a repaired manifest, or try again with `wharf rollout resume {key}`");
                 (format!("{reason}; revision {to}{image} is paused: {next}"), Some(*at))
@@ -241,15 +241,6 @@ impl Workload<'_> {
         };
         let problem = self.problem(ProblemKind::RolloutFailed, self.severity(), reason);
         Some(Problem { since, logs: Some(logs), command: format!("wharf logs {key} {option}"), ..problem })
-    }
-
-    /// A failure marks its revision, unless that of a rollback or of a change of the number of replicas.
-    fn is_paused_by_failure(&self, reason: &str) -> bool {
-        let rollout = &self.service.rollout;
-        let status = self.view.state.revision(&self.service.key, rollout.to).map(|revision| &revision.status);
-        matches!(status, Some(RevisionStatus::Failed { reason: marked }) if marked == reason)
-            || self.service.revision != rollout.to
-            || rollout.from == Some(rollout.to)
     }
 
     fn maintenance(&self) -> Option<Problem> {

@@ -38,6 +38,7 @@ mod objects;
 mod observed;
 mod oidc;
 mod outbox;
+mod pause;
 pub mod position;
 mod problem;
 mod proxy;

@@ -7,7 +7,7 @@ use store::{Apply, Command, PushChange, ReplicaPlacement, Step};
 
 use crate::{
     error::{DecodeError, Within},
-    field, table,
+    field, pause, table,
     v1::{self, command},
 };
 
@@ -178,7 +178,9 @@ impl From<&Step> for v1::Step {
                 Kind::RollBack(wire::RollBack { back_to: back_to.0, reason: reason.clone() })
             }
             Step::RolledBack => Kind::RolledBack(wire::RolledBack {}),
-            Step::Pause { reason } => Kind::Pause(wire::Pause { reason: reason.clone() }),
+            Step::Pause { reason, cause } => {
+                Kind::Pause(wire::Pause { reason: reason.clone(), cause: pause::to_wire(*cause) })
+            }
             Step::Scripts(runs) => Kind::Scripts(runs.into()),
             Step::PauseByUser => Kind::PauseByUser(wire::PauseByUser {}),
             Step::Remove => Kind::Remove(wire::Remove {}),
@@ -215,7 +217,9 @@ impl TryFrom<v1::Step> for Step {
                 Step::RollBack { back_to: RevisionNumber(back.back_to), reason: back.reason }
             }
             Kind::RolledBack(_) => Step::RolledBack,
-            Kind::Pause(pause) => Step::Pause { reason: pause.reason },
+            Kind::Pause(pause) => {
+                Step::Pause { cause: pause::from_wire(pause.cause(), &pause.reason), reason: pause.reason }
+            }
             Kind::Scripts(runs) => Step::Scripts(runs.try_into()?),
             Kind::PauseByUser(_) => Step::PauseByUser,
             Kind::Remove(_) => Step::Remove,

@@ -10,7 +10,7 @@ use model::{
 
 use crate::{
     error::DecodeError,
-    field, table,
+    field, pause, table,
     v1::{self, stop_reason},
     volumes,
 };
@@ -83,9 +83,11 @@ impl From<&RolloutPhase> for v1::rollout::Phase {
                 reason: reason.clone(),
                 at_unix_ms: at.0,
             }),
-            RolloutPhase::Paused { reason, at } => {
-                Self::Paused(wire::Paused { reason: reason.clone(), at_unix_ms: at.0 })
-            }
+            RolloutPhase::Paused { reason, cause, at } => Self::Paused(wire::Paused {
+                reason: reason.clone(),
+                cause: pause::to_wire(*cause),
+                at_unix_ms: at.0,
+            }),
         }
     }
 }
@@ -104,9 +106,11 @@ impl From<v1::rollout::Phase> for RolloutPhase {
                 reason: phase.reason,
                 at: Timestamp(phase.at_unix_ms),
             },
-            Phase::Paused(phase) => {
-                RolloutPhase::Paused { reason: phase.reason, at: Timestamp(phase.at_unix_ms) }
-            }
+            Phase::Paused(phase) => RolloutPhase::Paused {
+                cause: pause::from_wire(phase.cause(), &phase.reason),
+                reason: phase.reason,
+                at: Timestamp(phase.at_unix_ms),
+            },
         }
     }
 }

@@ -373,6 +373,7 @@ pub enum Step {
     /// Pauses a failed rollout that has no revision to return to, or whose policy is `onFailure: pause`.
     Pause {
         reason: String,
+        cause: model::PauseCause,
     },
     /// Pauses a rollout that makes progress, at the request of a user.
     PauseByUser,

@@ -103,7 +103,7 @@ pub fn steps_after_restore(state: &State, service: &Service, now: Timestamp) -> 
     });
     let is_due = service.rollout.awaited_run == Some(AwaitedRun::Due);
     let reason = "the cluster was restored, and the run for this revision may have happened after the backup";
-    let pause = is_due.then(|| Step::Pause { reason: reason.to_owned() });
+    let pause = is_due.then(|| Step::Pause { reason: reason.to_owned(), cause: model::PauseCause::Failure });
     // Their nodes may have forgotten these replicas, and would start them again.
     let spent = state
         .replicas_of(&service.key)

@@ -141,7 +141,11 @@ fn descriptions_of_jobs_migrations_and_global_services() {
 #[test]
 fn results_of_waiting_for_jobs_migrations_and_global_services() {
     let seed = |phase, end| job("seed", Trigger::Change, phase, vec![run(1, RunCause::Change, &[(1, end)])]);
-    let paused = RolloutPhase::Paused { reason: "run 1 failed: exit code 3".to_owned(), at: at(70_000) };
+    let paused = RolloutPhase::Paused {
+        reason: "run 1 failed: exit code 3".to_owned(),
+        at: at(70_000),
+        cause: model::PauseCause::Failure,
+    };
     let cases = [
         ("a job that runs", seed(RolloutPhase::Progressing, None)),
         ("a job that has succeeded", seed(completed(), OK)),

@@ -59,7 +59,11 @@ fn results_of_waiting() {
     tell("rolling back", &target(), Some(&found(rolling_back)));
     let rolled_back = RolloutPhase::RolledBack { back_to, reason: reason.clone(), at };
     tell("rolled back", &target(), Some(&found(rolled_back)));
-    tell("paused", &target(), Some(&found(RolloutPhase::Paused { reason, at })));
+    tell(
+        "paused",
+        &target(),
+        Some(&found(RolloutPhase::Paused { reason, at, cause: model::PauseCause::Failure })),
+    );
     let mut unplaceable = fixtures::view(fixtures::service(&fixtures::manifest("  replicas: 4\n")));
     unplaceable.service.rollout.phase = RolloutPhase::Progressing;
     tell("progressing, and no node can run a replica", &target(), Some(&unplaceable));

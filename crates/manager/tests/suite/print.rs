@@ -205,7 +205,7 @@ impl Printer {
             Step::Complete => "complete".to_owned(),
             Step::RollBack { back_to, reason } => format!("roll back to {back_to} ({reason})"),
             Step::RolledBack => "rolled back".to_owned(),
-            Step::Pause { reason } => format!("pause ({reason})"),
+            Step::Pause { reason, .. } => format!("pause ({reason})"),
             Step::PauseByUser => "pause by a user".to_owned(),
             Step::Remove => "remove".to_owned(),
             Step::Target { id, node: Some(node) } => format!("target {} at n{}", self.label(*id), node.0),

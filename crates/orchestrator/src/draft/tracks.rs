@@ -44,7 +44,11 @@ impl<'a> Draft<'a> {
     /// Pauses the rollout without marking its revision as failed.
     pub(crate) fn suspend(&mut self) {
         self.steps.push(Step::PauseByUser);
-        self.rollout.phase = RolloutPhase::Paused { reason: "by a user".to_owned(), at: self.now };
+        self.rollout.phase = RolloutPhase::Paused {
+            reason: "by a user".to_owned(),
+            at: self.now,
+            cause: model::PauseCause::User,
+        };
     }
 
     /// Calls `plan` with a draft that has only the replicas and the slots of a track. `plan` must not end the rollout.

@@ -1484,6 +1484,8 @@ pub mod rollout {
         pub reason: ::prost::alloc::string::String,
         #[prost(uint64, tag = "2")]
         pub at_unix_ms: u64,
+        #[prost(enumeration = "super::PauseCause", tag = "3")]
+        pub cause: i32,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Phase {
@@ -2470,6 +2472,36 @@ impl RunResult {
             "RUN_RESULT_FAILED" => Some(Self::Failed),
             "RUN_RESULT_CANCELLED" => Some(Self::Cancelled),
             "RUN_RESULT_UNKNOWN" => Some(Self::Unknown),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PauseCause {
+    /// A failure, or any pause of a server below feature level 22.
+    Unspecified = 0,
+    ErrorRate = 1,
+    User = 2,
+}
+impl PauseCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PAUSE_CAUSE_UNSPECIFIED",
+            Self::ErrorRate => "PAUSE_CAUSE_ERROR_RATE",
+            Self::User => "PAUSE_CAUSE_USER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PAUSE_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+            "PAUSE_CAUSE_ERROR_RATE" => Some(Self::ErrorRate),
+            "PAUSE_CAUSE_USER" => Some(Self::User),
             _ => None,
         }
     }
@@ -5302,6 +5334,8 @@ pub mod step {
     pub struct Pause {
         #[prost(string, tag = "1")]
         pub reason: ::prost::alloc::string::String,
+        #[prost(enumeration = "super::PauseCause", tag = "2")]
+        pub cause: i32,
     }
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Remove {}

@@ -159,7 +159,7 @@ fn step() -> impl Strategy<Value = Step> {
         Just(Step::Complete),
         (number(), text()).prop_map(|(back_to, reason)| Step::RollBack { back_to, reason }),
         Just(Step::RolledBack),
-        text().prop_map(|reason| Step::Pause { reason }),
+        text().prop_map(|reason| Step::Pause { reason, cause: model::PauseCause::ErrorRate }),
         Just(Step::PauseByUser),
         Just(Step::Remove),
         (replica_id(), option::of(node_id())).prop_map(|(id, node)| Step::Target { id, node }),

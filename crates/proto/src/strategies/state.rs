@@ -85,7 +85,11 @@ fn rollout() -> impl Strategy<Value = Rollout> {
             reason,
             at
         }),
-        (text(), time()).prop_map(|(reason, at)| RolloutPhase::Paused { reason, at }),
+        (text(), time()).prop_map(|(reason, at)| RolloutPhase::Paused {
+            reason,
+            at,
+            cause: model::PauseCause::ErrorRate
+        }),
     ];
     (
         any::<u64>(),

@@ -119,7 +119,7 @@ fn steps() -> Vec<Step> {
         Step::Complete,
         Step::RollBack { back_to: RevisionNumber(1), reason: "exit code 1".into() },
         Step::RolledBack,
-        Step::Pause { reason: "nothing to go back to".into() },
+        Step::Pause { reason: "nothing to go back to".into(), cause: model::PauseCause::Failure },
         Step::Remove,
     ];
     steps.extend(stop_reasons().map(|reason| Step::Stop { id: REPLICA, reason }));
@@ -305,7 +305,7 @@ fn services() -> Vec<Service> {
         service("api", RolloutPhase::Progressing),
         service("db", RolloutPhase::RollingBack { back_to, reason: reason.clone() }),
         service("mail", RolloutPhase::RolledBack { back_to, reason: reason.clone(), at }),
-        service("web", RolloutPhase::Paused { reason, at }),
+        service("web", RolloutPhase::Paused { reason, at, cause: model::PauseCause::Failure }),
     ]
 }
 

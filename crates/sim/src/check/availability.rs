@@ -198,7 +198,7 @@ impl std::fmt::Display for Steps<'_> {
                 Step::Complete => f.write_str("complete")?,
                 Step::RollBack { back_to, reason } => write!(f, "roll back to {back_to} ({reason})")?,
                 Step::RolledBack => f.write_str("rolled back")?,
-                Step::Pause { reason } => write!(f, "pause ({reason})")?,
+                Step::Pause { reason, .. } => write!(f, "pause ({reason})")?,
                 Step::PauseByUser => f.write_str("pause by a user")?,
                 Step::Remove => f.write_str("remove")?,
                 Step::Target { id, node } => write!(f, "target {id} at {:?}", node.map(|node| node.0))?,

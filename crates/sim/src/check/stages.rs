@@ -61,7 +61,7 @@ impl World {
                     self.stages.release(service, *next);
                 }
                 Step::Complete => self.check_not_bad(term, service),
-                Step::RollBack { reason, .. } | Step::Pause { reason } => {
+                Step::RollBack { reason, .. } | Step::Pause { reason, .. } => {
                     self.check_bad(before, service, reason)
                 }
                 _ => {}

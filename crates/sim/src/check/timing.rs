@@ -117,7 +117,7 @@ impl World {
                     self.check_deadline(before, service, reason);
                     target = *back_to;
                 }
-                Step::Pause { reason } => self.check_deadline(before, service, reason),
+                Step::Pause { reason, .. } => self.check_deadline(before, service, reason),
                 Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => {}
                 Step::Stage(_) | Step::Maintenance(_) | Step::Scripts(_) => {}
                 Step::RolledBack | Step::PauseByUser | Step::Remove | Step::Target { .. } | Step::Run(_) => {}

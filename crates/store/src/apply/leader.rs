@@ -267,7 +267,7 @@ impl State {
                 next.rollout.phase = RolloutPhase::RollingBack { back_to, reason };
             }
             Step::RolledBack => self.rolled_back(&mut next, at),
-            Step::Pause { reason } => {
+            Step::Pause { reason, cause } => {
                 // If a rollback is paused, the target revision is already marked as failed.
                 if service.rollout.from != Some(to) && service.revision == to {
                     self.set_revision_status(key, to, RevisionStatus::Failed { reason: reason.clone() });
@@ -277,12 +277,12 @@ impl State {
                     key,
                     EventKind::RolloutPaused { to: service.revision, reason: reason.clone() },
                 );
-                next.rollout.phase = RolloutPhase::Paused { reason, at };
+                next.rollout.phase = RolloutPhase::Paused { reason, cause, at };
             }
             Step::PauseByUser => {
                 let reason = "by a user".to_owned();
                 self.record_service_event(at, key, EventKind::RolloutPaused { to, reason: reason.clone() });
-                next.rollout.phase = RolloutPhase::Paused { reason, at };
+                next.rollout.phase = RolloutPhase::Paused { reason, cause: model::PauseCause::User, at };
             }
             Step::Create { .. }
             | Step::Start { .. }

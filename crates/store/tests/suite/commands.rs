@@ -108,7 +108,11 @@ fn retried_rollouts_can_still_roll_back() {
     state.apply_spec("web", spec(1, 2, &[])).unwrap();
     steps(&mut state, "web", vec![Step::Complete]);
     state.apply_spec("web", spec(2, 2, &[])).unwrap();
-    steps(&mut state, "web", vec![Step::Pause { reason: "crash".to_owned() }]);
+    steps(
+        &mut state,
+        "web",
+        vec![Step::Pause { reason: "crash".to_owned(), cause: model::PauseCause::Failure }],
+    );
     assert_eq!(status(&state, "web", 2), RevisionStatus::Failed { reason: "crash".to_owned() });
     state.apply_spec("web", spec(2, 3, &[])).unwrap();
     let rollout = &service(&state, "web").rollout;
@@ -126,7 +130,11 @@ fn rollbacks_complete_after_a_pause() {
     let crash = || "crash".to_owned();
     steps(&mut state, "web", vec![Step::RollBack { back_to: revision(1), reason: crash() }]);
     assert_eq!(service(&state, "web").revision, revision(1));
-    steps(&mut state, "web", vec![Step::Pause { reason: "slow".to_owned() }]);
+    steps(
+        &mut state,
+        "web",
+        vec![Step::Pause { reason: "slow".to_owned(), cause: model::PauseCause::Failure }],
+    );
     assert_eq!(status(&state, "web", 2), RevisionStatus::Failed { reason: crash() });
     assert_eq!(status(&state, "web", 1), RevisionStatus::Stable);
     steps(&mut state, "web", vec![Step::RolledBack]);
@@ -262,7 +270,7 @@ fn ignores_steps_after_the_end_of_a_rollout() {
     let ended = service(&state, "web").rollout.clone();
     let reason = || "late".to_owned();
     let late = vec![
-        Step::Pause { reason: reason() },
+        Step::Pause { reason: reason(), cause: model::PauseCause::Failure },
         Step::RollBack { back_to: revision(1), reason: reason() },
         Step::RolledBack,
         Step::Progressed { available: 7 },

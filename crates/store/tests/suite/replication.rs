@@ -44,7 +44,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Complete),
         1 => (revision(), reason()).prop_map(|(back_to, reason)| Step::RollBack { back_to, reason }),
         1 => Just(Step::RolledBack),
-        1 => reason().prop_map(|reason| Step::Pause { reason }),
+        1 => reason().prop_map(|reason| Step::Pause { reason, cause: model::PauseCause::ErrorRate }),
         1 => Just(Step::PauseByUser),
     ]
 }

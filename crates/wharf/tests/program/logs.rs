@@ -76,7 +76,11 @@ fn a_failed_deployment_shows_container_exits_with_their_last_log_lines() {
         exit(ExitCause::Code(1), 92_000),
         exit(missing, 93_000),
     ];
-    let paused = RolloutPhase::Paused { reason: "web.1@2 failed".to_owned(), at: Timestamp(95_000) };
+    let paused = RolloutPhase::Paused {
+        reason: "web.1@2 failed".to_owned(),
+        at: Timestamp(95_000),
+        cause: model::PauseCause::Failure,
+    };
     let fake = Fake::start(Script {
         services: vec![service("default", paused)],
         lines: vec![line(1, 10, "no DATABASE_URL\u{1b}[2J\u{9b}2J")],

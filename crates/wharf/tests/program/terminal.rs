@@ -109,7 +109,14 @@ fn ctrl_c_at_a_hidden_input_restores_the_terminal() {
 fn control_characters_from_the_cluster_are_shown_as_text_and_kept_in_json() {
     const TEXT: &str = "\x1b]0;title\x07\x1b[31;8m\u{9b}2J\u{202e}\r\nforged";
     let reason = TEXT.to_owned();
-    let found = service("default", RolloutPhase::Paused { reason: reason.clone(), at: Timestamp(95_000) });
+    let found = service(
+        "default",
+        RolloutPhase::Paused {
+            reason: reason.clone(),
+            at: Timestamp(95_000),
+            cause: model::PauseCause::Failure,
+        },
+    );
     let key = Service::try_from(found.service.clone().expect("a service")).expect("a service").key;
     let event = Event {
         at: Timestamp(95_000),

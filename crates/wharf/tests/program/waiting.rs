@@ -55,7 +55,7 @@ fn each_result_of_a_rollout_has_its_exit_code() {
     check("done", service("default", completed()), &[], 0, "✓ web runs revision 2 with 2 replicas");
     let rolled_back = RolloutPhase::RolledBack { back_to, reason: reason(), at };
     check("rolled back", service("default", rolled_back), &[], 3, "rolled back to revision 1");
-    let paused = RolloutPhase::Paused { reason: reason(), at };
+    let paused = RolloutPhase::Paused { reason: reason(), at, cause: model::PauseCause::Failure };
     check("paused", service("default", paused), &[], 4, "the rollout is paused: web.1@2 exited with code 1");
     let progressing = service("default", RolloutPhase::Progressing);
     check("too slow", progressing.clone(), &["--timeout", "300ms"], 5, "not finished within the timeout");

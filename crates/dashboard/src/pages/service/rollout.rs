@@ -95,7 +95,7 @@ fn headline(found: &ServiceView, now: Timestamp) -> Markup {
             RolloutPhase::RolledBack { back_to, at, .. } => {
                 "Rolled back " (widgets::age(*at, now)) ", from revision " (to) " to " (back_to) "."
             }
-            RolloutPhase::Paused { reason, at } => {
+            RolloutPhase::Paused { reason, at, .. } => {
                 "The rollout of revision " (to) " was paused " (widgets::age(*at, now))
                 @if let Some(stage) = &stage { " (" (stage) ")" }
                 (because(reason))

@@ -38,7 +38,7 @@ impl Script {
             Step::Complete => "complete".to_owned(),
             Step::RollBack { back_to, reason } => format!("roll back to revision {back_to} ({reason})"),
             Step::RolledBack => "rolled back".to_owned(),
-            Step::Pause { reason } => format!("pause ({reason})"),
+            Step::Pause { reason, .. } => format!("pause ({reason})"),
             Step::PauseByUser => "pause by a user".to_owned(),
             Step::Target { id, node } => format!("target {} {node:?}", label(id)),
             Step::Stage(Some(stage)) => describe(stage),
