@@ -174,7 +174,7 @@ impl v1::peers_server::Peers for Incoming {
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let ends = self.ends(request.extensions())?;
         let (back, answers) = mpsc::channel(1);
-        tokio::spawn(self.clone().exchange_with(ends, request.into_inner(), back));
+        tokio::spawn(supervision::contain(self.clone().exchange_with(ends, request.into_inner(), back)));
         Ok(Response::new(ReceiverStream::new(answers)))
     }
 

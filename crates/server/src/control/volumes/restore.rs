@@ -13,7 +13,7 @@ use crate::{
     access::Authorized,
     agents::relay::Relay,
     control::{Control, nodes},
-    grpc_errors::{invalid, refuse, request_error},
+    grpc_errors::{internal, invalid, refuse, request_error},
 };
 
 impl Control {
@@ -33,13 +33,13 @@ impl Control {
         let node = self.restore_target(&view, &key, start.node.as_deref())?;
         check_restore(ReportedCopies { state: &view.state, observed: &view.observed }, &key, node.info.id)
             .map_err(request_error)?;
-        let id = crate::random().map_err(|error| Status::internal(error.to_string()))?;
+        let id = crate::random().map_err(internal)?;
         let copy = VolumeCopy { id: CopyId(id), node: node.info.id };
         let write = open::WriteVolume { copy: copy.id.0, volume: Some((&key).into()) };
         let relay = self.relays.open(copy.node, open::Request::WriteVolume(write)).await?;
         let (control, restore) = (self.clone(), VolumeRequest::Restore { volume: key.clone(), copy });
         // A task of its own also removes an incomplete copy if the user disconnects.
-        let restored = tokio::spawn(async move {
+        let restored = tokio::spawn(supervision::contain(async move {
             let restored = match receive_archive(relay, &mut input).await {
                 Ok(()) => control.request(Request::Volume(restore)).await.map(drop),
                 Err(status) => Err(status),
@@ -48,8 +48,8 @@ impl Control {
                 let _ = control.request(Request::Volume(VolumeRequest::Discard { copy })).await;
             }
             restored
-        });
-        restored.await.map_err(|error| Status::internal(error.to_string()))??;
+        }));
+        restored.await.map_err(internal)?.map_err(internal)??;
         self.wait_for_copy(&key, copy).await?;
         Ok(v1::RestoreVolumeResponse { node_name: node.info.name.to_string() })
     }
