@@ -245,7 +245,7 @@ pub struct Scale {
 
 /// Reads a number of replicas. With a sign, it would look like a change of the present number.
 fn read_replicas(text: &str) -> Result<u32, String> {
-    const MAX: u32 = 10_000;
+    const MAX: u32 = model::ServiceSpec::MAX_REPLICAS;
     if text.starts_with(['+', '-']) {
         return Err("write how many replicas there should be, without a sign".to_owned());
     }

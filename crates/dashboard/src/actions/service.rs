@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The most replicas of a service, as in manifests.
-const MAX_REPLICAS: u32 = 10_000;
+const MAX_REPLICAS: u32 = model::ServiceSpec::MAX_REPLICAS;
 /// A dry run asks the nodes about published ports. The page does without it if one of them is silent.
 const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -40,7 +40,7 @@ pub(crate) fn spec() -> Via<Record<Written>, ServiceSpec> {
             "replicas",
             "How many replicas should run. Without it, a service keeps the number it has, and a new one gets 1. Global \
              services do not have it.",
-            Int { min: 0, max: 10_000 },
+            Int { min: 0, max: ServiceSpec::MAX_REPLICAS },
             lens!(replicas),
         )
         .include(template::main_container(), lens!(spec.template))
