@@ -1,6 +1,6 @@
 //! Scripted tests of the core: each file in `tests/scripts` has commands and the resulting actions.
 //!
-//! `UPDATE_EXPECT=1 cargo test -p agent` writes the actions again; read the diff before committing.
+//! `UPDATE_EXPECT=1 cargo test -p agent_core` writes the actions again; read the diff before committing.
 //! [`crate::dialogue::Dialogue::say`] defines the commands.
 
 use std::{fs, path::Path};
