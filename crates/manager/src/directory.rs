@@ -324,10 +324,18 @@ impl<C: Codec> Manager<C> {
         let ports: Vec<&[Port]> = revisions.map(|revision| &revision.template.ports[..]).collect();
         // The rules of a namespace do not change with a release.
         let declared = if service.spec.allow_from.is_some() { &service.spec.template.ports[..] } else { &[] };
+        // Rules apply to all replicas, so an earlier number must not open another port of the new ones.
+        let is_reused = |old: &Port| {
+            ports.contains(&declared)
+                && declared
+                    .iter()
+                    .any(|new| new.protocol == old.protocol && new.numbers().contains(&old.port))
+        };
         let listed = |rule: &AllowRule| {
-            let earlier = ports
-                .iter()
-                .flat_map(|ports| rule.ports.iter().filter_map(|port| port.counterpart(declared, ports)));
+            let earlier = ports.iter().flat_map(|ports| {
+                let found = rule.ports.iter().filter_map(|port| port.counterpart(declared, ports));
+                found.filter(|port| !port.find(ports).is_some_and(is_reused))
+            });
             let rule =
                 AllowRule { from: rule.from.clone(), ports: earlier.chain(rule.ports.clone()).collect() };
             rule.resolve(&key.namespace, ports.iter().copied().flatten())

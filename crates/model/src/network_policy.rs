@@ -63,7 +63,7 @@ impl ProbePort {
         })
     }
 
-    fn find<'a>(&self, ports: &'a [Port]) -> Option<&'a Port> {
+    pub fn find<'a>(&self, ports: &'a [Port]) -> Option<&'a Port> {
         ports.iter().find(|port| match self {
             ProbePort::Named(name) => port.name == *name,
             ProbePort::Number(number) => port.port == *number,

@@ -36,6 +36,9 @@ impl<C: Codec> Manager<C> {
         states: (&State, &State),
         change: &Change,
     ) -> Result<(), RequestError> {
+        if change.declared.is_empty() {
+            return Ok(());
+        }
         let may_write = |namespace: &Name| {
             let scope = RequestScope::Namespace(namespace);
             self.requester().is_none_or(|it| authorize(&it.binding, Permission::WriteSecrets, scope).is_ok())

@@ -236,11 +236,12 @@ impl State {
             return Ok((Outcome::Unchanged { revision: to }, Changes::default()));
         }
         next.advance_generation(to);
-        self.record_service_event(
-            at,
-            &key,
-            EventKind::Applied { change: format!("undone to revision {to}"), slot: None },
-        );
+        // Older servers adapt the routes too, and all servers must store the same text.
+        let adapted = ServiceSpec { routes: next.spec.routes.clone(), ..service.spec.clone() }
+            .changed_settings(&next.spec);
+        let change =
+            adapted.fold(format!("undone to revision {to}"), |text, name| format!("{text}, {name} changed"));
+        self.record_service_event(at, &key, EventKind::Applied { change, slot: None });
         if to != service.revision {
             self.record_deploy(&key, to, author, at);
         }
