@@ -149,10 +149,8 @@ pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Out
             _ => return None,
         };
         let awaited = WaitingOn::Dependency { service: key.name.clone() };
-        // Older servers send this reason as a decision. That of a paused rollout has ended the wait already.
-        let is_meant = |it: &Waiting| it.on == awaited || matches!(it.on, WaitingOn::Decision { .. });
         let text = format!("cannot start before {key}, which it depends on");
-        found.waiting_on.iter().any(is_meant).then_some(Doubt { patience, outcome, text })
+        found.waiting_on.iter().any(|it| it.on == awaited).then_some(Doubt { patience, outcome, text })
     })
 }
 
