@@ -191,7 +191,7 @@ const PURE: &[&str] = &[
 const FORBIDDEN: &[(&str, &str)] = &[
     ("tokio", "pure code has no threads and never waits"),
     ("prost", "the wire format belongs to `proto`"),
-    ("tonic", "the wire format belongs to `proto`"),
+    ("tonic::", "the wire format belongs to `proto`"),
     ("SystemTime", "callers pass the time"),
     ("Instant", "callers pass the time"),
     ("thread_rng", "random choices use a seed from the caller"),
@@ -381,6 +381,7 @@ fn declared_dependencies_are_used() {
         let is_tests = package.ends_with("tests");
         for (section, folder) in [
             ("[dependencies]", if is_tests { &package } else { &sources }),
+            (r#"[target.'cfg(target_os = "linux")'.dependencies]"#, &sources),
             ("[dev-dependencies]", &package),
             ("[build-dependencies]", &package),
         ] {

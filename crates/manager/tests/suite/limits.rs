@@ -211,7 +211,12 @@ fn counts_sidecars_init_containers_jobs_global_services_and_ranges() {
         let named = |name: &str| ContainerSpec { name: name.parse().unwrap(), ..main.clone() };
         (spec.template.sidecars, spec.template.init) =
             (vec![named("side")], vec![named("first"), named("second")]);
-        let range = |first, count| Port { publish: Some(first), count, ..Port::new(main.name.clone(), 80) };
+        let range = |first: u16, count| Port {
+            publish: Some(first),
+            count,
+            address: Some([10, 0, 0, first as u8].into()),
+            ..Port::new(format!("from-{first}").parse().unwrap(), 80)
+        };
         spec.template.ports = vec![range(2_000, 10), range(2_005, 10), range(2_006, 1)];
     });
     assert_eq!((test.used(Memory), test.used(PublishedPorts)), (256 * MI, 15));

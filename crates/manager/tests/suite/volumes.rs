@@ -1,6 +1,6 @@
 //! Moves, drains and adoptions of volumes, also after the restore of a cluster backup and jumps of the clock.
 
-use manager::{Request, RequestId, View, VolumeRequest};
+use manager::{Request, RequestId, View, VolumeRequest, drain};
 use model::{
     CopyId, Desired, FeatureLevel, Millis, Name, NodeId, Phase, Slot, Volume, VolumeCopy, VolumeKey,
 };
@@ -405,4 +405,23 @@ fn a_restore_and_the_removal_of_a_node_are_checked_when_they_are_written() {
     let copy = VolumeCopy { id: CopyId(7), node: NodeId(2) };
     assert_contains(&test.ask(VolumeRequest::Restore { volume: data(), copy }), "n2 takes no replicas");
     assert_contains(&test.run("delete # db; drain # n1; rm # n1"), "n1 has the only copy of");
+}
+
+#[test]
+fn the_forecast_of_a_drain_agrees_with_the_drain_of_a_group() {
+    let mut test = Test::new("");
+    test.run("apply # db volume=data shared=files");
+    let moves = |test: &Test| {
+        let (replicas, volumes) =
+            (drain::replicas(test.view(), NodeId(1)), drain::volumes(test.view(), NodeId(1)));
+        let fates = replicas.into_keys().map(|(fate, _)| fate).chain(volumes.map(|(fate, _)| fate));
+        fates.map(|fate| matches!(fate, drain::Fate::Moves(_))).collect::<Vec<_>>()
+    };
+    assert_eq!(moves(&test), [false; 3]);
+    test.run("apply # app shared=files drain=move; cordon # n2; cordon # n3");
+    assert_eq!(moves(&test), [false; 4]);
+    test.run("uncordon # n2");
+    assert_eq!(moves(&test), [true; 4]);
+    test.run("drain # n1; tick; obey");
+    assert_eq!(test.volume().current.node, NodeId(2));
 }

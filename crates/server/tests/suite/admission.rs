@@ -1,12 +1,11 @@
-//! Requests that combine parts of valid specs, and the forecast of a drain.
+//! Requests that combine parts of valid specs.
 
 use model::{Service, ServiceSpec};
 use proto::v1;
 use tonic::Status;
 
 use crate::{
-    agent::Agent,
-    fixture::{eventually, everything},
+    fixture::everything,
     routes::{User, cluster, in_shop, object},
 };
 
@@ -70,26 +69,4 @@ async fn an_undo_and_its_reversal_keep_the_allowed_ports_open() {
         .await
         .unwrap();
     assert_refused(user.undo("api", 1).await, "no port is called `grpc`");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_forecast_of_a_drain_moves_all_volumes_of_a_group() {
-    let (founded, _agent, user) = cluster().await;
-    let shared = "{target: /uploads, volume: uploads, shared: true}";
-    user.deploy("db", &format!("mounts: [{shared}, {{target: /data, volume: rows}}]")).await.unwrap();
-    let says = async |words: &str| {
-        eventually(words, || async {
-            let forecast =
-                user.control().forecast_drain(user.sends(v1::ForecastDrainRequest { node: 1 })).await;
-            let volumes = forecast.unwrap().into_inner().volumes;
-            let agrees = volumes.iter().filter(|volume| volume.text.contains(words)).count() == 2;
-            if agrees { Ok(()) } else { Err(format!("{volumes:?}")) }
-        })
-        .await
-    };
-    says("Stays: no other node").await;
-    let _other = Agent::start_for_routes(&founded.server, 2).await;
-    says("`wharf volume move").await;
-    user.deploy("app", &format!("onDrain: move, mounts: [{shared}]")).await.unwrap();
-    says("Is copied").await;
 }

@@ -31,7 +31,7 @@ fn updates_one_node_at_a_time_and_rolls_back() {
 #[test]
 fn keeps_the_slot_and_the_volume_of_a_node_across_a_drain() {
     let mut test = Test::new(2);
-    test.run("apply # log mode=global volume=data drain=move; drain # n1");
+    test.run("apply # log mode=global volume=data; drain # n1");
     test.join(3);
     assert_eq!(test.placed("log"), "2@1:n2 3@1:n3");
     test.run("uncordon # n1; apply # log mode=global volume=data say=2");
