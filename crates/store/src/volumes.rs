@@ -218,6 +218,7 @@ impl State {
         let is_predecessor = |other: &Arc<Replica>| {
             (&other.service, other.slot, other.run) == (&replica.service, replica.slot, None)
                 && other.desired == Desired::Running
+                && other.id != replica.id
         };
         let starts_first = || self.template_of(replica).is_some_and(|template| !template.runs_once());
         let is_surplus =
