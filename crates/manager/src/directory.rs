@@ -98,9 +98,12 @@ impl Directory {
     }
 
     /// Starts the versions of a term above those of all earlier ones, so that a late confirmation of an earlier
-    /// leader's version is never taken for one of this leader.
+    /// leader's version is never taken for one of this leader. Entries from the time as a follower may be of
+    /// objects that no longer exist.
     pub(crate) fn start_term(&mut self, term: u64) {
         self.version = term << CHANGE_BITS;
+        self.dirty.extend(self.listings.keys());
+        self.dirty_services.extend(self.services.keys().cloned());
     }
 
     pub(crate) fn next_wake(&self) -> Option<Timestamp> {
