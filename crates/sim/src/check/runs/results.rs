@@ -72,7 +72,13 @@ impl World {
 
     /// Returns an attempt whose node has recorded an exit that the cluster does not know.
     pub(crate) fn unreported_result(&self) -> Option<String> {
-        self.attempts.known.iter().filter(|(_, known)| !known.precedes_restore).find_map(|(id, known)| {
+        let (_, state) = self.attempts.followed.as_ref()?;
+        // The clearing of a namespace does not wait for the results of lost nodes.
+        let is_awaited = |known: &KnownAttempt| {
+            !known.precedes_restore
+                && state.service(&known.run.service).is_some_and(|it| it.created_at <= known.run.created_at)
+        };
+        self.attempts.known.iter().filter(|(_, known)| is_awaited(known)).find_map(|(id, known)| {
             let Execution { node, progress, .. } = known.execution.as_ref()?;
             let is_recorded = *progress != Progress::Lost && self.nodes[*node].removed_from.is_none();
             let is_reported = matches!(known.stored, Stored::Ended(result) if result != RunResult::Unknown);
