@@ -173,14 +173,14 @@ pub fn backoff(count: u32, time_left: Option<Millis>) -> Millis {
         _ => {
             let time_left = time_left.filter(|left| *left > Millis::ZERO);
             let longest = time_left.map_or(DAY, |left| Millis(left.0 / 4).clamp(shortest, DAY));
-            Millis(Backoff::from_millis(shortest.0, longest.0).pause_after(count - 2).as_millis() as u64)
+            Millis::from(Backoff::from_millis(shortest.0, longest.0).pause_after(count - 2))
         }
     }
 }
 
 /// Returns the pause after `count` attempts in a row that used up no limit, for example because the CA is down.
 pub fn pause_after_interruptions(count: u32) -> Millis {
-    Millis(Backoff::from_secs(2, 600).pause_after(count).as_millis() as u64)
+    Millis::from(Backoff::from_secs(2, 600).pause_after(count))
 }
 
 /// Returns the earliest time of the next attempt, if there is reason to believe that it succeeds.

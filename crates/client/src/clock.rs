@@ -26,7 +26,7 @@ impl Clock {
     }
 
     pub fn later(&self, by: Duration) -> Clock {
-        Clock { now: self.now + Millis(by.as_millis() as u64), zone: self.zone.clone() }
+        Clock { now: self.now + Millis::from(by), zone: self.zone.clone() }
     }
 
     /// Formats the time since `then`, in at most two units: `0s`, `2m5s`, `3h2m`, `5d1h`.

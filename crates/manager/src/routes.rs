@@ -31,7 +31,9 @@ pub(crate) fn check<'a>(
                 .is_some_and(|settings| changed.contains(&ObjectKey::Namespace(settings.name.clone())))
     };
     let mut missing = Vec::new();
-    for service in after.routed_services().filter(|service| is_changed(&service.key)) {
+    for service in
+        after.routed_services().take_while(|_| !changed.is_empty()).filter(|it| is_changed(&it.key))
+    {
         after.check_routes(&service.key)?;
         let names: BTreeSet<&Name> = service.spec.routes.iter().flat_map(Route::secrets).collect();
         let sets = names.into_iter().map(|name| secret(service, name));

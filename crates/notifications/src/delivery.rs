@@ -128,7 +128,7 @@ impl Delivery {
             ReceiverFormat::Ping { every } => Duration::from_millis(every.0),
             _ => Duration::MAX,
         };
-        self.not_before = now.monotonic + Millis(cause.pause(self.failures, limit).as_millis() as u64);
+        self.not_before = now.monotonic + Millis::from(cause.pause(self.failures, limit));
     }
 
     /// Drops a message that the receiver keeps rejecting, once it blocks another one.

@@ -30,6 +30,9 @@ use crate::{Scheme, Shared, backend::Pool, client};
 /// The pause of a listener while the proxy has no room for another connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
+/// The pause after a listener has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 pub(crate) enum Event {
     Accepted(Accepted),
     /// Replaces the listeners. The sender is dropped when the earlier ones are closed.
@@ -144,7 +147,7 @@ async fn keep_accepting(shared: Arc<Shared>, scheme: Scheme, listener: Arc<TcpLi
         let Err(error) = accept(&shared, scheme, listener.clone()).await;
         tracing::error!("cannot accept connections: {}", chain(&error));
         let _failing = Counted::new(&shared.failing_listeners);
-        sleep(Duration::from_secs(1)).await;
+        sleep(RETRY_PAUSE).await;
     }
 }
 

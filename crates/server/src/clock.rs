@@ -16,7 +16,7 @@ static STARTED: LazyLock<(Instant, Timestamp)> = LazyLock::new(|| (Instant::now(
 /// Returns the monotonic time. Not comparable with the clock of another process.
 pub(crate) fn now() -> Timestamp {
     let (started, at) = *STARTED;
-    at + Millis(started.elapsed().as_millis() as u64)
+    at + Millis::from(started.elapsed())
 }
 
 /// Returns the system time, which may jump.

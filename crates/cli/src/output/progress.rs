@@ -89,7 +89,7 @@ impl Progress {
 
     /// The time since the creation of this progress display.
     pub fn elapsed(&self) -> String {
-        roughly(Millis(self.began.elapsed().as_millis() as u64))
+        roughly(Millis::from(self.began.elapsed()))
     }
 
     /// Prints a permanent text above the updated lines.

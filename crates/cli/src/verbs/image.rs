@@ -161,7 +161,7 @@ async fn prune(
     dry_run: bool,
 ) -> Result<Code, Failure> {
     let mut images = listed(client).await?;
-    let (now, older_than) = (clock::now(), Millis(older_than.as_millis() as u64));
+    let (now, older_than) = (clock::now(), Millis::from(older_than));
     let prefix = format!("{CLUSTER_REGISTRY}/{}", only.map(|name| format!("{name}/")).unwrap_or_default());
     let is_unused = |image: &v1::Image| {
         let is_pushed = image.reference.starts_with(&prefix);

@@ -64,7 +64,7 @@ async fn add(global: &Global, new: NewRule) -> Result<(), Failure> {
         audience: new.audience,
         claims,
         binding: RoleBinding { role: new.role.into(), scope },
-        lifetime: Millis(new.expires.as_millis() as u64),
+        lifetime: Millis::from(new.expires),
         created_at: Timestamp(0),
     };
     let ca = new.ca.map(|path| fs::read_to_string(&path).or_cannot("read", &path)).transpose()?;

@@ -39,7 +39,7 @@ pub fn evaluate(route: &RouteView, found: &Routes, nodes: &[NodeView]) -> Verdic
     }
     let has_failed = matches!(route.certificate.state(), State::Failed | State::Expired);
     if let Some(problem) = certificate_problem(route, &Clock::at(found.now)).filter(|_| has_failed) {
-        let soon = found.now + Millis(PATIENCE.as_millis() as u64);
+        let soon = found.now + Millis::from(PATIENCE);
         return match route.certificate.retry_at_unix_ms.is_some_and(|at| at < soon.0) {
             true => doubtful(problem),
             false => Verdict::Ended(outcome, text(&problem)),

@@ -23,7 +23,7 @@ pub fn run(args: args::Server) -> Result<ExitCode, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(workers()).enable_all().build();
     let runtime = runtime.or_fail("the server cannot start")?;
     let unlock = unlock_source(args.data_keys)?;
-    let lifetime = Millis(args.certificate_lifetime.as_millis() as u64);
+    let lifetime = Millis::from(args.certificate_lifetime);
     if lifetime < MIN_CERTIFICATE_LIFETIME {
         return Err(Failure::new(format!(
             "--certificate-lifetime {lifetime} is below the minimum of {MIN_CERTIFICATE_LIFETIME}"

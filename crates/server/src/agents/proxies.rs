@@ -14,7 +14,7 @@ use crate::agents::relay::Relays;
 /// How long all nodes together may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What the leader knows about the proxy of a node.
+/// The status of the proxy of a node, or the reason why it is unknown.
 #[derive(Debug)]
 pub(crate) enum Answer {
     Status(v1::ProxyStatus),

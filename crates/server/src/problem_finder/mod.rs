@@ -78,7 +78,7 @@ impl Finder {
             others.extend(probed.iter().flat_map(|probed| probed.iter().cloned()));
             let contacts = shared.event_loop.contacts();
             let other_members = view.state.members().filter(|member| Some(member.id.0) != view.leader);
-            let silence = |id: MemberId| (id, Millis(contacts.silence_of(id.0).as_millis() as u64));
+            let silence = |id: MemberId| (id, Millis::from(contacts.silence_of(id.0)));
             let silences = other_members.map(|member| silence(member.id)).collect();
             let found =
                 problems::find(view, Facts { now: view.clock.cluster_time(clock::now()), silences, others });

@@ -38,7 +38,7 @@ pub(crate) async fn keep_valid(tls: Arc<WebTls>, names: Vec<String>, event_loop:
     let step = |_| {
         let (state, now) = (event_loop.local_view().state, clock::wall());
         let Some(trust) = state.trust() else {
-            return std::future::ready(Ok(now + Millis(LOOK_AGAIN.as_millis() as u64)));
+            return std::future::ready(Ok(now + Millis::from(LOOK_AGAIN)));
         };
         let mut made = made.lock();
         if let Some((authority, until)) = &*made
