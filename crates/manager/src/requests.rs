@@ -168,7 +168,7 @@ impl<C: Codec> Manager<C> {
             Request::Node { node, request } => Command::Node { node, change: request.change(at), at }.into(),
             Request::Configure { node_lost_after } => Command::Configure { node_lost_after, at }.into(),
             Request::SetReplicaRange { range } => Command::SetReplicaRange { range, at }.into(),
-            Request::ClearNamespace { name, is_expired } => {
+            Request::ClearNamespace { name, is_expired, .. } => {
                 Command::ClearNamespace { name, is_expired, at }.into()
             }
             Request::Trust(change) => {

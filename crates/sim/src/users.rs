@@ -191,7 +191,7 @@ impl World {
             UserRequest::Clear => {
                 self.users.asked_to_clear = true;
                 self.users.asked_to_delete.extend((1..=MAX_SERVICES).map(key));
-                Request::ClearNamespace { name: key(1).namespace, is_expired: false }
+                Request::ClearNamespace { name: key(1).namespace, is_expired: false, spares_volumes: false }
             }
         })
     }

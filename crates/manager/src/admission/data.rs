@@ -1,8 +1,8 @@
-//! The checks that keep data usable: before the removal of a node, and before a restore.
+//! The checks that keep data usable: before the removal of a node or namespace, and before a restore.
 
 use std::sync::Arc;
 
-use model::{Node, NodeId, VolumeKey};
+use model::{Name, Node, NodeId, VolumeKey};
 use store::{Rejected, ReportedCopies, State, sole_copies};
 
 use crate::{RequestError, VolumeError};
@@ -11,6 +11,16 @@ pub(super) fn check_removal(copies: ReportedCopies<'_>, node: NodeId) -> Result<
     let name = copies.state.node_name(node);
     check_images(copies, node, &name)?;
     check_volumes(copies, node, &name)
+}
+
+pub(super) fn check_clearing(state: &State, name: &Name) -> Result<(), RequestError> {
+    if state.preview(name).is_some() || state.is_clearing(name) || state.contents_of(name).volumes.is_empty()
+    {
+        return Ok(());
+    }
+    Err(RequestError::VolumeInUse(format!(
+        "namespace {name} has volumes and is not a preview; add --volumes to delete them with their data"
+    )))
 }
 
 /// Refuses to remove a node that has the only copy of an image that no registry has.

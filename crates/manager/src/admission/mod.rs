@@ -37,7 +37,12 @@ impl<C: Codec> Manager<C> {
                 }
             }
             Request::Scale { service, replicas } => specs::check_replicas(service, *replicas)?,
-            Request::ClearNamespace { name, .. } => self.check_grants_of_clearing(name)?,
+            Request::ClearNamespace { name, spares_volumes, .. } => {
+                self.check_grants_of_clearing(name)?;
+                if *spares_volumes {
+                    data::check_clearing(self.proposed_state(), name)?;
+                }
+            }
             Request::Trust(change) => self.check_grants_of_login(change)?,
             Request::PushImage(change) => self.check_grants_of_push(change)?,
             Request::Volume(request) => {

@@ -31,6 +31,8 @@ pub enum Request {
     ClearNamespace {
         name: Name,
         is_expired: bool,
+        /// Whether volumes outside of previews prevent it.
+        spares_volumes: bool,
     },
     Scale {
         service: ServiceKey,

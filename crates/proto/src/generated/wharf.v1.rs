@@ -6883,6 +6883,9 @@ pub struct ClearNamespaceRequest {
     /// Only returns the answer.
     #[prost(bool, tag = "2")]
     pub dry_run: bool,
+    /// Refuses the request if the namespace has volumes, unless it is a preview or is being cleared already.
+    #[prost(bool, tag = "3")]
+    pub spare_volumes: bool,
 }
 /// The contents of the namespace before the call. All of them are gone when the last service is.
 #[derive(Clone, PartialEq, ::prost::Message)]

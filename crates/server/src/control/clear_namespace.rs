@@ -20,7 +20,12 @@ impl Control {
         super::grants::check(&state, asked.binding(), |check| check.clearing(&name))?;
         let mut settings = fate_of_settings(&state, &name, asked.binding());
         if !asked.dry_run {
-            self.request(Request::ClearNamespace { name: name.clone(), is_expired: false }).await?;
+            self.request(Request::ClearNamespace {
+                name: name.clone(),
+                is_expired: false,
+                spares_volumes: asked.spare_volumes,
+            })
+            .await?;
             if settings == Settings::Deleted {
                 match self
                     .request(Request::Delete { objects: vec![ObjectKey::Namespace(name.clone())] })

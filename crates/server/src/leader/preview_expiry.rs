@@ -35,7 +35,10 @@ pub(super) async fn run(Leader { event_loop, audit, .. }: Leader) {
 }
 
 async fn delete(event_loop: &EventLoopHandle, audit: &AuditLog, name: Name) {
-    match event_loop.request(Request::ClearNamespace { name: name.clone(), is_expired: true }).await {
+    match event_loop
+        .request(Request::ClearNamespace { name: name.clone(), is_expired: true, spares_volumes: false })
+        .await
+    {
         Ok(Ok(_)) => {
             tracing::info!(%name, "a preview has expired and is deleted");
             let (namespaces, about) = ([name.to_string()], [ObjectKey::Namespace(name).to_string()]);

@@ -134,7 +134,9 @@ async fn a_service_beyond_the_grants_that_another_role_deployed_is_out_of_reach(
     let run = v1::StartRunRequest { service: key.clone(), key: 1, attached: true };
     let rebalance =
         v1::RebalanceRequest { namespace: "shop".into(), services: vec!["web".into()], ..Default::default() };
-    let clear = |dry_run| ci.sends(v1::ClearNamespaceRequest { name: "shop".to_owned(), dry_run });
+    let clear = |dry_run| {
+        ci.sends(v1::ClearNamespaceRequest { name: "shop".to_owned(), dry_run, spare_volumes: true })
+    };
     for message in [
         refusal(control.clear_namespace(clear(true)).await),
         refusal(control.clear_namespace(clear(false)).await),

@@ -73,7 +73,7 @@ impl User {
 
     /// Returns the numbers of deleted and kept receivers.
     async fn clear_shop(&self) -> (u32, u32) {
-        let request = self.sends(v1::ClearNamespaceRequest { name: "shop".to_owned(), dry_run: false });
+        let request = self.sends(v1::ClearNamespaceRequest { name: "shop".to_owned(), ..Default::default() });
         let answer = ControlClient::new(self.channel.clone()).clear_namespace(request).await.unwrap();
         (answer.get_ref().receivers, answer.get_ref().kept_receivers)
     }

@@ -73,8 +73,8 @@ effects! {
     Write {
         Request::Apply { declarations, dry_run: false } => declarations.iter().all(|one| is_stored(state, one)),
         Request::Delete { objects } => objects.iter().all(|key| is_deleted(state, key)),
-        Request::ClearNamespace { name, is_expired: false } => state.is_clearing(name) || state.is_empty(name),
-        Request::ClearNamespace { name, is_expired: true } => state.preview(name).is_none(),
+        Request::ClearNamespace { name, is_expired: false, .. } => state.is_clearing(name) || state.is_empty(name),
+        Request::ClearNamespace { name, is_expired: true, .. } => state.preview(name).is_none(),
         Request::Scale { service, replicas } => state.service(service).is_some_and(|it| it.spec.replicas == *replicas),
         Request::Restart { service } => state.service(service).is_some_and(|it| it.spec.template.restart_nonce > 0),
         Request::Pause { service } =>

@@ -220,7 +220,7 @@ fn preview() -> Vec<Request> {
         Request::PushImage(PushChange::Put(image(1))),
         Request::PushImage(PushChange::Put(image(2))),
         Request::PushImage(PushChange::Remove { name: image(1).name, digest: digest(1) }),
-        Request::ClearNamespace { name: name("shop-1"), is_expired: true },
+        Request::ClearNamespace { name: name("shop-1"), is_expired: true, spares_volumes: false },
         Request::Delete { objects: vec![ObjectKey::Namespace(name("shop"))] },
     ]
 }

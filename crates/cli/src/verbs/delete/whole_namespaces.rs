@@ -27,7 +27,11 @@ pub(super) async fn run(global: &Global, args: &args::Delete) -> Result<Code, Fa
     }
     let mut targets = Vec::new();
     for name in names {
-        let request = v1::ClearNamespaceRequest { name: name.to_string(), dry_run: args.dry_run };
+        let request = v1::ClearNamespaceRequest {
+            name: name.to_string(),
+            dry_run: args.dry_run,
+            spare_volumes: !args.volumes,
+        };
         let answer = client.clear_namespace(request).await?.into_inner();
         report(&name, &answer, args.dry_run).into_iter().for_each(say);
         for service in answer.services {
@@ -46,11 +50,11 @@ pub(super) async fn run(global: &Global, args: &args::Delete) -> Result<Code, Fa
 }
 
 /// Refuses a namespace that the token does not cover, and unconfirmed volumes. A CI job with a wrong variable must not
-/// delete the data of production.
+/// delete the data of production. This covers all names before the first write, and servers below feature level 22.
 async fn check(client: &mut Client, name: &Name, args: &args::Delete) -> Result<(), Failure> {
     let found = namespaces::list(client, Some(name)).await?.found;
     let is_confirmed = args.volumes || found.iter().any(|found| found.parent.is_some() || found.is_clearing);
-    let request = v1::ClearNamespaceRequest { name: name.to_string(), dry_run: true };
+    let request = v1::ClearNamespaceRequest { name: name.to_string(), dry_run: true, spare_volumes: false };
     if client.clear_namespace(request).await?.into_inner().volumes == 0 || is_confirmed {
         return Ok(());
     }
