@@ -277,6 +277,19 @@ fn replace_unknown_states(found: &mut v1::ServiceStatus) {
         let text = "the rollout is in a phase that only a newer version of wharf knows".to_owned();
         found.waiting_on.push(v1::WaitingOnStatus { waiting_on: None, text });
     }
+    for run in found.service.iter_mut().flat_map(|service| &mut service.runs).flat_map(|runs| &mut runs.kept)
+    {
+        run.cause
+            .get_or_insert_default()
+            .kind
+            .get_or_insert(v1::run_cause::Kind::Request(Default::default()));
+        for end in run.attempts.iter_mut().flat_map(|attempt| &mut attempt.end).chain(&mut run.end) {
+            if end.result() == v1::RunResult::Unspecified {
+                end.set_result(v1::RunResult::Unknown);
+            }
+            end.exit.take_if(|exit| exit.cause.is_none());
+        }
+    }
     for revision in &mut found.revisions {
         revision.status.get_or_insert(v1::revision::Status::Untried(Default::default()));
     }
