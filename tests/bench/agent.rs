@@ -191,6 +191,8 @@ fn running(replica: u64) -> v1::Observed {
         }],
         message: None,
         longest_ready_ms: Some(0),
+        closed_ports: Vec::new(),
+        listens: false,
     }
 }
 

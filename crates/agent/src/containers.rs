@@ -3,8 +3,8 @@
 pub(crate) mod exec;
 pub(crate) mod ipv6;
 mod limits;
-mod loopback;
 pub(crate) mod monitor;
+pub(crate) mod ports;
 pub(crate) mod probe;
 pub(crate) mod stop;
 mod storage;

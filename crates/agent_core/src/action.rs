@@ -63,6 +63,17 @@ pub enum Action {
     ConfirmDirectory { version: u64 },
     /// Open a new session, which starts with all assignments, because an increment is missing.
     ReopenSession,
+    /// Waits for a condition for a limited time, and then reports `Awaited`.
+    Await { id: ContainerId, condition: Condition },
+}
+
+/// A state of the sockets of a replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// A TCP port is open to callers.
+    Listening,
+    /// The requests that are pending now have been answered.
+    Answered,
 }
 
 /// The default stop signal.
@@ -94,6 +105,7 @@ impl Action {
             | Action::Prepare { .. }
             | Action::StartContainer { .. }
             | Action::Restrict { .. }
+            | Action::Await { .. }
             | Action::Signal { .. }
             | Action::Kill { .. }
             | Action::Discard { .. }
@@ -164,6 +176,7 @@ impl fmt::Display for Action {
                 write!(f, "probe {id} {} {target} within {timeout}", kind.as_str())
             }
             Action::Restrict { replica, restriction: Some(_) } => write!(f, "restrict {replica}"),
+            Action::Await { id, condition } => write!(f, "await {condition:?} of {id}"),
             Action::Restrict { replica, restriction: None } => write!(f, "lift the restriction of {replica}"),
             Action::Discard { id } => write!(f, "discard {id}"),
             Action::Clean { replica, volumes: Volumes::Removed, .. } => write!(f, "clean {replica}"),

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use model::{Directory, DirectoryUpdate, NodeId, Timestamp};
+use model::{Directory, DirectoryUpdate, NodeId, ServiceKey, Timestamp};
 
 use subnet::Policies;
 
@@ -93,6 +93,11 @@ impl Balancer {
     pub(super) fn set_leaving(&mut self, leaving: BTreeSet<Ipv4Addr>) {
         self.has_changes |= self.leaving != leaving;
         self.leaving = leaving;
+    }
+
+    /// See [`model::ListedService::listens`].
+    pub(super) fn listens(&self, service: &ServiceKey) -> bool {
+        self.directory.services().get(service).is_some_and(|listed| listed.listens)
     }
 
     /// Whether the last order includes all known changes.

@@ -42,8 +42,10 @@ pub enum Event {
     StorageMeasured { id: ContainerId, written: Bytes },
     /// How others reach the replica of a running container over IPv6, with all ports that are open.
     Ipv6Observed { id: ContainerId, ipv6: ObservedIpv6 },
-    /// The loopback addresses at which the replica of a running container listens, for ports without another listener.
-    LoopbackObserved { id: ContainerId, addresses: Vec<SocketAddr> },
+    /// The listening ports of a running container have changed.
+    PortsObserved { id: ContainerId, ports: Ports },
+    /// The result of `Await`: the condition holds, or its time is over.
+    Awaited { id: ContainerId },
     /// The result of `Probe`.
     Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
     /// A client supplies the command of an attached attempt, as [`super::Core::check_attach`] has allowed.
@@ -85,6 +87,17 @@ impl ShutdownReason {
     }
 }
 
+/// The listening ports of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Ports {
+    /// Whether callers can reach any TCP port.
+    pub is_any_open: bool,
+    /// The expected TCP ports that they cannot reach.
+    pub closed: Vec<u16>,
+    /// The expected ports that are open on the loopback interface only.
+    pub loopback_only: Vec<SocketAddr>,
+}
+
 impl Event {
     /// Whether the event can change the wake time of replicas that it does not name.
     pub(super) fn concerns_all(&self) -> bool {
@@ -106,7 +119,8 @@ impl Event {
             | Event::LimitHits { .. }
             | Event::StorageMeasured { .. }
             | Event::Ipv6Observed { .. }
-            | Event::LoopbackObserved { .. }
+            | Event::PortsObserved { .. }
+            | Event::Awaited { .. }
             | Event::Probed { .. }
             | Event::Attached { .. }
             | Event::Detached { .. }
@@ -133,7 +147,8 @@ impl Event {
             Event::LimitHits { .. } => "limits reached",
             Event::StorageMeasured { .. } => "storage measured",
             Event::Ipv6Observed { .. } => "IPv6 observed",
-            Event::LoopbackObserved { .. } => "loopback observed",
+            Event::PortsObserved { .. } => "ports observed",
+            Event::Awaited { .. } => "awaited",
             Event::Probed { .. } => "probed",
             Event::Attached { .. } => "attached",
             Event::Detached { .. } => "detached",

@@ -23,6 +23,7 @@
 mod adoption;
 mod attempts;
 mod balancer;
+mod callers;
 mod container;
 mod dispatch;
 mod endpoints;
@@ -49,9 +50,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{Assignment, ContentId, Digest, Observed, Phase, ReplicaId, Timestamp};
 
-pub use action::{Action, Change, ContainerExit, ProbeTarget, SIGTERM, StopSignal, Volumes};
+pub use action::{Action, Change, Condition, ContainerExit, ProbeTarget, SIGTERM, StopSignal, Volumes};
 pub use endpoints::ServiceEndpoints;
-pub use event::{ActionError, ContainerStatus, Event, Fault, Inventory, Prepared, ProbeKind, ShutdownReason};
+pub use event::{
+    ActionError, ContainerStatus, Event, Fault, Inventory, Ports, Prepared, ProbeKind, ShutdownReason,
+};
 pub use id::{ContainerId, ContainerIdError};
 pub use observe::Overview;
 pub use published::Published;
@@ -276,9 +279,7 @@ impl Core {
                 needing.map(Replica::id).collect()
             }
             Event::Prepared { replica, result } => self.with_replica(replica, |r| r.prepared(now, result)),
-            Event::Started { id, result } => {
-                self.with_container(&id, out, |r, index, out| r.started(now, index, result, out))
-            }
+            Event::Started { id, result } => self.started(now, &id, result, out),
             Event::Exited { id, exit } => {
                 if self.orphans.exited(&id, out) {
                     return BTreeSet::from([id.replica]);
@@ -295,8 +296,11 @@ impl Core {
             Event::Ipv6Observed { id, ipv6 } => self.with_container(&id, out, |r, _, _| {
                 r.live.iter_mut().for_each(|live| live.ipv6 = Some(ipv6.clone()));
             }),
-            Event::LoopbackObserved { id, addresses } => {
-                self.with_container(&id, out, |r, index, _| r.live[index].loopback_only = addresses)
+            Event::PortsObserved { id, ports } => {
+                self.with_container(&id, out, |r, index, _| r.live[index].ports = ports)
+            }
+            Event::Awaited { id } => {
+                self.with_container(&id, out, |r, index, _| r.live[index].awaited = None)
             }
             Event::Probed { id, kind, result } => {
                 self.with_container(&id, out, |r, index, _| r.probed(now, index, kind, result))
@@ -335,6 +339,22 @@ impl Core {
 
     fn with_replica(&mut self, id: ReplicaId, what: impl FnOnce(&mut Replica)) -> BTreeSet<ReplicaId> {
         self.replicas.get_mut(&id).map(what).map(|()| id).into_iter().collect()
+    }
+
+    fn started(
+        &mut self,
+        now: Timestamp,
+        id: &ContainerId,
+        result: Result<u32, ActionError>,
+        out: &mut Effects,
+    ) -> BTreeSet<ReplicaId> {
+        let listens = self.assignment(id.replica).is_some_and(|it| self.balancer.listens(&it.service));
+        self.with_container(id, out, |replica, index, out| {
+            replica.started(now, index, result, out);
+            if listens {
+                replica.await_listener(index, out);
+            }
+        })
     }
 
     /// Applies `what` to a container. Ignores events of earlier attempts.

@@ -51,6 +51,9 @@ impl Replica {
             ipv6: self.ipv6(),
             containers: containers.collect(),
             message: self.message(),
+            // The main container is the last one.
+            closed_ports: self.live.last().map(|main| main.ports.closed.clone()).unwrap_or_default(),
+            listens: self.live.last().is_some_and(|main| main.ports.is_any_open),
         }
     }
 
@@ -121,8 +124,8 @@ impl Replica {
         let containers = self.record.containers.iter().zip(&self.live);
         let mut running =
             containers.filter(|(container, _)| matches!(container.stage, Stage::Running { .. }));
-        let (_, live) = running.find(|(_, live)| !live.loopback_only.is_empty())?;
-        let addresses: Vec<String> = live.loopback_only.iter().map(ToString::to_string).collect();
+        let (_, live) = running.find(|(_, live)| !live.ports.loopback_only.is_empty())?;
+        let addresses: Vec<String> = live.ports.loopback_only.iter().map(ToString::to_string).collect();
         Some(format!(
             "the program listens on {} only, which callers and probes cannot reach; let it listen on 0.0.0.0",
             addresses.join(" and ")

@@ -12,6 +12,7 @@ use model::{
 };
 
 use crate::{
+    Condition, Ports,
     action::{Action, ContainerExit},
     attempts::Attempts,
     event::{ActionError, Fault, Prepared, ProbeKind, ShutdownReason},
@@ -78,8 +79,10 @@ pub(super) struct Live {
     pub(super) written: Option<Bytes>,
     /// The last observation while the container runs.
     pub(super) ipv6: Option<ObservedIpv6>,
-    /// The addresses of ports that are open only inside the replica.
-    pub(super) loopback_only: Vec<std::net::SocketAddr>,
+    pub(super) ports: Ports,
+    pub(super) awaited: Option<Condition>,
+    /// Whether [`Condition::Answered`] was awaited.
+    pub(super) was_drained: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -433,7 +436,9 @@ impl Replica {
 
     fn containers_are_ready(&self) -> bool {
         self.record.containers.iter().zip(&self.live).all(|(container, live)| match container.stage {
-            Stage::Running { ready, .. } => ready && live.pending_end.is_none() && live.ending.is_none(),
+            Stage::Running { ready, .. } => {
+                ready && live.awaited.is_none() && live.pending_end.is_none() && live.ending.is_none()
+            }
             // Init containers that succeeded, and sidecars that ended successfully under a restart policy that allows
             // it.
             Stage::Ended => true,

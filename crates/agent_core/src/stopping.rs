@@ -96,7 +96,7 @@ impl Replica {
     }
 
     pub(super) fn remove(&mut self, now: Timestamp, out: &mut Effects) {
-        if !self.is_drained(now) || !self.end_containers(now, out) {
+        if !self.is_drained(now) || !self.has_answered(out) || !self.end_containers(now, out) {
             return;
         }
         if let Sandbox::Missing(attempts) = &self.sandbox

@@ -293,8 +293,15 @@ impl<C: Codec> Manager<C> {
         };
         let ServiceSpec { session_affinity, dual_stack, prefer_local, serve_unready, .. } = service.spec;
         let has_ready = self.state.replicas_of(&service.key).any(|replica| self.is_ready_endpoint(replica));
+        // With stop-first, the old replica is gone when the new one starts.
+        let listens = self
+            .state
+            .replicas_of(&service.key)
+            .any(|it| self.observed.replica(it.id).is_some_and(|seen| seen.listens))
+            || !has_ready && self.directory.services.get(&service.key).is_some_and(|it| it.listens);
         ListedService {
             virtual_address,
+            listens,
             ports,
             allow_from,
             session_affinity,

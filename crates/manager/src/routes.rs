@@ -12,7 +12,9 @@ use crate::{Codec, Manager, RequestError, SessionId, ValueError};
 
 impl<C: Codec> Manager<C> {
     pub(crate) fn proxy_reported(&mut self, now: Timestamp, session: SessionId, report: ProxyReport) {
-        if self.sessions.heard(session, now).is_some() {
+        if let Some(node) = self.sessions.heard(session, now) {
+            self.observed
+                .change_if(|observed| observed.route_errors.record(&self.state, now, node, report.routes));
             self.sessions.set_draining(session, report.draining);
             self.responses_reported(now, report.responses);
         }

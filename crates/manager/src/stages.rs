@@ -94,7 +94,15 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Counts the responses of one proxy. Readers see the rates only in the plans of rollouts, so no view is published.
-    pub(crate) fn responses_reported(&mut self, now: Timestamp, responses: Vec<Responses>) {
+    pub(crate) fn responses_reported(&mut self, now: Timestamp, mut responses: Vec<Responses>) {
+        // Without a probe, a program gets requests while it starts. It has `healthyDeadline` to open its port.
+        responses.retain(|counted| {
+            let routes = self.state.service(&counted.service).map_or(&[][..], |service| &service.spec.routes);
+            let mut replicas =
+                self.state.replicas_of(&counted.service).filter(|it| it.revision == counted.revision);
+            counted.failed == 0
+                || replicas.all(|it| self.observed.closed_port(&self.state, it, routes).is_none())
+        });
         let mut changed = Vec::new();
         self.observed.change_if(|observed| {
             changed = observed.responses_mut().record(&self.state, now, responses);

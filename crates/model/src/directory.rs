@@ -115,6 +115,8 @@ pub struct ListedService {
     pub split: Option<Split>,
     /// Whether a lack of ready replicas is planned and will end soon, so that requests and connections should wait.
     pub holds: bool,
+    /// Whether its replicas are known to open a TCP port. New ones without a probe are ready only when they have, too.
+    pub listens: bool,
     /// See [`crate::ServiceSpec::aliases`].
     pub aliases: Vec<String>,
     /// The networks that the service names and may join.

@@ -133,6 +133,8 @@ impl FeatureLevel {
     pub const DEFAULT_RESOURCES: FeatureLevel = FeatureLevel(22);
     /// Events have the slot of a change, and the name of the node in the reason of a stop. Only servers need this level.
     pub const EVENT_SUBJECTS: FeatureLevel = FeatureLevel(22);
+    /// `maxErrors` of routes, and the records of releases. Only servers need this level.
+    pub const RELEASES: FeatureLevel = FeatureLevel(22);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -110,7 +110,8 @@ pub use platform::{Platform, PlatformError, Platforms};
 pub use probe::{Health, Probe, ProbeAction};
 pub use problem::{Problem, ProblemKind, ProblemLogs, Subject};
 pub use proxy::{
-    ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings, Responses,
+    ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings,
+    Responses, RouteSample,
 };
 pub use pushed_image::{CLUSTER_REGISTRY, PushedImage, PushedName, PushedNameError, PushedReference};
 pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};

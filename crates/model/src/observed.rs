@@ -29,6 +29,10 @@ pub struct Observed {
     pub containers: Vec<ContainerObserved>,
     /// The reason of the present wait, or the last error.
     pub message: Option<String>,
+    /// Declared TCP ports at which the running program has not accepted callers since its start.
+    pub closed_ports: Vec<u16>,
+    /// Whether it has opened any TCP port for them, declared or not.
+    pub listens: bool,
 }
 
 /// The IPv6 address of a replica, and the ports that are reachable there.

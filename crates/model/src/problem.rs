@@ -1,6 +1,6 @@
 //! Problems: conditions of a cluster that need the attention of a person.
 //!
-//! The leader derives them from its view (`manager::problems`), and stores none. `deploy/problems.md` says when each
+//! The leader derives them from its view (crate `problems`), and stores none. `deploy/problems.md` says when each
 //! kind begins and ends.
 
 use std::fmt;
@@ -138,6 +138,8 @@ kinds! {
     RunFailed = "run-failed", "Job failed";
     RunMissed = "run-missed", "Scheduled run missed";
     RouteFailed = "route-failed", "Route failed";
+    /// Most requests to a route fail, and no other problem explains that.
+    RequestsFail = "requests-fail", "Requests fail";
     Maintenance = "maintenance", "Maintenance mode";
     /// A certificate is missing, expires soon, or has expired.
     Certificate = "certificate", "Certificate needs attention";

@@ -115,6 +115,18 @@ pub struct ProxyReport {
     pub draining: BTreeSet<Ipv4Addr>,
     /// The responses since the previous report.
     pub responses: Vec<Responses>,
+    /// The routes that had requests since then.
+    pub routes: Vec<RouteSample>,
+}
+
+/// The results that the clients of a route got in about one second.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteSample {
+    pub service: ServiceKey,
+    /// See [`Route::name`].
+    pub route: String,
+    /// The share of errors and time-outs. Each client has the same weight, however many requests it sends.
+    pub failed_percent: u8,
 }
 
 /// The number of responses to the requests that were sent to one revision.

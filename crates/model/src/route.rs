@@ -37,6 +37,8 @@ pub struct Route {
     pub access_log: bool,
     /// Whether the route admits clients regardless of the rules about callers of its service.
     pub public: bool,
+    /// The percentage of failed requests above which the route is a problem. `None`: half of them.
+    pub max_errors: Option<u8>,
 }
 
 /// The protocol between proxy and replica.
@@ -109,7 +111,13 @@ impl Route {
             tls: Tls::default(),
             access_log: false,
             public: false,
+            max_errors: None,
         }
+    }
+
+    /// Returns the host with the path, as problems name it: `example.com/api`.
+    pub fn name(&self) -> String {
+        format!("{}{}", self.host, self.path.trim_end_matches('/'))
     }
 
     /// Returns the CA from which the cluster gets the certificate. `None` if it needs none from a CA.

@@ -187,6 +187,7 @@ impl ServiceSpec {
             (*prefer_local, FeatureLevel::PREFER_LOCAL),
             (!routes.is_empty() || update.strategy != Strategy::Rolling, FeatureLevel::ROUTES),
             (routes.iter().any(|route| route.public), FeatureLevel::PUBLIC_ROUTES),
+            (routes.iter().any(|route| route.max_errors.is_some()), FeatureLevel::RELEASES),
             (!aliases.is_empty(), FeatureLevel::ALIASES),
             (!networks.is_empty(), FeatureLevel::NETWORKS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),

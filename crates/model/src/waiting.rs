@@ -33,7 +33,7 @@ pub enum WaitingOn {
     Transfer { slot: Slot, state: String },
     /// A run has not ended or cannot start. `state` is a sentence that names it.
     Run { state: String },
-    /// A stage of a canary or blue-green rollout pauses. `state` is a sentence that describes it.
+    /// A stage pauses, or the new revision is judged by its responses. `state` is a sentence that describes it.
     Stage { state: String },
     /// A node has no replica of a global service, or an outdated one. The rollout does not wait for it. `reason`
     /// continues the name of the node.

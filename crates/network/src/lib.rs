@@ -65,4 +65,4 @@ pub use netlink::Error as NetlinkError;
 pub use network::{Ipv6, Network, Sandbox};
 pub use pin::pinned_sandboxes;
 pub use published::{Affinity, Published, VirtualService, loopback_stand_in};
-pub use sockets::{Listener, listeners};
+pub use sockets::{Listener, PendingRequest, listeners, pending_requests};

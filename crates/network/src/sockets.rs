@@ -1,4 +1,4 @@
-//! Lists the ports on which programs of a network namespace listen.
+//! Lists the ports on which programs of a network namespace listen, and the requests that they have not answered.
 //!
 //! This uses netlink instead of `/proc/net/tcp`: the kernel only returns the requested states, so a host with a hundred
 //! thousand connections answers as fast as an idle one. Source: sock_diag(7), linux/inet_diag.h.
@@ -13,7 +13,7 @@ use crate::{
     ip::parse_address,
     netlink::{
         self, Error, Socket,
-        message::{read_u16, read_u32},
+        message::{find, read_u16, read_u32},
     },
 };
 
@@ -35,6 +35,7 @@ mod uapi {
     /// `1 << TCP_CLOSE` and `1 << TCP_LISTEN`. A bound, unconnected UDP socket has the state CLOSE.
     pub(super) const CLOSE: u32 = 1 << 7;
     pub(super) const LISTEN: u32 = 1 << 10;
+    pub(super) const ESTABLISHED: u32 = 1 << 1;
     /// Length of `struct inet_diag_req_v2`: eight bytes and an `inet_diag_sockid`.
     pub(super) const REQUEST: usize = 56;
     /// Offsets in `struct inet_diag_msg`.
@@ -42,6 +43,14 @@ mod uapi {
     pub(super) const SOURCE_PORT: usize = 4;
     pub(super) const SOURCE_ADDRESS: usize = 8;
     pub(super) const INODE: usize = 68;
+    pub(super) const COOKIE: usize = 44;
+    pub(super) const ATTRIBUTES: usize = 72;
+    pub(super) const INET_DIAG_INFO: u16 = 2;
+    /// Offsets in `struct tcp_info` of linux/tcp.h.
+    pub(super) const LAST_DATA_SENT: usize = 44;
+    pub(super) const LAST_DATA_RECV: usize = 52;
+    pub(super) const DATA_SEGS_IN: usize = 152;
+    pub(super) const DATA_SEGS_OUT: usize = 156;
 }
 
 /// Returns the listening ports of the calling thread's network namespace, at any of its addresses.
@@ -54,7 +63,7 @@ pub fn listeners() -> Result<Vec<Listener>, crate::Error> {
             Protocol::Udp => uapi::CLOSE,
         };
         for family in [uapi::AF_INET, uapi::AF_INET6] {
-            found.extend(list(&mut socket, family, protocol, state)?);
+            found.extend(list(&mut socket, family, protocol, state, |body| parse(protocol, body))?);
         }
     }
     found.sort_unstable();
@@ -67,13 +76,50 @@ pub(crate) fn ipv6_ports() -> Result<BTreeSet<(Protocol, u16)>, crate::Error> {
     Ok(accepting.map(|listener| (listener.protocol, listener.port)).collect())
 }
 
-fn list(socket: &mut Socket, family: u8, protocol: Protocol, states: u32) -> Result<Vec<Listener>, Error> {
+/// A connection on which the caller has sent last. The value changes when the program answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PendingRequest {
+    socket: u32,
+    sent_segments: u32,
+}
+
+/// Returns the requests of the last half minute at the TCP ports of the calling thread's network namespace that have no
+/// answer yet, also those that the program has not accepted.
+pub fn pending_requests() -> Result<BTreeSet<PendingRequest>, crate::Error> {
+    const MAX_AGE_MS: u32 = 30_000;
+    let ports: BTreeSet<u16> =
+        listeners()?.iter().filter(|it| it.protocol == Protocol::Tcp).map(|it| it.port).collect();
+    let pending = |body: &[u8]| {
+        parse(Protocol::Tcp, body).filter(|own| ports.contains(&own.port))?;
+        let number = |bytes: &[u8], offset| bytes.get(offset..).and_then(read_u32).map(u32::from_ne_bytes);
+        let info = find(body.get(uapi::ATTRIBUTES..)?, &[uapi::INET_DIAG_INFO])?;
+        let (age_ms, sent_segments) =
+            (number(info, uapi::LAST_DATA_RECV)?, number(info, uapi::DATA_SEGS_OUT)?);
+        let is_last = sent_segments == 0 || age_ms < number(info, uapi::LAST_DATA_SENT)?;
+        let is_pending = number(info, uapi::DATA_SEGS_IN)? > 0 && is_last && age_ms < MAX_AGE_MS;
+        is_pending.then_some(PendingRequest { socket: number(body, uapi::COOKIE)?, sent_segments })
+    };
+    let (mut socket, mut found) = (Socket::open(netlink::Protocol::Sockets)?, BTreeSet::new());
+    for family in [uapi::AF_INET, uapi::AF_INET6] {
+        found.extend(list(&mut socket, family, Protocol::Tcp, uapi::ESTABLISHED, pending)?);
+    }
+    Ok(found)
+}
+
+fn list<T>(
+    socket: &mut Socket,
+    family: u8,
+    protocol: Protocol,
+    states: u32,
+    read: impl Fn(&[u8]) -> Option<T>,
+) -> Result<Vec<T>, Error> {
     let mut request = [0; uapi::REQUEST];
     request[0] = family;
     request[1] = protocol.number();
+    request[2] = 1 << (uapi::INET_DIAG_INFO - 1);
     request[4..8].copy_from_slice(&states.to_ne_bytes());
     let step = "list the sockets of this host";
-    socket.list(step, uapi::SOCK_DIAG_BY_FAMILY, &request, |body| parse(protocol, body))
+    socket.list(step, uapi::SOCK_DIAG_BY_FAMILY, &request, read)
 }
 
 fn parse(protocol: Protocol, body: &[u8]) -> Option<Listener> {

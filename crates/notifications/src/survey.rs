@@ -98,7 +98,14 @@ impl Survey {
         let is_in_doubt = match &open.service {
             Some(key) => {
                 let mut nodes = state.replicas_of(key).filter(|it| it.fills_slot()).filter_map(|it| it.node);
-                self.overshadowed.contains(key)
+                // A new leader needs some time to confirm the errors.
+                let has_errors = open.kind == ProblemKind::RequestsFail.as_str()
+                    && observed
+                        .route_errors
+                        .of(key, state.latest())
+                        .any(|(_, node, it)| node.is_none() && !it.is_problem);
+                has_errors
+                    || self.overshadowed.contains(key)
                     || state.service(key).is_some_and(|service| is_deploying(service))
                     || nodes.any(|node| !observed.is_ready(node))
             }

@@ -11,7 +11,7 @@ pub struct Counts {
     /// The slots that the service is to fill. A global service has one for each eligible node, except nodes that are
     /// down, drained, or cordoned without a replica.
     pub wanted: u32,
-    /// Slots with a ready replica of any revision.
+    /// Slots with a ready replica of any revision that still runs.
     pub ready: u32,
     /// Slots with a replica that has been ready for the service's `min_ready`.
     pub available: u32,
@@ -31,7 +31,7 @@ pub fn counts(state: &State, observed: &Observations, service: &ServiceKey, now:
     for slot in draft.wanted_slots().chain(lagging.map(|(slot, _)| *slot)) {
         let replicas = draft.slot(slot);
         counts.wanted += 1;
-        counts.ready += u32::from(replicas.iter().any(|replica| replica.is_ready()));
+        counts.ready += u32::from(replicas.iter().any(|replica| replica.is_ready() && !replica.has_ended()));
         counts.available += u32::from(replicas.iter().any(|replica| draft.is_available(replica)));
         let is_current = replicas.iter().any(|replica| draft.is_kept_at_target(replica));
         counts.up_to_date += u32::from(is_current && draft.wanted.contains(slot));

@@ -8,8 +8,8 @@ mod tracks;
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Mode, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, ScriptRuns,
-    ScriptState, Service, Slot, StopReason, Timestamp, Transfer, UpdateOrder, VolumeCopy,
+    Desired, IdSource, Mode, OnFailure, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase,
+    ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp, Transfer, UpdateOrder, VolumeCopy,
 };
 use store::{Observations, State, Step};
 pub(crate) use tracks::Track;
@@ -59,11 +59,18 @@ impl<'a> Draft<'a> {
         let mut slots: BTreeMap<Slot, Vec<SlotReplica<'a>>> = BTreeMap::new();
         let is_replicated = service.spec.mode == Mode::Replicated;
         let misplaced = if is_replicated { scheduler::misplaced(state, service) } else { Default::default() };
+        let is_unproven = service.spec.update.on_failure != OnFailure::Continue
+            && state
+                .revision(&service.key, service.revision)
+                .is_some_and(|it| it.status != RevisionStatus::Stable);
         for replica in state.replicas_of(&service.key).filter(|replica| replica.run.is_none()) {
             let eviction =
                 Eviction::of(state, observations, service, replica, now).or_by_rules(replica, &misplaced);
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
             slot_replica.ended_early = ended_early(state, service, &slot_replica, now);
+            if is_unproven && replica.revision == service.revision {
+                slot_replica.closed_port = observations.closed_port(state, replica, &service.spec.routes);
+            }
             slot_replica.has_discarded_copy = replica.node.is_some_and(|node| {
                 replica.volumes.values().any(|id| state.volumes().is_unwanted(VolumeCopy { id: *id, node }))
             });

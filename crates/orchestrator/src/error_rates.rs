@@ -1,23 +1,102 @@
 //! Rollouts whose replicas are ready, but answer with errors. [`store::ResponseCounts`] compares the revisions.
 
-use model::{PauseCause, ReplicaTemplate, RevisionNumber, RolloutPhase};
-use store::{Comparison, Finding};
+use std::sync::Arc;
+
+use model::{
+    Desired, Millis, OnFailure, PauseCause, Replica, ReplicaTemplate, RevisionNumber, RolloutPhase, Service,
+    Timestamp,
+};
+use store::{Comparison, Finding, NodeStatus};
 
 use crate::draft::Draft;
 
 /// Servers below feature level 22 recognize the pause by these words, also during an upgrade.
 const REASON: &str = "too many 5xx responses";
 
-/// Returns the reason if the target has clearly more errors than the previous revision.
+/// The longest wait for the first response of a new revision. At one request a second, it nearly always comes.
+const FIRST_RESPONSE: Millis = Millis::from_secs(6);
+
+/// A reason not to complete a rollout yet.
+pub(crate) struct Doubt {
+    pub(crate) reason: String,
+    /// The time at which it ends unless there are further responses.
+    pub(crate) until: Timestamp,
+}
+
+/// Returns the reason if the target has clearly more errors than the previous revision, or has been suspect for as long
+/// as the progress deadline allows.
 pub(crate) fn failure(draft: &Draft<'_>) -> Option<String> {
-    let Comparison { old_revision, old, new, finding } =
+    let Comparison { old_revision, old, new, finding, .. } =
         draft.observations.responses().compare(draft.service)?;
-    (finding == Finding::Worse && is_on_trial(draft, old_revision)).then(|| {
-        format!(
-            "{REASON}: {new} of {} requests to revision {}, but {old} of {} to revision {old_revision}",
-            new.total, draft.target, old.total
-        )
+    let is_worse = finding == Finding::Worse && is_on_trial(draft, old_revision) && !awaits_neighbour(draft);
+    let is_overdue = draft.progress_due().is_some_and(|due| due <= draft.now) && suspicion(draft).is_some();
+    let before = if old.total > 0 {
+        format!(", but {} to revision {old_revision}", old.in_words())
+    } else {
+        String::new()
+    };
+    (is_worse || is_overdue)
+        .then(|| format!("{REASON}: {} requests to revision {}{before}", new.in_words(), draft.target))
+}
+
+/// Whether the errors may come from another service of the same apply, such as a database that restarts. Old replicas
+/// would show that by their own errors.
+fn awaits_neighbour(draft: &Draft<'_>) -> bool {
+    let is_ready = |replica: &Arc<Replica>| {
+        draft.observations.replica(replica.id).is_some_and(|it| it.ready_since.is_some())
+    };
+    let is_out = |other: &Arc<Service>| {
+        other.rollout.started_at == draft.rollout.started_at
+            && !other.rollout.phase.is_over()
+            && other.key != draft.service.key
+            && draft.state.replicas_of(&other.key).any(|it| it.fills_slot() && it.desired == Desired::Running)
+            && !draft.state.replicas_of(&other.key).any(is_ready)
+    };
+    !draft.replicas().any(|it| it.revision != draft.target && it.is_ready())
+        && draft.state.services().any(is_out)
+}
+
+/// Returns the doubt about a target whose latest responses have many errors. Old replicas stay meanwhile.
+pub(crate) fn suspicion(draft: &Draft<'_>) -> Option<Doubt> {
+    let until = draft.observations.responses().compare(draft.service)?.suspect_until?;
+    let reason = format!("revision {} has answered with errors; waiting for further requests", draft.target);
+    (draft.now < until && rival(draft).is_some()).then_some(Doubt { reason, until })
+}
+
+/// Returns the [`suspicion`], or the doubt about a target that has not answered yet although requests are to be expected.
+/// Old replicas stop despite the latter, so that the new ones get these requests.
+pub(crate) fn doubt(draft: &Draft<'_>) -> Option<Doubt> {
+    let (old, responses, started_at) =
+        (rival(draft)?, draft.observations.responses(), draft.rollout.started_at);
+    if responses.compare(draft.service).is_some() {
+        return suspicion(draft);
+    }
+    // A new leader knows nothing about the traffic.
+    let reconnected = proxy_sessions(draft).flatten().min().filter(|since| *since > started_at);
+    let is_busy =
+        responses.busy_until(draft.service, old).is_some_and(|last| last + FIRST_RESPONSE >= started_at);
+    let until = reconnected.max(is_busy.then_some(draft.rollout.progressed_at))? + FIRST_RESPONSE;
+    let reason = format!("waiting for the first request to revision {}", draft.target);
+    (draft.now < until && draft.limits.wanted > 0 && draft.is_all_available_at_target())
+        .then_some(Doubt { reason, until })
+}
+
+/// Iterates over the nodes with a proxy: the start of their session with this leader, if they have one.
+pub(crate) fn proxy_sessions(draft: &Draft<'_>) -> impl Iterator<Item = Option<Timestamp>> {
+    let proxies = draft.state.nodes().filter(|node| draft.state.routing().settings().runs_on(node));
+    proxies.map(|node| {
+        Some(draft.observations.node(node.info.id).filter(|it| it.status == NodeStatus::Ready)?.since)
     })
+}
+
+/// Returns the previous revision if responses decide about the target.
+fn rival(draft: &Draft<'_>) -> Option<RevisionNumber> {
+    let spec = &draft.service.spec;
+    let is_judged = !spec.routes.is_empty()
+        && spec.update.on_failure != OnFailure::Continue
+        && draft.rollout.phase == RolloutPhase::Progressing
+        && draft.target == draft.rollout.to;
+    store::compared_revision(draft.service).filter(|old| is_judged && is_on_trial(draft, *old))
 }
 
 /// Whether errors may fail the rollout. An undo or a restart would only return to the replicas that a user wants gone.

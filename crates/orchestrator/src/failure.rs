@@ -150,7 +150,9 @@ pub fn rollback_target(state: &State, service: &Service, target: RevisionNumber)
 /// Returns the reason why a replica counts as failed, with its name; `None` if it has not failed.
 pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<String> {
     let seen = replica.observed?;
-    if seen.was_ever_ready_for(draft.service.spec.update.min_ready, draft.now) {
+    if seen.was_ever_ready_for(draft.service.spec.update.min_ready, draft.now)
+        && replica.closed_port.is_none()
+    {
         return None;
     }
     let early = || {
@@ -208,8 +210,7 @@ pub(crate) fn missed_deadline(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> O
         return None;
     }
     let (_, deadline) = healthy_due(draft, replica)?;
-    let message = replica.observed.and_then(|seen| seen.message.as_ref());
-    let detail = message.map(|message| format!(": {message}")).unwrap_or_default();
+    let detail = replica.message().map(|message| format!(": {message}")).unwrap_or_default();
     let limit = draft.service.spec.update.healthy_deadline;
     (deadline <= draft.now).then(|| format!("was not ready within {limit} of its start{detail}"))
 }
@@ -221,7 +222,7 @@ pub(crate) fn healthy_due(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Optio
     let seen = replica.observed?;
     let min_ready = draft.service.spec.update.min_ready;
     let is_settled = seen.ready_since.is_some() || seen.was_ever_ready_for(min_ready, draft.now);
-    if seen.phase != Phase::Running || is_settled || replica.is_node_silent {
+    if seen.phase != Phase::Running || is_settled && replica.closed_port.is_none() || replica.is_node_silent {
         return None;
     }
     let started = seen.timeline.started?;

@@ -118,5 +118,9 @@ fn roll_out(draft: &mut Draft<'_>, ids: &mut IdSource) -> Outlook {
     shared_volumes::stop_conflicting(draft);
     rollout::replace(draft, ids);
     rollout::finish(draft);
-    Outlook::of(draft)
+    let doubt = error_rates::doubt(draft).map(|doubt| Outlook {
+        waiting_on: vec![WaitingOn::Stage { state: doubt.reason }],
+        wake_at: Some(doubt.until),
+    });
+    doubt.unwrap_or_default().and(Outlook::of(draft))
 }

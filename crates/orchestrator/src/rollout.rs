@@ -12,7 +12,8 @@
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
 use crate::{
-    draft::Draft, eviction::Eviction, failure, global, holding, scale, slot_replica::SlotReplica, stages,
+    draft::Draft, error_rates, eviction::Eviction, failure, global, holding, scale,
+    slot_replica::SlotReplica, stages,
 };
 
 /// Fills vacant slots, and replaces failed and outdated replicas. Outdated ones stay while a person has to decide.
@@ -44,8 +45,11 @@ const SILENT_TOO_LONG: Millis = Millis::from_secs(30);
 
 /// Stops every outdated replica that may stop now.
 fn stop_outdated(draft: &mut Draft<'_>) {
-    let mut available = draft.available();
+    let (mut available, is_suspect) = (draft.available(), error_rates::suspicion(draft).is_some());
     for old in all_outdated(draft) {
+        if is_suspect && old.revision != draft.target && old.is_ready() && !old.eviction.needs_replacement() {
+            continue;
+        }
         match may_stop(draft, &old, available) {
             MayStop::Now => {
                 available -= u32::from(draft.is_available(&old));
@@ -249,6 +253,7 @@ pub(crate) fn finish(draft: &mut Draft<'_>) {
         || draft.awaits_decision()
         || stages::hides_stopping_replica(draft)
         || draft.rollout.awaited_run.is_some()
+        || error_rates::doubt(draft).is_some()
         || !(draft.is_all_available_at_target() || is_back_where_it_began(draft))
     {
         return;

@@ -28,6 +28,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) observed: Option<&'a Observed>,
     /// The replica is meant to answer requests, but ended by itself and was never available.
     pub(crate) ended_early: bool,
+    /// The port of a route at which a replica of an unproven revision does not listen. It is not available then.
+    pub(crate) closed_port: Option<u16>,
     /// The replica has a copy of a volume that is being deleted: it was prepared for a transfer that has failed.
     pub(crate) has_discarded_copy: bool,
     /// The node could not prepare the replica, and another node should try.
@@ -60,6 +62,7 @@ impl<'a> SlotReplica<'a> {
             exhausted: observations.refusals().exhausted(replica.id),
             has_discarded_copy: false,
             ended_early: false,
+            closed_port: None,
         }
     }
 
@@ -87,6 +90,7 @@ impl<'a> SlotReplica<'a> {
             exhausted: None,
             has_discarded_copy: false,
             ended_early: false,
+            closed_port: None,
         }
     }
 
@@ -166,7 +170,7 @@ impl<'a> SlotReplica<'a> {
     /// Returns the time at which the replica will have been, or had been, ready for `min_ready`. `None` while it is
     /// not ready.
     pub(crate) fn available_from(&self, min_ready: Millis) -> Option<Timestamp> {
-        let since = self.ready_since()?;
+        let since = self.ready_since().filter(|_| self.closed_port.is_none())?;
         let has_completed = self.observed.is_some_and(|seen| seen.phase == Phase::Completed);
         Some(if has_completed { since } else { since + min_ready })
     }
@@ -179,6 +183,17 @@ impl<'a> SlotReplica<'a> {
             || self.desired == Desired::Prepared
             || self.has_failed()
             || (was_seen_idle && !self.is_node_silent)
+    }
+
+    /// Returns the reason why the replica is not available, as far as its node knows one.
+    pub(crate) fn message(&self) -> Option<String> {
+        let closed = self
+            .closed_port
+            .map(|port| format!("it accepts no connections at port {port}, to which a route leads"));
+        closed
+            .into_iter()
+            .chain(self.observed?.message.clone())
+            .reduce(|first, second| format!("{first}; {second}"))
     }
 
     /// Whether the replica was ever reported as ready, for however short a time.

@@ -101,7 +101,7 @@ fn on_successor(draft: &Draft<'_>, slot: Slot, new: &SlotReplica<'_>) -> Option<
     if let Some(until) = new.available_from(draft.service.spec.update.min_ready) {
         return Some(WaitingOn::MinReady { slot, until });
     }
-    let message = new.observed.and_then(|seen| seen.message.clone());
+    let message = new.message();
     if new.desired == Desired::Prepared && new.is_prepared() {
         // It starts once the outdated replica has ended or may stop, and both have their own reasons in the list.
         return None;

@@ -6,11 +6,12 @@
 //! - A consequence is part of its cause. The services that suffer from a lost node, a volume or a failed dependency are
 //!   listed as affected by that problem.
 //!
-//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `hosts`, `volumes` and `tokens`.
+//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `requests`, `hosts`, `volumes` and `tokens`.
 //! `server/src/problem_finder` collects the [`Facts`], with the results of [`routes`] and [`of_server`].
 
 mod hosts;
 mod replicas;
+mod requests;
 pub mod routes;
 mod runs;
 mod tokens;
@@ -58,7 +59,9 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .chain(tokens::problems(&view.state, now))
         .chain(failing_receivers(view, now))
         .chain(others);
-    Findings { problems: merged(all), is_complete: hosts::have_reported(view, now) }
+    let mut all = all.collect();
+    requests::add(view, &mut all, now);
+    Findings { problems: merged(all.into_iter()), is_complete: hosts::have_reported(view, now) }
 }
 
 /// Joins the problems with the same id, such as those of the node and the server of one host, and sorts them.

@@ -147,6 +147,14 @@ impl Workload<'_> {
         let unready = match seen.phase {
             _ if is_new => None,
             Phase::Failed => out(ProblemKind::NotReady, format!("has failed{}", detail()), None),
+            // Programs without ports are scripts, which are meant to end.
+            Phase::Completed if !self.service.spec.template.ports.is_empty() => {
+                let words = format!(
+                    "has ended with exit code 0, and its restart policy does not start it again; `wharf restart {}` does",
+                    self.service.key
+                );
+                out(ProblemKind::NotReady, words, None)
+            }
             Phase::Running if self.is_overdue(seen) => {
                 let since = seen.timeline.started.filter(|_| seen.timeline.ready.is_none());
                 out(ProblemKind::NotReady, format!("is not ready{}", detail()), since)

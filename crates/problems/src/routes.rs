@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use certificates::status::{Phase, has_failed_before, of_route};
+use manager::View;
 use model::{
     ContentId, Millis, Name, Node, Problem, ProblemKind, RolloutPhase, Route, Service, Severity, Subject,
     Timestamp, ValueSetKey, ValueSetKind, basic_auth, schedule::utc,
@@ -42,7 +43,7 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
             let missing_port = missing_port(state, service, &route, index >= service.spec.routes.len());
             let missing_port = missing_port.filter(|_| service.rollout.phase.is_over());
             if let Some(reason) = users(state, namespace, &route).err().or(missing_port) {
-                let name = format!("{}{}", route.host, route.path.trim_end_matches('/'));
+                let name = route.name();
                 add(ProblemKind::RouteFailed, Severity::Critical, name, reason);
             }
         }
@@ -143,6 +144,17 @@ pub fn missing_port(state: &State, service: &Service, route: &Route, is_preview:
         false => format!("that ends when revision {} gets traffic", service.revision),
     };
     Some(format!("revision {serving} lacks the port of this route, so requests get status 503; {remedy}"))
+}
+
+/// Describes a route at whose port none of the ready replicas listens.
+pub fn closed_port(view: &View, service: &Service, route: &Route) -> Option<String> {
+    let is_ready = |id| view.observed.replica(id).is_some_and(|seen| seen.ready_since.is_some());
+    let ready = view.state.replicas_of(&service.key).filter(|it| it.fills_slot() && is_ready(it.id));
+    let port =
+        ready.map(|it| view.observed.closed_port(&view.state, it, std::slice::from_ref(route))).min()??;
+    Some(format!(
+        "no replica accepts connections at port {port}, so requests get status 502; correct the `port` of the route"
+    ))
 }
 
 /// Returns the content with the users of a route, or why nobody can log in.

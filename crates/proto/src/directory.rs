@@ -103,6 +103,7 @@ pub(crate) fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) 
         maintenance: listed.maintenance.clone(),
         split: listed.split.as_ref().map(Into::into),
         holds: listed.holds,
+        listens: listed.listens,
         serve_unready: listed.serve_unready,
         restricted: listed.is_restricted,
     }
@@ -126,6 +127,7 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
             maintenance: wire.maintenance,
             split: field::optional(wire.split, "split")?,
             holds: wire.holds,
+            listens: wire.listens,
             aliases: wire.aliases,
             networks: field::each_parsed(&wire.networks, "networks")?,
             serve_unready: wire.serve_unready,

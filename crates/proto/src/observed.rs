@@ -26,6 +26,11 @@ table::conversions! {
         ipv6: optional,
         containers: list,
         message: same,
+        listens: same,
+        closed_ports: with(
+            |ports| ports.iter().copied().map(u32::from).collect(),
+            |wire| wire.into_iter().take(u16::MAX.into()).filter_map(|port| port.try_into().ok()).collect(),
+        ),
     }
     ObservedIpv6 as v1::ObservedIpv6 {
         address: with(

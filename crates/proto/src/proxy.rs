@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     ContentId, ListedProxies, ListedRoute, ListedService, Listeners, NodeId, ProxiedService, ProxyConfig,
-    ProxyReport, ProxySettings, Responses, RevisionNumber, ServiceKey, Split,
+    ProxyReport, ProxySettings, Responses, RevisionNumber, RouteSample, ServiceKey, Split,
 };
 
 use crate::{
@@ -54,6 +54,13 @@ table::conversions! {
     ProxyReport as v1::ProxyReport {
         draining as draining_ipv4: each(ipv4),
         responses: list,
+        routes: list,
+    }
+
+    RouteSample as v1::RouteSample {
+        service: required,
+        route: same,
+        failed_percent: ranged(0..=100),
     }
 
     Responses as v1::Responses {

@@ -34,6 +34,7 @@ table::conversions! {
         tls: oneof,
         access_log: same,
         public: same,
+        max_errors: with(|share| share.map(u32::from), |wire| wire.map(|share| share.clamp(1, 100) as u8)),
     }
 
     RouteTimeouts as v1::RouteTimeouts {

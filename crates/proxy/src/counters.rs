@@ -1,7 +1,8 @@
-//! The counters of responses: by route for metrics, and by revision for rollouts. They outlive configurations.
+//! The counters of responses: by route for metrics and problems, and by revision for rollouts. They outlive configurations.
 
 use std::{
     collections::BTreeMap,
+    net::IpAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -9,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use model::{HostName, ProxyConfig, Responses, RevisionNumber, Route, ServiceKey};
+use model::{HostName, ProxyConfig, Responses, RevisionNumber, Route, RouteSample, ServiceKey};
 
 use crate::{LATENCY_BOUNDS_US, RouteTraffic};
 
@@ -51,12 +52,43 @@ impl Verdicts {
     pub fn add(&self, verdict: Verdict) {
         self.0.fetch_add(1 | u64::from(verdict == Verdict::Failed) << 32, Relaxed);
     }
+
+    /// Returns the numbers of all verdicts and of the failures, and resets them.
+    fn take(&self) -> (u64, u64) {
+        let both = self.0.swap(0, Relaxed);
+        (both & u64::from(u32::MAX), both >> 32)
+    }
+}
+
+/// The results of one route since the last report, by a hash of the client's address. So a scanner counts as one
+/// client, and memory is constant.
+#[derive(Default)]
+pub(crate) struct ClientVerdicts([Verdicts; 31]);
+
+impl ClientVerdicts {
+    pub fn add(&self, client: IpAddr, verdict: Verdict) {
+        let number = match client {
+            IpAddr::V4(address) => address.to_bits() as usize,
+            // One client can have a whole /64.
+            IpAddr::V6(address) => (address.to_bits() >> 64) as usize,
+        };
+        self.0[number % self.0.len()].add(verdict);
+    }
+
+    /// Returns the mean share of failures in percent, unless there were no requests.
+    fn take(&self) -> Option<u8> {
+        let shares =
+            self.0.iter().map(Verdicts::take).filter_map(|(total, failed)| (100 * failed).checked_div(total));
+        let (sum, clients) = shares.fold((0, 0), |(sum, clients), share| (sum + share, clients + 1));
+        sum.checked_div(clients).map(|mean| mean as u8)
+    }
 }
 
 #[derive(Default)]
 pub(crate) struct Counters {
     traffic: BTreeMap<(ServiceKey, HostName, String), BTreeMap<RevisionNumber, Arc<Traffic>>>,
     verdicts: BTreeMap<(ServiceKey, RevisionNumber), Arc<Verdicts>>,
+    clients: BTreeMap<(ServiceKey, String), Arc<ClientVerdicts>>,
 }
 
 impl Counters {
@@ -72,6 +104,22 @@ impl Counters {
 
     pub fn verdicts_on(&mut self, service: &ServiceKey, revision: RevisionNumber) -> Arc<Verdicts> {
         self.verdicts.entry((service.clone(), revision)).or_default().clone()
+    }
+
+    pub fn clients_of(&mut self, service: &ServiceKey, route: &Route) -> Arc<ClientVerdicts> {
+        self.clients.entry((service.clone(), route.name())).or_default().clone()
+    }
+
+    pub fn take_samples(&mut self) -> Vec<RouteSample> {
+        self.clients.retain(|_, verdicts| Arc::strong_count(verdicts) > 1);
+        let samples = self.clients.iter().filter_map(|((service, route), verdicts)| {
+            Some(RouteSample {
+                failed_percent: verdicts.take()?,
+                service: service.clone(),
+                route: route.clone(),
+            })
+        });
+        samples.collect()
     }
 
     /// Forgets removed routes and old revisions.
@@ -91,8 +139,7 @@ impl Counters {
         let mut all = Vec::new();
         self.verdicts.retain(|(service, revision), verdicts| {
             let is_used = Arc::strong_count(verdicts) > 1;
-            let both = verdicts.0.swap(0, Relaxed);
-            let (total, failed) = (both & u64::from(u32::MAX), both >> 32);
+            let (total, failed) = verdicts.take();
             all.extend((total > 0).then(|| Responses {
                 service: service.clone(),
                 revision: *revision,
@@ -119,5 +166,18 @@ impl Counters {
             }));
         }
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_with_many_failures_counts_as_one() {
+        let verdicts = ClientVerdicts::default();
+        (0..1_000).for_each(|_| verdicts.add([192, 0, 2, 1].into(), Verdict::Failed));
+        (2..5).for_each(|last| verdicts.add([192, 0, 2, last].into(), Verdict::Answered));
+        assert_eq!([verdicts.take(), verdicts.take()], [Some(25), None]);
     }
 }

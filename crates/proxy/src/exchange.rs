@@ -24,6 +24,9 @@ const CLIENT_LEFT: u16 = 499;
 /// the route, so a release that hangs would otherwise never fail.
 const HANGING: Duration = Duration::from_secs(5);
 
+/// The wait after which a client that leaves counts as a time-out of its route. Earlier ones do not count at all.
+const GAVE_UP: Duration = Duration::from_millis(1_500);
+
 pub(crate) struct Exchange {
     pub client: Rc<Client>,
     pub started: Instant,
@@ -36,6 +39,8 @@ pub(crate) struct Exchange {
     /// The body of the current attempt, and its start.
     pub attempt: Option<(Upload, Instant)>,
     pub bytes_sent: u64,
+    /// The address of the client, if the result tells whether the route works. Redirects and refusals do not.
+    pub witness: Option<IpAddr>,
     /// `None` until the head of the response is known.
     status: Option<u16>,
     record: Option<Box<AccessRecord>>,
@@ -54,6 +59,7 @@ impl Exchange {
             verdict: None,
             attempt: None,
             bytes_sent: 0,
+            witness: None,
             status: None,
             record: None,
         }
@@ -97,6 +103,16 @@ impl Exchange {
         let of_route = self.entry.as_ref().map(|entry| &entry.traffic);
         if let Some(traffic) = self.target.as_ref().map(|target| &target.traffic).or(of_route) {
             traffic.add(status, now - self.started);
+        }
+        let verdict = match status {
+            CLIENT_LEFT if now - self.started < GAVE_UP => return,
+            // The client has asked for an unknown method or version.
+            501 | 505 => return,
+            CLIENT_LEFT | 500.. => Verdict::Failed,
+            _ => Verdict::Answered,
+        };
+        if let Some((entry, client)) = self.entry.as_ref().zip(self.witness) {
+            entry.clients.add(client, verdict);
         }
     }
 

@@ -20,7 +20,7 @@ use crate::{
     backend::Lease,
     compress::Encoder,
     core::{
-        choice::{Score, choose, sticky_cookie, sticky_tokens},
+        choice::{LOT_COOKIE, Lot, Score, choose, drawn, sticky_cookie, sticky_tokens},
         encoding::{Coding, add_vary, is_compressible},
         forwarding::{Origin, clean_response},
         head::{is_event_stream, is_grpc_failure},
@@ -49,6 +49,7 @@ pub(crate) struct Outgoing {
     pub entry: Arc<Entry>,
     pub origin: Origin,
     pub is_websocket: bool,
+    pub lot: Lot,
 }
 
 pub(crate) async fn forward(
@@ -96,7 +97,8 @@ pub(crate) async fn forward(
 }
 
 impl Outgoing {
-    /// Returns the replica of the sticky cookie if it works, or else the best one whose id is not in `tried`.
+    /// Returns the replica of the sticky cookie if it works and is of the client's revision, or else the best one whose id
+    /// is not in `tried`.
     fn choose(&self, tried: &[u64], now: Instant) -> Option<&Arc<Target>> {
         let score = |target: &Arc<Target>| {
             let is_usable = !tried.contains(&target.replica.id)
@@ -105,9 +107,12 @@ impl Outgoing {
                 .then(|| Score { is_avoided: target.replica.avoided.lasts(now), load: target.replica.load() })
         };
         let works = |target: &&Arc<Target>| score(target).is_some_and(|score| !score.is_avoided);
-        let sticky =
-            self.sticky_tokens().find_map(|token| self.entry.targets().find(|it| it.token == Some(token)));
-        sticky.filter(works).or_else(|| choose(&self.entry.groups, fastrand::u32(..), score))
+        let groups = &self.entry.groups;
+        let (_, own) = &groups[drawn(groups, self.lot.position)?];
+        let sticky = self.sticky_tokens().find_map(|token| own.iter().find(|it| it.token == Some(token)));
+        sticky
+            .filter(works)
+            .or_else(|| choose(groups, fastrand::u32(..1 << 24) * 100 + self.lot.position, score))
     }
 
     fn sticky_tokens(&self) -> impl Iterator<Item = u32> {
@@ -185,13 +190,15 @@ fn relay(
     head.version = Version::HTTP_11;
     clean_response(&mut head.headers);
     request.entry.apply_headers(&mut head.headers);
-    if let (Some(name), Some(token)) =
-        (&route.sticky_cookie, exchange.target.as_ref().and_then(|it| it.token))
-        && !request.sticky_tokens().any(|given| given == token)
-    {
-        let cookie =
-            sticky_cookie(name, token, &route.path) + if request.origin.is_secure { "; Secure" } else { "" };
-        if let Ok(cookie) = HeaderValue::try_from(cookie) {
+    let token = exchange.target.as_ref().and_then(|it| it.token);
+    let sticky =
+        route.sticky_cookie.as_ref().zip(token.filter(|new| request.sticky_tokens().all(|it| it != *new)));
+    let sticky = sticky.map(|(name, token)| sticky_cookie(name, token, &route.path));
+    let lot = request.lot.is_new.then(|| sticky_cookie(LOT_COOKIE, request.lot.position, "/"));
+    for cookie in sticky.into_iter().chain(lot) {
+        if let Ok(cookie) =
+            HeaderValue::try_from(cookie + if request.origin.is_secure { "; Secure" } else { "" })
+        {
             head.headers.append(SET_COOKIE, cookie);
         }
     }

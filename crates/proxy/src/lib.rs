@@ -48,7 +48,7 @@ use std::{
 use arc_swap::ArcSwap;
 use counters::Counters;
 pub use limits::Limits;
-use model::{ProxyConfig, Responses};
+use model::{ProxyConfig, Responses, RouteSample};
 use parking_lot::Mutex;
 use replicas::Replicas;
 pub use report::{AccessRecord, LATENCY_BOUNDS_US, RouteTraffic, Status};
@@ -164,6 +164,11 @@ impl Proxy {
     /// Returns the numbers of responses since the previous call, for the revisions that had any.
     pub fn take_responses(&self) -> Vec<Responses> {
         self.0.state.lock().1.take_responses()
+    }
+
+    /// Returns the results of clients since the previous call, for the routes that had any.
+    pub fn take_samples(&self) -> Vec<RouteSample> {
+        self.0.state.lock().1.take_samples()
     }
 
     pub fn status(&self) -> Status {

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::{
     client::Client,
+    core::choice::Lot,
     core::{
         forwarding::{FORWARDED_PREFIX, Origin, join_cookies},
         head::{self, HeadScan},
@@ -121,6 +122,7 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
     if let Some(url) = &entry.route.redirect {
         return Ok(Decision::Answer(redirect(url, entry.prefix.rest(&path), head.uri.query())));
     }
+    exchange.witness = entry.listed.maintenance.is_none().then_some(origin.client);
     let shared = &client.worker.shared;
     if client.worker.requests.get() > shared.limits.connections.div_ceil(shared.mailboxes.len()) {
         return Err(Refusal::Overloaded);
@@ -130,7 +132,8 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
     let is_websocket = head::is_websocket(&head) && upload.length() == Some(0);
     origin.rewrite(&mut head.headers, &client.peer_text, &authority);
     let entry = entry.clone();
-    let mut outgoing = Outgoing { head, upload, entry, origin, is_websocket };
+    let lot = Lot::of(entry.listed.split, &head.headers, fastrand::u32(..));
+    let mut outgoing = Outgoing { head, upload, entry, origin, is_websocket, lot };
     address(&mut outgoing, authority, target)?;
     Ok(Decision::Forward(outgoing))
 }

@@ -22,7 +22,7 @@ use crate::{
         forwarding::is_within,
         path::Prefix,
     },
-    counters::{Traffic, Verdicts},
+    counters::{ClientVerdicts, Traffic, Verdicts},
     replicas::Replica,
 };
 
@@ -61,6 +61,7 @@ pub(crate) struct Entry {
     pub groups: Vec<(u8, Vec<Arc<Target>>)>,
     /// The responses that concern no replica.
     pub traffic: Arc<Traffic>,
+    pub clients: Arc<ClientVerdicts>,
 }
 
 /// A replica as the destination of one route.

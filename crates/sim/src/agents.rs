@@ -284,6 +284,7 @@ impl World {
             | Action::Probe { .. }
             | Action::Discard { .. }
             | Action::Restrict { .. }
+            | Action::Await { .. }
             | Action::Clean { .. } => self.order(node, action),
         }
     }

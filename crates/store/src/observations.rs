@@ -10,11 +10,11 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    CopyId, CopyProgress, Digest, FeatureLevel, NodeId, Observed, ReplicaId, Timestamp, TunnelKey,
-    UnreachableReason, Usage, VolumeInventory,
+    CopyId, CopyProgress, Digest, FeatureLevel, NodeId, Observed, Replica, ReplicaId, Route, Timestamp,
+    TunnelKey, UnreachableReason, Usage, VolumeInventory,
 };
 
-use crate::{ImageLocations, Refusals, ResponseCounts};
+use crate::{ImageLocations, Refusals, ResponseCounts, RouteErrors, State};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
@@ -25,6 +25,7 @@ pub struct Observations {
     image_locations: ImageLocations,
     refusals: Refusals,
     responses: ResponseCounts,
+    pub route_errors: RouteErrors,
     /// The progress of the copies of volumes that each node makes.
     copies: OrdMap<NodeId, Arc<BTreeMap<CopyId, CopyProgress>>>,
     /// The copies of volumes on each node that has opened a session with this leader.
@@ -127,6 +128,8 @@ impl Observations {
         let nodes = nodes.map(|(id, report)| (id, NodeReport { since: to(report.since), ..report }));
         self.nodes = nodes.collect();
         self.oom_kills = self.oom_kills.iter().map(|(id, at)| (*id, to(*at))).collect();
+        self.route_errors.translate(&to);
+        self.responses.translate(&to);
         self.refusals.translate(to);
     }
 
@@ -162,6 +165,15 @@ impl Observations {
 
     pub fn responses(&self) -> &ResponseCounts {
         &self.responses
+    }
+
+    /// Returns the port of one of these routes at which a ready replica does not listen.
+    pub fn closed_port(&self, state: &State, replica: &Replica, routes: &[Route]) -> Option<u16> {
+        let seen =
+            self.replica(replica.id).filter(|it| it.ready_since.is_some() && !it.closed_ports.is_empty())?;
+        let (declared, own) = (&state.service(&replica.service)?.spec.template, state.template_of(replica)?);
+        let mut ports = routes.iter().filter_map(|route| route.port_in(&declared.ports, &own.ports));
+        ports.find(|port| seen.closed_ports.contains(port))
     }
 
     pub fn responses_mut(&mut self) -> &mut ResponseCounts {

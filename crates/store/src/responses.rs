@@ -9,13 +9,18 @@
 //! - When a stage gives the old revision no traffic, the new one is compared with an upper bound of its earlier rate.
 //! - The failures of one moment often have one cause, such as a cold cache, so the evidence rises at a limited speed.
 //!
+//! This needs dozens of errors. `streak` is a second test, for revisions that fail most requests.
+//!
 //! Start reading at [`ResponseCounts::record`]. Memory is constant per revision.
+
+mod streak;
 
 use std::{collections::BTreeMap, fmt};
 
 use imbl::OrdMap;
 use model::{Desired, Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp};
 
+use self::streak::Streak;
 use crate::State;
 
 /// The evidence at which the new revision counts as worse: ln(10^7), in thousandths.
@@ -43,6 +48,10 @@ const WINDOW_REQUESTS: u64 = 200;
 /// Reports during this time after the start of an attempt may contain responses of the previous one.
 const REPORT_DELAY: Millis = Millis::from_secs(2);
 
+/// A revision has steady traffic after this many reports with less than this pause between them.
+const STEADY_REPORTS: u8 = 3;
+const STEADY_PAUSE: Millis = Millis::from_secs(15);
+
 /// A number of responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
@@ -58,6 +67,8 @@ pub struct Comparison {
     pub old: Tally,
     pub new: Tally,
     pub finding: Finding,
+    /// Set while the latest responses have unusually many errors: the time until which more of them are awaited.
+    pub suspect_until: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +101,9 @@ struct Window {
     since: Timestamp,
     /// The last few dozen responses, or those of the last seconds if they are more.
     latest: Tally,
+    /// The time of the last report, and the number of reports since the last long pause.
+    last_at: Timestamp,
+    reports: u8,
 }
 
 /// The test of one attempt to roll out a revision.
@@ -110,6 +124,7 @@ struct Test {
     /// The evidence that may be reached at the time of the last report.
     ceiling: u32,
     reported_at: Timestamp,
+    streak: Streak,
 }
 
 impl ResponseCounts {
@@ -147,17 +162,39 @@ impl ResponseCounts {
         let old = counts.revisions.get(&old_revision).map(Window::all).unwrap_or_default();
         let is_worse = counts.test.evidence >= CONVINCING && new.rate() >= old.rate() + MIN_DIFFERENCE;
         let finding = match old.total >= MIN_REQUESTS {
+            _ if counts.test.streak.is_convincing => Finding::Worse,
             true if new.has_errors() && is_worse => Finding::Worse,
             true if counts.test.unmatched.plus(counts.test.new).is_suspicious() => Finding::Incomparable,
             false if new.is_suspicious() => Finding::Incomparable,
             true | false => Finding::Inconspicuous,
         };
-        Some(Comparison { old_revision, old, new, finding })
+        Some(Comparison {
+            old_revision,
+            old,
+            new,
+            finding,
+            suspect_until: counts.test.streak.suspect_until(),
+        })
+    }
+
+    /// Returns the time of the last response of a revision, if it had steady traffic until then.
+    pub fn busy_until(&self, service: &Service, revision: RevisionNumber) -> Option<Timestamp> {
+        let window = self.services.get(&service.key)?.revisions.get(&revision)?;
+        (window.reports >= STEADY_REPORTS).then_some(window.last_at)
+    }
+
+    /// Converts the times for which rollouts wait. A change of the others only ends a sample early.
+    pub(crate) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
+        for (key, mut counts) in std::mem::take(&mut self.services) {
+            counts.revisions.values_mut().for_each(|window| window.last_at = to(window.last_at));
+            counts.test.streak.translate(&to);
+            self.services.insert(key, counts);
+        }
     }
 }
 
 /// Returns the revision with which the target is compared. `None` unless a rollout to another revision is under way.
-fn compared_revision(service: &Service) -> Option<RevisionNumber> {
+pub fn compared_revision(service: &Service) -> Option<RevisionNumber> {
     let rollout = &service.rollout;
     let old = rollout.stage.map(|stage| stage.baseline).or(rollout.previous_in_use())?;
     let is_under_way = match rollout.phase {
@@ -199,12 +236,14 @@ impl OfService {
         let mut replicas = state.replicas_of(&service.key).filter(|replica| replica.run.is_none());
         let old_serves = rollout.stage.is_none_or(|stage| stage.traffic < 100)
             && replicas.any(|replica| replica.revision == old && replica.desired == Desired::Running);
+        let usual = self.revisions.get(&old).copied().unwrap_or_default();
+        self.test.streak.add(now, [of(rollout.to), of(old)], usual, old_serves && service.stage().is_some());
         self.test.raise_ceiling(now);
         if old_serves {
             return self.test.add_concurrent(now, of(rollout.to), of(old));
         }
         (self.test.new, self.test.old, self.test.unmatched) = Default::default();
-        // Only a stage keeps the old replicas. Others would have to start again, perhaps on migrated data.
+        // Only a stage keeps the old replicas. Small differences are no reason to start others again.
         let earlier = self.revisions.get(&old).filter(|_| service.stage().is_some());
         if let Some(earlier) = earlier.filter(|old| old.all().total >= MIN_REQUESTS) {
             self.test.add_alone(of(rollout.to), earlier.highest_plausible_rate());
@@ -263,8 +302,7 @@ impl Test {
             return;
         }
         let worse = (expected * FACTOR).min(f64::midpoint(expected, 1.0));
-        let (failed, succeeded) = (new.failed as f64, (new.total - new.failed) as f64);
-        self.add(failed * (worse / expected).ln() + succeeded * ((1.0 - worse) / (1.0 - expected)).ln());
+        self.add(new.log_ratio(expected, worse));
     }
 
     fn add(&mut self, log_ratio: f64) {
@@ -281,6 +319,9 @@ impl Window {
         } else if is_over && self.current.total >= WINDOW_REQUESTS {
             (self.previous, self.since) = (std::mem::take(&mut self.current), now);
         }
+        self.reports =
+            if now.since(self.last_at) < STEADY_PAUSE { self.reports.saturating_add(1) } else { 1 };
+        self.last_at = now;
         self.current = self.current.plus(tally);
         self.latest = self.latest.faded(MIN_REQUESTS).plus(tally);
     }
@@ -301,8 +342,8 @@ impl Window {
 
 impl Comparison {
     /// Returns the parts that are shown or decide something.
-    fn summary(self) -> (Finding, Option<u64>, Option<u64>) {
-        (self.finding, self.old.per_mille(), self.new.per_mille())
+    fn summary(self) -> (Finding, bool, Option<u64>, Option<u64>) {
+        (self.finding, self.suspect_until.is_some(), self.old.per_mille(), self.new.per_mille())
     }
 }
 
@@ -316,6 +357,20 @@ impl Tally {
     /// Halves the weight of these responses if at least `kept` remain.
     fn faded(self, kept: u64) -> Tally {
         if self.total >= 2 * kept { Tally { total: self.total / 2, failed: self.failed / 2 } } else { self }
+    }
+
+    /// Returns the evidence that requests fail at the rate `worse`, and not at the rate `expected`.
+    fn log_ratio(self, expected: f64, worse: f64) -> f64 {
+        let (failed, succeeded) = (self.failed as f64, (self.total - self.failed) as f64);
+        failed * (worse / expected).ln() + succeeded * ((1.0 - worse) / (1.0 - expected)).ln()
+    }
+
+    /// Returns the failures as a share, or as a number if there are few responses: `12.5% of 80`, `3 of 4`.
+    pub fn in_words(self) -> String {
+        match self.per_mille() {
+            Some(_) => format!("{self} of {}", self.total),
+            None => format!("{} of {}", self.failed, self.total),
+        }
     }
 
     fn has_errors(self) -> bool {

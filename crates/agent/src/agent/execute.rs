@@ -33,6 +33,7 @@ impl Agent {
             | Action::Signal { ref id, .. }
             | Action::Kill { ref id }
             | Action::Probe { ref id, .. }
+            | Action::Await { ref id, .. }
             | Action::Discard { ref id } => self.workers.send(id.replica, action),
             Action::Clean { replica, .. } | Action::Restrict { replica, .. } => {
                 self.workers.send(replica, action)

@@ -1,6 +1,6 @@
 //! Executes the core's actions: in order for each replica, and in parallel for different replicas.
 //!
-//! There are two exceptions to the order. Probes run in tasks of their own, so that a slow probe does not delay a stop.
+//! There are two exceptions to the order. Probes and waits run in tasks of their own, so that they do not delay a stop.
 //! Discards continue in the background, so that a restart does not wait for the removal of its predecessor; only a
 //! clean waits for them.
 
@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    containers::{ipv6, monitor, probe, stop},
+    containers::{ipv6, monitor, ports, probe, stop},
     event::{EventSender, LoopEvent},
     fault::node_error,
     host::Host,
@@ -153,6 +153,9 @@ impl WorkerContext {
             }
             Action::Restrict { replica, restriction } => self.restrict(replica, restriction).await,
             Action::Signal { id, signal } => stop::request(&self.host, id, signal).await,
+            Action::Await { id, condition } => {
+                drop(tokio::spawn(ports::wait(self.host.clone(), id, condition, self.events.clone())))
+            }
             Action::Kill { id } => self.kill(id).await,
             Action::Probe { id, kind, target, timeout } => {
                 let (host, events) = (self.host.clone(), self.events.clone());

@@ -11,7 +11,7 @@ use tokio::{io::Interest, time::sleep};
 
 use crate::{
     async_fd,
-    containers::{ipv6, limits, loopback, storage},
+    containers::{ipv6, limits, ports, storage},
     event::{EventSender, LoopEvent},
     host::{Host, exit_of, runtime_id, unknown_exit},
     tasks::blocking,
@@ -26,7 +26,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
         let observe = async {
             let _ = tokio::join!(
                 contain(limits::report(&host, &id, &events)),
-                contain(loopback::report(&host, &id, &events)),
+                contain(ports::report(&host, &id, &events)),
                 contain(storage::report(&host, &id, &events)),
                 contain(ipv6::report(&host, &id, &events)),
             );

@@ -130,9 +130,10 @@ impl Server {
             self.retire(Duration::from_millis(limit));
         }
         let responses = if wants_responses { self.proxy.take_responses() } else { Vec::new() };
+        let routes = if wants_responses { self.proxy.take_samples() } else { Vec::new() };
         Reply {
             version: VERSION,
-            report: Some((&ProxyReport { draining: self.proxy.draining(), responses }).into()),
+            report: Some((&ProxyReport { draining: self.proxy.draining(), responses, routes }).into()),
             status: wants_status.then(|| status_to_wire(self.proxy.status())),
             config: self.config.clone().filter(|_| adopts),
             is_retiring: self.is_retiring,

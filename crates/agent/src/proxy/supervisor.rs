@@ -13,7 +13,7 @@ use std::{
 };
 
 use agent_core::Event;
-use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Responses, Route};
+use model::{NodeId, ProxiedService, ProxyConfig, ProxyReport, Route};
 use prost::Message as _;
 use proto::v1;
 use tokio::{sync::mpsc, time::sleep_until};
@@ -203,19 +203,19 @@ impl Supervisor {
     }
 
     /// Sending fails only while the agent ends.
-    fn report(&mut self, ProxyReport { draining, responses }: ProxyReport) {
+    fn report(&mut self, ProxyReport { draining, responses, routes }: ProxyReport) {
         let awaited = self.drains.awaited(&draining, Instant::now());
         if awaited != self.awaited {
             self.awaited.clone_from(&awaited);
             let _ = self.events.send(LoopEvent::Core(Event::ProxyDraining(awaited)));
         }
         // Without a server, they would pile up.
-        let responses: Vec<Responses> =
-            if self.host.uplink.borrow().is_some() { responses } else { Vec::new() };
+        let (responses, routes) =
+            if self.host.uplink.borrow().is_some() { (responses, routes) } else { Default::default() };
         let is_news = self.reported.as_ref().map_or(!self.processes.is_empty(), |known| *known != draining);
-        if is_news || !responses.is_empty() {
+        if is_news || !responses.is_empty() || !routes.is_empty() {
             self.reported = Some(draining.clone());
-            let _ = self.events.send(LoopEvent::ProxyReported(ProxyReport { draining, responses }));
+            let _ = self.events.send(LoopEvent::ProxyReported(ProxyReport { draining, responses, routes }));
         }
     }
 }

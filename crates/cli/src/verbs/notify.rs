@@ -124,7 +124,7 @@ fn format_of(new: &NewReceiver, address: &SecretText) -> Result<ReceiverFormat, 
             ReceiverFormat::Ntfy { token: token.transpose()? }
         }
         Format::Ping => {
-            let every = new.every.map(|every| Millis::from(every));
+            let every = new.every.map(Millis::from);
             ReceiverFormat::Ping { every: every.unwrap_or(DEFAULT_INTERVAL) }
         }
     })

@@ -263,5 +263,7 @@ fn unseen(replica: ReplicaId) -> Observed {
         address: None,
         containers: vec![main],
         message: None,
+        closed_ports: Vec::new(),
+        listens: false,
     }
 }

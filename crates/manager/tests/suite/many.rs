@@ -241,6 +241,8 @@ fn seen(replica: ReplicaId, now: Timestamp) -> Observed {
             written: None,
         }],
         message: None,
+        closed_ports: Vec::new(),
+        listens: false,
     }
 }
 

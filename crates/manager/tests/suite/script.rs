@@ -138,7 +138,7 @@ impl Script {
                 let draining = addresses.iter().map(|address| address.parse().unwrap()).collect();
                 Event::SessionProxy {
                     session,
-                    report: model::ProxyReport { draining, responses: Vec::new() },
+                    report: model::ProxyReport { draining, responses: Vec::new(), routes: Vec::new() },
                 }
             }
             [node, "counts", service, counts @ ..] => {

@@ -101,6 +101,7 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
         tls: _,
         access_log: _,
         public: _,
+        max_errors: _,
     } = route;
     let for_replicas = [
         ("port", port.is_some()),

@@ -9,7 +9,7 @@ use super::no_name;
 use super::template::{DAY, HOUR};
 use crate::leaf::amount::{Memory, Span};
 use crate::leaf::route::{
-    COOKIE_NAME, HEADER_VALUE, HOST, PATH_PREFIX, REDIRECT, TLS_WORD, TOKEN_PATTERN, is_token,
+    COOKIE_NAME, HEADER_VALUE, HOST, PATH_PREFIX, REDIRECT, SHARE, TLS_WORD, TOKEN_PATTERN, is_token,
 };
 use crate::leaf::word::{NAME, PROBE_PORT};
 use crate::leaf::{BOOLEAN, OneOf};
@@ -120,6 +120,12 @@ fn with_options(fields: Fields<Route>) -> Fields<Route> {
             "The proxy sets this cookie to keep each client at one replica while that is ready.",
             COOKIE_NAME,
             lens!(sticky_cookie),
+        )
+        .optional(
+            "maxErrors",
+            "The share of failed requests above which the route is a problem. By default `50%`; `100%` reports none.",
+            SHARE,
+            lens!(max_errors),
         )
         .field("compress", "Whether the proxy compresses responses that contain text.", BOOLEAN, lens!(compress))
         .field("accessLog", "Whether requests are recorded for `wharf logs --access`.", BOOLEAN, lens!(access_log))

@@ -135,6 +135,7 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
             tls: _,
             access_log: _,
             public: _,
+            max_errors: _,
         } = route;
     }
 }

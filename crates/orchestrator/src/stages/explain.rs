@@ -44,6 +44,13 @@ pub(super) fn stage(draft: &Draft<'_>, stage: Stage, progress: StageProgress, av
         Some(_) if pause::is_held_by_errors(draft) => format!(
             "{now}; these errors cannot be compared, so {next} only when they end or after {promote}; {abort}"
         ),
+        Some(pause)
+            if progress.since.and_then(|since| pause::untested_until(draft, stage, since)).is_some() =>
+        {
+            format!(
+                "{now}, but is untested; {next} after its first request and a pause of {pause}, or after {promote}; {abort}"
+            )
+        }
         Some(pause) => format!("{now}; {next} after a pause of {pause}; {abort}"),
     }
 }

@@ -868,6 +868,9 @@ pub struct Route {
     /// The rules about callers of the service do not apply to the clients of the route.
     #[prost(bool, tag = "18")]
     pub public: bool,
+    /// The percentage of failed requests above which the route is a problem. Absent: 50.
+    #[prost(uint32, optional, tag = "19")]
+    pub max_errors: ::core::option::Option<u32>,
     /// Absent: a certificate from ACME, or from the local CA for a private name.
     #[prost(oneof = "route::Tls", tags = "14, 15, 16")]
     pub tls: ::core::option::Option<route::Tls>,
@@ -2219,6 +2222,12 @@ pub struct Observed {
     /// Absent on a node without IPv6, and from agents that give replicas no IPv6 address.
     #[prost(message, optional, tag = "9")]
     pub ipv6: ::core::option::Option<ObservedIpv6>,
+    /// Declared TCP ports at which the running program has not accepted callers since its start.
+    #[prost(uint32, repeated, tag = "10")]
+    pub closed_ports: ::prost::alloc::vec::Vec<u32>,
+    /// Whether it has opened any TCP port for them, declared or not.
+    #[prost(bool, tag = "11")]
+    pub listens: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObservedIpv6 {
@@ -3644,6 +3653,9 @@ pub struct ProxyReport {
     /// The responses since the previous report.
     #[prost(message, repeated, tag = "2")]
     pub responses: ::prost::alloc::vec::Vec<Responses>,
+    /// The routes that had requests since then.
+    #[prost(message, repeated, tag = "3")]
+    pub routes: ::prost::alloc::vec::Vec<RouteSample>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Responses {
@@ -3656,6 +3668,17 @@ pub struct Responses {
     /// Those with a status of 5xx.
     #[prost(uint64, tag = "4")]
     pub failed: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RouteSample {
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<ServiceKey>,
+    /// The host with the path, without a final slash.
+    #[prost(string, tag = "2")]
+    pub route: ::prost::alloc::string::String,
+    /// The share of errors and time-outs, with the same weight for each client.
+    #[prost(uint32, tag = "3")]
+    pub failed_percent: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRoutesRequest {
@@ -11281,6 +11304,9 @@ pub mod directory {
         pub restricted: bool,
         #[prost(string, repeated, tag = "16")]
         pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        /// Whether its replicas are known to open a TCP port.
+        #[prost(bool, tag = "17")]
+        pub listens: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

@@ -42,6 +42,8 @@ pub(crate) fn observed() -> impl Strategy<Value = Observed> {
                 ipv6,
                 containers,
                 message,
+                closed_ports: Vec::new(),
+                listens: false,
             }
         },
     )

@@ -60,6 +60,7 @@ pub(crate) fn route() -> BoxedStrategy<Route> {
                 tls,
                 access_log,
                 public,
+                max_errors: public.then_some(20),
             }
         })
         .boxed()
@@ -200,6 +201,12 @@ pub(crate) fn proxy_config() -> impl Strategy<Value = ProxyConfig> {
 pub(crate) fn proxy_report() -> impl Strategy<Value = ProxyReport> {
     let responses = (key(), number(), any::<u64>(), any::<u64>())
         .prop_map(|(service, revision, total, failed)| Responses { service, revision, total, failed });
-    (btree_set(address(), 0..3), vec(responses, 0..3))
-        .prop_map(|(draining, responses)| ProxyReport { draining, responses })
+    (btree_set(address(), 0..3), vec(responses, 0..3)).prop_map(|(draining, responses)| {
+        let sample = |it: &Responses| model::RouteSample {
+            service: it.service.clone(),
+            route: "shop.test/api".to_owned(),
+            failed_percent: (it.failed % 101) as u8,
+        };
+        ProxyReport { draining, routes: responses.iter().map(sample).collect(), responses }
+    })
 }

@@ -1,9 +1,9 @@
-//! The choice of the replica for a request, and the cookie that repeats it.
+//! The choice of the replica for a request, and the cookies that repeat it.
 
 use std::net::Ipv4Addr;
 
 use hyper::{HeaderMap, header::COOKIE};
-use model::{RevisionNumber, ServiceKey};
+use model::{RevisionNumber, ServiceKey, Split};
 use ring::digest::{SHA256, digest};
 
 /// How suitable a replica is. Less is better.
@@ -15,6 +15,35 @@ pub(crate) struct Score {
     pub load: u32,
 }
 
+/// The cookie that keeps a client at one revision while a rollout divides the traffic.
+pub(crate) const LOT_COOKIE: &str = "wharf_canary";
+
+/// The position of a client among all clients. A share of 10% has the positions 0 to 9, so the clients of a new revision
+/// stay there when its share grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Lot {
+    pub position: u32,
+    /// Whether the response has to set [`LOT_COOKIE`].
+    pub is_new: bool,
+}
+
+impl Lot {
+    pub fn of(split: Option<Split>, headers: &HeaderMap, random: u32) -> Lot {
+        let is_divided = split.is_some_and(|split| (1..100).contains(&split.percent));
+        let known = is_divided.then(|| sticky_tokens(headers, LOT_COOKIE).next()).flatten();
+        Lot { position: known.unwrap_or(random) % 100, is_new: is_divided && known.is_none() }
+    }
+}
+
+/// Returns the index of the group whose share contains the last two digits of a number.
+pub(crate) fn drawn<T>(groups: &[(u8, T)], number: u32) -> Option<usize> {
+    let mut sum = 0;
+    groups.iter().position(|(share, _)| {
+        sum += u32::from(*share);
+        number % 100 < sum
+    })
+}
+
 /// Draws a group by its share (see [`model::Split::groups`]), and returns its best replica. Equal ones have equal
 /// chances. Another group takes over only if it has a working replica and the drawn one has none.
 ///
@@ -24,11 +53,7 @@ pub(crate) fn choose<T>(
     random: u32,
     score: impl Fn(&T) -> Option<Score>,
 ) -> Option<&T> {
-    let mut sum = 0;
-    let drawn = groups.iter().position(|(share, _)| {
-        sum += u32::from(*share);
-        random % 100 < sum
-    })?;
+    let drawn = drawn(groups, random)?;
     let best_in = |index: usize| {
         let replicas = &groups[index].1;
         let (before, after) = replicas.split_at((random / 100) as usize % replicas.len());

@@ -103,6 +103,7 @@ impl<'a> Builder<'a> {
             headers: self.headers(route),
             groups: self.groups(key, service, listed),
             traffic: self.counters.traffic_of(key, route, NO_REVISION),
+            clients: self.counters.clients_of(key, route),
         }
     }
 

@@ -122,6 +122,8 @@ impl Cluster {
             address: None,
             containers,
             message: None,
+            closed_ports: Vec::new(),
+            listens: false,
         });
     }
 

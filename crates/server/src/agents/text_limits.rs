@@ -110,6 +110,7 @@ pub(super) fn limit_proxy_report(report: &mut ProxyReport) {
         report.draining.split_off(&first_surplus);
     }
     report.responses.truncate(MAX_PROXY_ENTRIES);
+    report.routes.truncate(MAX_PROXY_ENTRIES);
     for counted in &mut report.responses {
         counted.total = counted.total.min(u32::MAX.into());
         counted.failed = counted.failed.min(counted.total);
@@ -239,6 +240,8 @@ mod tests {
             address: None,
             containers: vec![container],
             message: Some("m".repeat(100_000)),
+            closed_ports: Vec::new(),
+            listens: false,
         }];
         limit_observed(&mut observed);
         let [one] = observed;
@@ -263,6 +266,7 @@ mod tests {
         let mut report = ProxyReport {
             draining: (0..20_000).map(Ipv4Addr::from_bits).collect(),
             responses: vec![counted; 20_000],
+            routes: Vec::new(),
         };
         limit_proxy_report(&mut report);
         assert_eq!((report.draining.len(), report.responses.len()), (MAX_PROXY_ENTRIES, MAX_PROXY_ENTRIES));

@@ -8,7 +8,7 @@ use std::{
 use certificates::status::{self, Phase, Source};
 use manager::View;
 use model::{ContentId, Name, Node, Service, Timestamp};
-use problems::routes::{AGENT_TOO_OLD, NO_PROXY, TakenPort, missing_port, taken_ports, users};
+use problems::routes::{AGENT_TOO_OLD, NO_PROXY, TakenPort, closed_port, missing_port, taken_ports, users};
 use proto::v1::{self, certificate_status::State as WirePhase};
 use tonic::Status;
 
@@ -103,6 +103,7 @@ fn route_statuses<'a>(
             };
             let is_preview = index >= service.spec.routes.len();
             let missing_port = missing_port(&view.state, service, &route, is_preview);
+            let missing_port = missing_port.or_else(|| closed_port(view, service, &route));
             let status = v1::RouteStatus {
                 service: Some((&service.key).into()),
                 route: Some((&route).into()),

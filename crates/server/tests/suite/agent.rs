@@ -313,6 +313,8 @@ pub(crate) fn ready(replica: ReplicaId) -> Observed {
         address: None,
         containers: vec![main],
         message: None,
+        closed_ports: Vec::new(),
+        listens: false,
     }
 }
 

@@ -21,6 +21,7 @@ const SESSION_FOR: Millis = Millis(10_000);
 impl World {
     pub(super) fn order(&mut self, node: usize, action: Action) {
         let replica = match &action {
+            Action::Await { id, .. } => id.replica,
             Action::Prepare { assignment, .. } => assignment.replica,
             Action::StartContainer { id, .. }
             | Action::Signal { id, .. }
@@ -107,6 +108,7 @@ impl World {
             Action::Clean { replica, .. } => Some(self.clean(node, replica)),
             Action::Probe { .. }
             | Action::Restrict { .. }
+            | Action::Await { .. }
             | Action::Save(_)
             | Action::Balance { .. }
             | Action::Report(_)

@@ -163,6 +163,7 @@ impl Processes {
                     let own: ProxyReport = reply.report.and_then(|it| it.try_into().ok()).unwrap_or_default();
                     report.draining.extend(own.draining);
                     report.responses.extend(own.responses);
+                    report.routes.extend(own.routes);
                     status = status.or(reply.status.filter(|_| one.role != Role::Retiring));
                     self.all.push(one);
                 }

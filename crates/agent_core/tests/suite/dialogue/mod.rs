@@ -108,7 +108,10 @@ impl Dialogue {
             // loopback ID ADDRESS...: only these loopback addresses have listeners for their ports.
             "loopback" => {
                 let addresses = rest[1..].iter().map(|address| address.parse().unwrap()).collect();
-                self.send(Event::LoopbackObserved { id: container(rest[0]), addresses })
+                self.send(Event::PortsObserved {
+                    id: container(rest[0]),
+                    ports: agent_core::Ports { loopback_only: addresses, ..Default::default() },
+                })
             }
             // written ID MEBIBYTES
             "written" => {

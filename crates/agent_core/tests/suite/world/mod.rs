@@ -240,6 +240,7 @@ impl World {
                 assert!(is_leased, "{id} is started without a lease");
             }
             match &action {
+                Action::Await { .. } => unreachable!("no replica of this world listens"),
                 Action::Save(changes) => {
                     self.lazy.extend(changes.iter().cloned());
                     if waited_for {
@@ -331,6 +332,7 @@ impl World {
             }
             Action::Clean { replica, .. } => self.clean(replica, well),
             Action::Restrict { .. }
+            | Action::Await { .. }
             | Action::Save(_)
             | Action::Report(_)
             | Action::Exits(_)

@@ -59,6 +59,7 @@ pub(super) fn routes() -> BoxedStrategy<Vec<Route>> {
             tls,
             access_log,
             public,
+            max_errors: None,
         }
     });
     vec(route, 0..4).boxed()

@@ -216,6 +216,8 @@ pub(crate) fn unseen(replica: ReplicaId) -> Observed {
         address: None,
         containers: vec![main],
         message: None,
+        closed_ports: Vec::new(),
+        listens: false,
     }
 }
 

@@ -1,0 +1,41 @@
+//! Protects the callers of a program at its start and at its stop. No proxy repeats a call by service name.
+//!
+//! The host observes the sockets of the replica, and ends each wait after a limited time.
+
+use crate::{
+    Action, Condition,
+    record::Stage,
+    replica::{Effects, Replica},
+};
+
+impl Replica {
+    /// Keeps a main container that has just started without probes from being ready until it listens.
+    pub(super) fn await_listener(&mut self, index: usize, out: &mut Effects) {
+        let is_ready = matches!(self.record.containers[index].stage, Stage::Running { ready: true, .. });
+        if is_ready && index + 1 == self.live.len() && self.record.ready_since.is_none() && !self.is_attempt()
+        {
+            self.wait_for(index, Condition::Listening, out);
+        }
+    }
+
+    /// Whether the program has answered the requests that it had when it left the load balancers.
+    pub(super) fn has_answered(&mut self, out: &mut Effects) -> bool {
+        let main = self.live.len() - 1;
+        // In the network of the host, the sockets are also those of other programs.
+        let is_exempt = self.is_attempt()
+            || self.record.assignment.template.host_network
+            || self.permission.kill_at().is_some();
+        if is_exempt || !self.live[main].ports.is_any_open || !self.has_processes() {
+            return true;
+        }
+        if !std::mem::replace(&mut self.live[main].was_drained, true) {
+            self.wait_for(main, Condition::Answered, out);
+        }
+        self.live[main].awaited.is_none()
+    }
+
+    fn wait_for(&mut self, index: usize, condition: Condition, out: &mut Effects) {
+        self.live[index].awaited = Some(condition);
+        out.actions.push(Action::Await { id: self.container_id(index), condition });
+    }
+}

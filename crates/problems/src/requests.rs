@@ -1,0 +1,98 @@
+//! The problems of routes whose requests fail, whatever the cause. A known cause absorbs them.
+
+use manager::View;
+use model::{
+    EventKind, Millis, Problem, ProblemKind, RolloutPhase, Route, Service, Severity, Subject, Timestamp,
+    listing::first_few, waiting::roughly,
+};
+use store::ErrorPeriod;
+
+use crate::routes::closed_port;
+
+/// The time before the errors in which a deploy or a failure is named as their possible cause.
+const LEAD: Millis = Millis::from_secs(900);
+
+/// The time after a rollout in which reports may still concern its old replicas.
+const REPORT_DELAY: Millis = Millis::from_secs(3);
+
+/// The time that a program may take to open its port.
+const START: Millis = Millis::from_secs(60);
+
+/// Adds the problems of failing routes to the others, or their services to those that explain them.
+pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
+    let known = problems.len();
+    for service in
+        view.state.routed_services().filter(|it| it.deleting_since.is_none() && it.maintenance.is_none())
+    {
+        for route in &service.spec.routes {
+            let Some(problem) =
+                closed(view, service, route, now).or_else(|| failing(view, service, route, now))
+            else {
+                continue;
+            };
+            let explains = |it: &&mut Problem| match &it.subject {
+                _ if it.severity < Severity::Critical => false,
+                Subject::Route { .. } => it.subject == problem.subject,
+                Subject::Job(_) => false,
+                _ => it.is_about(&service.key) || service.dependencies().any(|key| it.is_about(&key)),
+            };
+            match problems[..known].iter_mut().find(explains) {
+                Some(cause) if cause.is_about(&service.key) => {}
+                Some(cause) => cause.affected.push(service.key.clone()),
+                None => problems.push(problem),
+            }
+        }
+    }
+}
+
+fn problem(service: &Service, route: &Route, kind: ProblemKind, reason: String) -> Problem {
+    let subject = Subject::Route { service: service.key.clone(), name: route.name() };
+    Problem::new(kind, Severity::Critical, subject, reason, format!("wharf logs {}", service.key))
+}
+
+fn closed(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
+    let reason = closed_port(view, service, route).filter(|_| service.rollout.phase.is_over())?;
+    let mut ready =
+        view.state.replicas_of(&service.key).filter_map(|it| view.observed.replica(it.id)?.ready_since);
+    ready
+        .all(|since| now.since(since) >= START)
+        .then(|| problem(service, route, ProblemKind::RouteFailed, reason))
+}
+
+fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
+    // A quiet site has no requests that would show that a deploy has repaired it.
+    let is_superseded = |period: &ErrorPeriod| match service.rollout.phase {
+        RolloutPhase::Completed { at } | RolloutPhase::RolledBack { at, .. } => {
+            period.until < at + REPORT_DELAY && at + REPORT_DELAY < now
+        }
+        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => false,
+    };
+    let periods = view.observed.route_errors.of(&service.key, now);
+    let periods = Vec::from_iter(
+        periods.filter(|(name, _, it)| it.is_problem && *name == route.name() && !is_superseded(it)),
+    );
+    let (_, node, period) = periods.first()?;
+    let nodes = periods.iter().filter_map(|(_, node, _)| Some(view.state.node_name((*node)?)));
+    let place = node.map(|_| format!(" through {}", first_few(nodes, 5))).unwrap_or_default();
+    let reason = format!(
+        "{}% of the requests to {}{place} get a 5xx status or no answer{}",
+        period.failed_percent(),
+        service.key,
+        preceding(view, service, period.since).unwrap_or_default()
+    );
+    Some(Problem { since: Some(period.since), ..problem(service, route, ProblemKind::RequestsFail, reason) })
+}
+
+/// Continues a reason with the last deploy or failure in the namespace before a time.
+fn preceding(view: &View, service: &Service, since: Timestamp) -> Option<String> {
+    let events = view.state.events().rev().skip_while(|event| event.at > since);
+    events.take_while(|event| since.since(event.at) < LEAD).find_map(|event| {
+let key = event.service.as_ref().filter(|key| key.namespace == service.key.namespace)?;
+let what = match &event.kind {
+EventKind::RolloutStarted { from: Some(_), to } if view.state.service(key)?.revision == *to => format!("the deploy of revision {to} of {key}, which `wharf rollout undo {key} --release` takes back"),
+EventKind::ContainerExited { stop: None, exit, .. } if !exit.cause.is_success() => format!("a container of {key} ended ({})", exit.cause),
+EventKind::RolloutStarted { .. } | EventKind::Applied { .. } if !view.state.service(key)?.spec.is_job() => format!("a change of {key}"),
+EventKind::Deleted => format!("the deletion of {key}"),
+_ => return None, };
+Some(format!("; that began {} after {what}", roughly(since.since(event.at)))) })
+}
