@@ -3,5 +3,6 @@
 pub(crate) mod ipv6_ports;
 pub(crate) mod load_balancer;
 pub(crate) mod packet_loss;
+pub(crate) mod paths;
 pub(crate) mod reachability;
 pub(crate) mod resolver;

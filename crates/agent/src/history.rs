@@ -1,10 +1,11 @@
 //! The task that measures the host and the proxy every ten seconds, for the history in [`crate::host::history`].
 
+mod pressure;
 mod traffic;
 
 use std::{sync::Arc, time::Duration};
 
-use model::NodeInfo;
+use model::{NodeInfo, ServiceKey};
 use proto::{history::INTERVAL_MS, v1::history_sample::Usage};
 use supervision::contain_call;
 use tokio::{
@@ -12,10 +13,12 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
+use self::pressure::{CPU_ROUNDS, FOREIGN_CPU_ROUNDS, MEMORY_ROUNDS, Shortage};
 use self::traffic::ProxyCounts;
 use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
     event::EventSender,
+    host::history::key_of,
     host::{Host, Meter},
     state::clock::BootTime,
 };
@@ -33,6 +36,8 @@ pub(crate) async fn record_periodically(
         ..Usage::default()
     };
     let (mut meter, mut counts, mut previous) = (Meter::default(), ProxyCounts::default(), None);
+    let mut shortages = Default::default();
+    tokio::spawn(host.clone().measure_volumes());
     let mut ticks = interval(Duration::from_millis(INTERVAL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -52,8 +57,30 @@ pub(crate) async fn record_periodically(
             memory_bytes: used.memory.0 as f32,
             ..size
         });
-        if let Err(error) = host.record_history(uptime_ms, elapsed_ms, usage, traffic).await {
-            tracing::warn!(%error, "cannot record the usage of this node");
+        match (host.record_history(uptime_ms, elapsed_ms, usage, traffic).await, usage) {
+            (Ok(by_key), Some(usage)) => {
+                let of = |key: &ServiceKey| by_key.get(&key_of(key.namespace.as_str(), key.name.as_str()));
+                let by_service = Vec::from_iter(services.keys().filter_map(|key| Some((key, of(key)?))));
+                report_pressure(&host, &mut shortages, &usage, &by_service);
+            }
+            (Ok(_), None) => {}
+            (Err(error), _) => tracing::warn!(%error, "cannot record the usage of this node"),
         }
     }
+}
+
+fn report_pressure(
+    host: &Host,
+    [cpu, memory]: &mut [Shortage; 2],
+    whole: &Usage,
+    services: &[(&ServiceKey, &Usage)],
+) {
+    let add = |shortage: &mut Shortage, share: &dyn Fn(&Usage) -> f32, rounds| {
+        shortage.add(share(whole), services.iter().map(|(key, used)| (share(used), *key)).collect(), rounds)
+    };
+    let mut symptoms = host.symptoms.lock();
+    symptoms.cpu_pressure =
+        add(cpu, &|it| it.cpu_millicores / whole.cpu_limit_millicores, [CPU_ROUNDS, FOREIGN_CPU_ROUNDS]);
+    symptoms.memory_pressure =
+        add(memory, &|it| it.memory_bytes / whole.memory_limit_bytes, [MEMORY_ROUNDS; 2]);
 }

@@ -95,7 +95,7 @@ const _: () = assert!(network::RESOLVER_PORT == model::reserved_ports::RESOLVER)
 #[derive(Clone)]
 pub(crate) struct Host {
     pub(crate) config: Arc<Config>,
-    subnet: Subnet,
+    pub(crate) subnet: Subnet,
     pub(crate) runtime: Runtime,
     pub(crate) images: Store,
     pub(crate) values: Arc<ValueStore>,
@@ -114,6 +114,9 @@ pub(crate) struct Host {
     firewalls: Arc<firewalls::Firewalls>,
     /// The names of the hosts that receive only small packets.
     packet_loss: Arc<Mutex<Vec<String>>>,
+    pub(crate) paths: Arc<Mutex<network_problems::Paths>>,
+    /// The results of tests and measurements, for the next heartbeat.
+    pub(crate) symptoms: Arc<Mutex<model::Symptoms>>,
     pub(crate) names: Arc<Names>,
     users: Arc<users::MappingPolicy>,
     restrictions: Arc<restriction::InEffect>,
@@ -237,6 +240,8 @@ impl Host {
             tunnel_keys: Default::default(),
             firewalls: Default::default(),
             packet_loss: Default::default(),
+            paths: Default::default(),
+            symptoms: Default::default(),
             names: Default::default(),
             users,
             restrictions: Arc::default(),

@@ -156,6 +156,9 @@ pub(crate) struct Session {
     leaving: Leaving,
     lease: LeaseFile,
     meter: Meter,
+    /// The time of the last lease, and the pause before the first one of this session once that has come.
+    leased_at: Option<std::time::Instant>,
+    leaderless_for: Option<Option<model::Millis>>,
     /// Changes of the key that the session has announced. `None` if this node cannot encrypt.
     tunnel_key: Option<watch::Receiver<TunnelKeyPair>>,
     /// The period over which all agents spread their attempts to reconnect, as told by the last server.
@@ -191,6 +194,8 @@ impl Session {
             leaving: Leaving::default(),
             lease,
             meter,
+            leased_at: None,
+            leaderless_for: None,
             tunnel_key: None,
             scatter,
             has_leader: false,
@@ -250,6 +255,7 @@ impl Session {
                 self.host.uplink.send_replace(Some((self.node.id, channel.clone())));
                 let ended = self.exchange(channel, outbound, inbound).await;
                 self.host.uplink.send_replace(None);
+                self.leaderless_for = None;
                 ended
             }
             Err(ended) => ended,
@@ -456,12 +462,15 @@ impl Session {
         let used = self.meter.measure(&self.host.config.images_dir())?;
         let now = crate::state::clock::wall();
         let overdue_certificate = self.endpoints.tls().and_then(|tls| tls.validity.borrow().overdue_end(now));
-        let health = model::NodeHealth { overdue_certificate, ..self.host.volume_health() };
+        let mut health = model::NodeHealth { overdue_certificate, ..self.host.health() };
+        (health.symptoms.clock, health.symptoms.leaderless_for) = (Some(now), self.leaderless_for.flatten());
         Some(Usage { obstacle: self.host.network_problem(), health, ..used })
     }
 
     /// Stores the lease for the keepers, then reports it to the core. A lease that cannot be stored is not used.
-    fn store_lease(&self, until: Timestamp) -> Result<(), SessionEnd> {
+    fn store_lease(&mut self, until: Timestamp) -> Result<(), SessionEnd> {
+        let previous = self.leased_at.replace(std::time::Instant::now());
+        self.leaderless_for.get_or_insert(previous.map(|at| at.elapsed().into()));
         match self.lease.renew(until) {
             Ok(()) => self.tell_core(Event::LeaseRenewed { until }),
             Err(error) => {

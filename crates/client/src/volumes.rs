@@ -34,6 +34,8 @@ pub struct VolumeView {
     /// Why no replica may use the volume, with advice.
     pub conflict: Option<String>,
     pub is_moved_by_drain: bool,
+    /// `None` until its node has measured it.
+    pub used_bytes: Option<u64>,
     /// The service that uses the volume again when it is scaled up.
     pub scaled_down: Option<String>,
     progress: Option<CopyProgress>,
@@ -96,6 +98,7 @@ impl VolumeView {
             transfer: wire.transfer.map(Transfer::try_from).transpose()?,
             transfer_to: wire.transfer_to.unwrap_or_default(),
             conflict: wire.conflict,
+            used_bytes: wire.used_bytes,
             is_moved_by_drain: wire.is_moved_by_drain,
             progress: wire.progress.map(CopyProgress::try_from).transpose()?,
             nodes,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs::File;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::rc::Rc;
 
 use image_archive::{At, IoError};
@@ -33,6 +34,11 @@ impl Store {
         let size = size(root.into(), &volumes).map_err(|errno| IoError::new("measure", upper, errno))?;
         Ok(Some(size))
     }
+}
+
+/// Returns the bytes on disk of everything below a directory.
+pub fn disk_usage(directory: &Path) -> std::io::Result<u64> {
+    Ok(size(File::open(directory)?.into(), &BTreeSet::new())?)
 }
 
 /// Returns the size of everything below `root`, except the directories in `left_out`. Files with several names count

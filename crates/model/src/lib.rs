@@ -95,7 +95,10 @@ pub use namespace::{Allowance, DefaultResources, Namespace, Preview, Previews};
 pub use namespace_limits::{NamespaceLimits, Quantity};
 pub use namespace_set::{NamespacePattern, NamespacePatternError, NamespaceSet};
 pub use network_policy::{AllowRule, Caller, ListedRule, ListedSource, Source, port_runs};
-pub use node::{Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Scheduling, UnreachableReason, Usage};
+pub use node::{
+    Node, NodeHealth, NodeImage, NodeInfo, NodeReadiness, Pressure, Scheduling, Symptoms, UnreachableReason,
+    Usage,
+};
 pub use object::{
     Amendment, Declaration, Kind, NamespaceDeclaration, NodeFacts, ObjectKey, ServiceDeclaration,
     ValueSetDeclaration,

@@ -5,7 +5,9 @@
 
 use std::{collections::BTreeMap, fmt, net::Ipv4Addr};
 
-use crate::{Bytes, CopyId, Digest, MilliCpu, Name, NodeId, Platform, Subnet, Timestamp, Version};
+use crate::{
+    Bytes, CopyId, Digest, MilliCpu, Millis, Name, NodeId, Platform, ServiceKey, Subnet, Timestamp, Version,
+};
 
 /// The facts about a host that its agent sends when it opens a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ pub struct NodeInfo {
 pub struct Usage {
     pub cpu: MilliCpu,
     pub memory: Bytes,
-    /// Free space of the file system that stores the images. `None` from agents that do not report it.
+    /// The space that containers can use on the disk of the images. `None` from agents that do not report it.
     pub free_disk: Option<Bytes>,
     /// Why clients or other hosts cannot reach replicas on this host, and how to fix it.
     pub obstacle: Option<String>,
@@ -49,6 +51,37 @@ pub struct NodeHealth {
     pub full_volumes: Vec<CopyId>,
     /// The time of day at which the agent's certificate expires. Set only while its renewal is overdue.
     pub overdue_certificate: Option<Timestamp>,
+    pub symptoms: Symptoms,
+}
+
+/// The results of a node's own tests and measurements. Agents below feature level 22 report none. They concern all
+/// namespaces, so clients do not get them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Symptoms {
+    /// The nodes whose replicas this one does not reach.
+    pub unreachable: Vec<NodeId>,
+    /// The published TCP ports, and those of the proxy, at which the node's own connections fail.
+    pub failing_ports: Vec<u16>,
+    /// Whether the disk of the images or of the volumes has less than a twentieth of its space left.
+    pub is_disk_filling: bool,
+    /// The free inodes of one of these disks, if they are less than a twentieth.
+    pub free_inodes: Option<u64>,
+    pub cpu_pressure: Option<Pressure>,
+    pub memory_pressure: Option<Pressure>,
+    /// The disk space of copies of volumes.
+    pub volume_sizes: BTreeMap<CopyId, Bytes>,
+    /// The time of day on the node.
+    pub clock: Option<Timestamp>,
+    /// The time between the previous session of the agent and this one.
+    pub leaderless_for: Option<Millis>,
+}
+
+/// A resource of a host that has been nearly exhausted for a while.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pressure {
+    pub used_percent: u8,
+    /// The services that use at least a tenth of it, the largest first.
+    pub services: Vec<ServiceKey>,
 }
 
 impl NodeHealth {

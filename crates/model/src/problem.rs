@@ -76,8 +76,9 @@ impl Problem {
             return None;
         }
         let reason = match self.kind {
-            // The reasons of proxies can name hosts, services and secrets. Those of nodes name none.
+            // Only these reasons can name objects of other namespaces.
             ProblemKind::ProxyFailed => "requests to routes can fail; administrators see why".to_owned(),
+            ProblemKind::Overloaded => "its memory or its processors are nearly exhausted".to_owned(),
             _ => self.reason.clone(),
         };
         let affected = self.affected.iter().filter(|key| is_meant(&key.namespace)).cloned().collect();
@@ -115,6 +116,8 @@ macro_rules! kinds {
 
 kinds! {
     NoLeader = "no-leader", "No leader";
+    /// The cluster had no leader until a moment ago.
+    QuorumWasLost = "quorum-was-lost", "Quorum was lost";
     QuorumAtRisk = "quorum-at-risk", "Quorum at risk";
     /// A server whose loss does not endanger the quorum.
     ServerLost = "server-lost", "Server lost";
@@ -122,6 +125,9 @@ kinds! {
     NodeIsolated = "node-isolated", "Node isolated";
     /// Also a disk that is nearly full.
     DiskFull = "disk-full", "Disk full";
+    /// The memory or the processors of a node are nearly exhausted.
+    Overloaded = "overloaded", "Node overloaded";
+    WrongClock = "wrong-clock", "Wrong clock";
     /// The data of a volume is missing, or it is unclear which copy has it.
     VolumeData = "volume-data", "Volume data in doubt";
     ProxyFailed = "proxy-failed", "Proxy failed";

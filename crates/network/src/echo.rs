@@ -1,8 +1,7 @@
 //! Sends ICMP echo requests through the overlay, to find out whether other hosts answer.
 //!
 //! A request takes the same path as connections to the sandboxes of that host, and the host's kernel answers it,
-//! independently of running programs. Firewalls may drop such packets, so a missing answer is meaningful only for a
-//! host that has answered before.
+//! independently of running programs. Firewalls may drop such packets.
 
 use std::{
     io,

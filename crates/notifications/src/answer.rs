@@ -14,6 +14,9 @@ use super::text;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
+/// The longest pause that a receiver can ask for. One request a minute harms nobody, and a late alert does.
+const MAX_STATED: Duration = Duration::from_secs(60);
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub reason: String,
@@ -52,7 +55,9 @@ impl Cause {
     pub fn pause(self, failures: u32, limit: Duration) -> Duration {
         let doubled = |first: u64| Backoff::new(Duration::from_secs(first), limit).pause_after(failures);
         match self {
-            Cause::Unavailable(stated) => doubled(1).min(HOUR / 12).max(stated.unwrap_or_default().min(HOUR)),
+            Cause::Unavailable(stated) => {
+                doubled(1).min(HOUR / 12).max(stated.unwrap_or_default().min(MAX_STATED))
+            }
             // A reverse proxy also answers 404 for the moment in which its application restarts.
             Cause::Refused | Cause::Rejected => doubled(10).min(HOUR),
         }
@@ -69,6 +74,9 @@ pub fn judge(
     if status.is_success() {
         return Ok(body.map_or_else(|| status.to_string(), |body| format!("{status}: {body}")));
     }
+    // Addresses of Discord without an API version state milliseconds (discord/discord-api-docs, issues 2360 and 4722).
+    let is_millis = receiver.format == ReceiverFormat::Discord && !receiver.address.0.contains("/api/v");
+    let stated = stated.map(|pause| if is_millis && pause > MAX_STATED { pause / 1_000 } else { pause });
     let (cause, advice) = match status {
         StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT => (Cause::Unavailable(stated), ""),
         _ if status.is_server_error() => (Cause::Unavailable(stated), ""),
@@ -141,7 +149,7 @@ mod tests {
             |cause: Cause| [1, 2, 5, u32::MAX].map(|failures| cause.pause(failures, Duration::MAX).as_secs());
         assert_eq!(pauses(Cause::Unavailable(None)), [1, 2, 16, 300]);
         assert_eq!(pauses(Cause::Unavailable(Some(Duration::from_secs(9)))), [9, 9, 16, 300]);
-        assert_eq!(pauses(Cause::Unavailable(Some(Duration::MAX))), [3_600; 4]);
+        assert_eq!(pauses(Cause::Unavailable(Some(Duration::MAX))), [60, 60, 60, 300]);
         assert_eq!(pauses(Cause::Refused), [10, 20, 160, 3_600]);
         let of_ping = |stated| Cause::Unavailable(Some(Duration::from_secs(stated))).pause(99, HOUR / 60);
         assert_eq!([1, 90].map(|stated| of_ping(stated).as_secs()), [60, 90]);

@@ -14,11 +14,12 @@ use super::critical_if;
 pub const LOST_AFTER: Millis = Millis::from_secs(10);
 /// The free space below which a disk counts as full.
 const FULL_DISK: Bytes = Bytes(128 << 20);
+const FULL_INODES: u64 = 1_000;
 
 /// The problems of the lost nodes.
 pub(super) type LostNodes = BTreeMap<NodeId, Problem>;
 
-fn of_node(node: &Node, kind: ProblemKind, severity: Severity, reason: String) -> Problem {
+pub(super) fn of_node(node: &Node, kind: ProblemKind, severity: Severity, reason: String) -> Problem {
     let name = &node.info.name;
     Problem::new(kind, severity, Subject::Node(name.clone()), reason, format!("wharf describe node {name}"))
 }
@@ -99,8 +100,13 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
         let Some(usage) = view.observed.node(node.info.id).and_then(|report| report.usage.as_ref()) else {
             continue;
         };
+        let filling = usage
+            .health
+            .free_volume_disk
+            .or(usage.free_disk)
+            .filter(|_| usage.health.symptoms.is_disk_filling);
         let disk = |free: Option<Bytes>, purpose: &str, is_user: fn(&Replica) -> bool| {
-            let free = free.filter(|free| *free < Usage::LOW_DISK)?;
+            let free = free.filter(|free| *free < Usage::LOW_DISK || Some(*free) == filling)?;
             let (is_full, reason) = (free < FULL_DISK, format!("{} free for {purpose}", free.roughly()));
             let affected = if is_full { users(is_user) } else { Vec::new() };
             Some(Problem { affected, ..of_node(node, ProblemKind::DiskFull, critical_if(is_full), reason) })
@@ -108,6 +114,17 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
         problems.extend(disk(usage.free_disk, "images, containers and logs", |_| true));
         problems
             .extend(disk(usage.health.free_volume_disk, "volumes", |replica| !replica.volumes.is_empty()));
+        if let Some(free) = usage.health.symptoms.free_inodes {
+            let (is_full, reason) = (
+                free < FULL_INODES,
+                format!("only {free} more files can be created; `df -i` shows the inodes"),
+            );
+            let affected = if is_full { users(|_| true) } else { Vec::new() };
+            problems.push(Problem {
+                affected,
+                ..of_node(node, ProblemKind::DiskFull, critical_if(is_full), reason)
+            });
+        }
         let subject = Subject::Node(node.info.name.clone());
         problems.extend(usage.health.overdue_certificate.map(|end| overdue_certificate(subject, end)));
     }

@@ -6,7 +6,8 @@
 //! - A consequence is part of its cause. The services that suffer from a lost node, a volume or a failed dependency are
 //!   listed as affected by that problem.
 //!
-//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `requests`, `hosts`, `volumes` and `tokens`.
+//! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `requests`, `hosts`, `symptoms`,
+//! `volumes` and `tokens`.
 //! `server/src/problem_finder` collects the [`Facts`], with the results of [`routes`] and [`of_server`].
 
 mod hosts;
@@ -14,6 +15,7 @@ mod replicas;
 mod requests;
 pub mod routes;
 mod runs;
+mod symptoms;
 mod tokens;
 mod volumes;
 mod workloads;
@@ -54,6 +56,7 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .into_values()
         .chain(hosts::lost_servers(view, &silences, now))
         .chain(hosts::of_nodes(view))
+        .chain(symptoms::problems(view, now))
         .chain(of_volumes)
         .chain(of_workloads)
         .chain(tokens::problems(&view.state, now))

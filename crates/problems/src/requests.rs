@@ -1,13 +1,15 @@
-//! The problems of routes whose requests fail, whatever the cause. A known cause absorbs them.
+//! The problems of routes and published ports whose requests fail, whatever the cause. A known cause absorbs them.
+
+use std::collections::BTreeMap;
 
 use manager::View;
 use model::{
-    EventKind, Millis, Problem, ProblemKind, RolloutPhase, Route, Service, Severity, Subject, Timestamp,
-    listing::first_few, waiting::roughly,
+    EventKind, Millis, Name, Problem, ProblemKind, Protocol, RolloutPhase, Route, Service, Severity, Subject,
+    Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ErrorPeriod;
 
-use crate::routes::closed_port;
+use crate::{routes::closed_port, symptoms};
 
 /// The time before the errors in which a deploy or a failure is named as their possible cause.
 const LEAD: Millis = Millis::from_secs(900);
@@ -20,16 +22,14 @@ const START: Millis = Millis::from_secs(60);
 
 /// Adds the problems of failing routes to the others, or their services to those that explain them.
 pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
-    let known = problems.len();
-    for service in
-        view.state.routed_services().filter(|it| it.deleting_since.is_none() && it.maintenance.is_none())
+    let (known, failing_ports) = (problems.len(), failing_ports(view));
+    for service in view.state.services().filter(|it| it.deleting_since.is_none() && it.maintenance.is_none())
     {
-        for route in &service.spec.routes {
-            let Some(problem) =
-                closed(view, service, route, now).or_else(|| failing(view, service, route, now))
-            else {
-                continue;
-            };
+        let of_route =
+            |route| closed(view, service, route, now).or_else(|| failing(view, service, route, now));
+        for problem in
+            service.spec.routes.iter().filter_map(of_route).chain(published(service, &failing_ports))
+        {
             let explains = |it: &&mut Problem| match &it.subject {
                 _ if it.severity < Severity::Critical => false,
                 Subject::Route { .. } => it.subject == problem.subject,
@@ -43,6 +43,24 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
             }
         }
     }
+}
+
+/// Returns each port whose test fails, with its nodes.
+fn failing_ports(view: &View) -> BTreeMap<u16, Vec<&Name>> {
+    let mut ports: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, symptoms) in symptoms::reports(view) {
+        symptoms.failing_ports.iter().for_each(|port| ports.entry(*port).or_default().push(&node.info.name));
+    }
+    ports
+}
+
+fn published(service: &Service, failing: &BTreeMap<u16, Vec<&Name>>) -> Option<Problem> {
+    let mut ports = service.spec.template.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
+    let (port, nodes) = ports.find_map(|port| failing.get_key_value(&port.publish?))?;
+    let reason = format!("connections to its published port {port} get no answer on {}", first_few(nodes, 5));
+    let (subject, command) =
+        (Subject::Service(service.key.clone()), format!("wharf describe {}", service.key));
+    Some(Problem::new(ProblemKind::RequestsFail, Severity::Critical, subject, reason, command))
 }
 
 fn problem(service: &Service, route: &Route, kind: ProblemKind, reason: String) -> Problem {

@@ -10,8 +10,8 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    CopyId, CopyProgress, Digest, FeatureLevel, NodeId, Observed, Replica, ReplicaId, Route, Timestamp,
-    TunnelKey, UnreachableReason, Usage, VolumeInventory,
+    CopyId, CopyProgress, Digest, FeatureLevel, NodeId, Observed, Replica, ReplicaId, Route, Symptoms,
+    Timestamp, TunnelKey, UnreachableReason, Usage, VolumeInventory,
 };
 
 use crate::{ImageLocations, Refusals, ResponseCounts, RouteErrors, State};
@@ -45,6 +45,8 @@ pub struct NodeReport {
     pub tunnel_key: Option<TunnelKey>,
     /// The resources in use on the host.
     pub usage: Option<Usage>,
+    /// How far the node's time of day is ahead of the leader's.
+    pub clock_ahead_s: i64,
     /// The manifest digests of the images on the node, by normalized name.
     pub images: OrdMap<String, Digest>,
     /// The digests of all images on the node, including those without a name. `None` from agents below
@@ -224,6 +226,7 @@ impl Observations {
             unpacked_only,
             all_platforms: known.map(|report| report.all_platforms.clone()).unwrap_or_default(),
             indexes: known.map(|report| report.indexes.clone()).unwrap_or_default(),
+            clock_ahead_s: 0,
         };
         self.nodes.insert(id, report);
     }
@@ -255,6 +258,16 @@ impl Observations {
             report.usage = Some(usage);
         }
         has_changed
+    }
+
+    /// Returns whether the difference has changed by more than the delays of messages explain.
+    pub fn set_clock(&mut self, id: NodeId, ahead_s: i64) -> bool {
+        let report = self.nodes.get_mut(&id).filter(|report| report.clock_ahead_s.abs_diff(ahead_s) > 2);
+        report.map(|report| report.clock_ahead_s = ahead_s).is_some()
+    }
+
+    pub fn symptoms(&self, node: NodeId) -> Option<&Symptoms> {
+        Some(&self.nodes.get(&node)?.usage.as_ref()?.health.symptoms)
     }
 
     /// Returns when the node became unreachable, or `None` if it is reachable or unknown.

@@ -1,7 +1,7 @@
 //! Detects unreachable hosts long before the leader declares them down.
 //!
 //! Each agent pings all other hosts (`network::Echo`), and reports the unreachable ones to the core, which sends new
-//! connections elsewhere (`core/balancer.rs`). This module also drops existing connections with these hosts, so that
+//! connections elsewhere (`agent_core`). This module also drops existing connections with these hosts, so that
 //! clients can retry. Established ones are reset about five seconds after the loss, so that they survive a short
 //! interruption. If the host returns, its ends are reset as well.
 //!
@@ -57,11 +57,12 @@ async fn run(
 ) -> io::Result<()> {
     // A restart forgets the earlier findings.
     let _ = events.send(LoopEvent::Core(Event::NodesUnreachable(BTreeSet::new())));
+    host.paths.lock().avoided.clear();
     let echo = Echo::open()?;
     let readable = async_fd::watch(&echo, Interest::READABLE)?;
     let mut answered = answered_file::read(&answered_hosts);
     let (mut peers, mut unreachable) = (Peers::new(answered.clone()), BTreeSet::new());
-    let connections = connections::spawn(host);
+    let connections = connections::spawn(host.clone());
     loop {
         let next = peers.next();
         tokio::select! {
@@ -92,10 +93,11 @@ async fn run(
             answered_file::write(&answered_hosts, &now_answered);
             answered = now_answered;
         }
-        let now_unreachable = peers.unreachable();
+        let now_unreachable = peers.unreachable(&host.paths.lock().replicas_answer);
         if now_unreachable != unreachable {
             report(&unreachable, &now_unreachable, &configs.borrow().directory);
             unreachable.clone_from(&now_unreachable);
+            host.paths.lock().avoided.clone_from(&unreachable);
             // Fails only while the agent ends.
             let _ = events.send(LoopEvent::Core(Event::NodesUnreachable(now_unreachable)));
         }

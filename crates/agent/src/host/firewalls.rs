@@ -67,14 +67,16 @@ struct ChainState {
     proxy_ports: Option<BTreeSet<u16>>,
 }
 
-impl Firewalls {}
-
 impl Host {
     /// Opens other firewalls for exactly these ports of the proxy, soon. Does not block.
     pub(crate) fn set_proxy_ports(&self, ports: BTreeSet<u16>) {
         if self.firewalls.state.lock().proxy_ports.replace(ports.clone()) != Some(ports) {
             self.firewalls.new_ports.notify_one();
         }
+    }
+
+    pub(crate) fn proxy_ports(&self) -> BTreeSet<u16> {
+        self.firewalls.state.lock().proxy_ports.clone().unwrap_or_default()
     }
 
     /// The proxy's ports count only if the agent may open them: an administrator's own rules for them take too many forms

@@ -81,17 +81,19 @@ impl History {
 
 impl Host {
     /// Measures the running containers, and appends the record of the `elapsed_ms` before `uptime_ms`. `usage` is that
-    /// of the whole host.
+    /// of the whole host. Returns that of the services.
     pub(crate) async fn record_history(
         &self,
         uptime_ms: u64,
         elapsed_ms: u64,
         usage: Option<Usage>,
         traffic: BTreeMap<Key, Traffic>,
-    ) -> Result<(), Panicked> {
+    ) -> Result<BTreeMap<Key, Usage>, Panicked> {
         let measured = self.clone();
         let recorded = self.history.with_store(move |store| {
             let mut samples = measured.history.containers.measure(&measured.runtime, elapsed_ms);
+            let of_services =
+                samples.iter().filter_map(|(key, sample)| Some((*key, sample.usage?))).collect();
             samples.entry(HOST).or_default().usage = usage;
             for (key, traffic) in traffic {
                 samples.entry(key).or_default().traffic = Some(traffic);
@@ -99,6 +101,7 @@ impl Host {
             let (end_ms, span_ms) = (store.time_at(uptime_ms), elapsed_ms.min(MAX_SPAN_MS));
             let at = Moment { uptime_ms, ..now(store.boot()) };
             store.append(&Record::new(end_ms, span_ms, at, samples.into_iter().take(1 + MAX_SERVICES)));
+            of_services
         });
         recorded.await
     }

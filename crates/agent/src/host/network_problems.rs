@@ -1,5 +1,9 @@
 //! Detected reasons why clients or other hosts cannot reach the replicas of this host.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::NodeId;
+
 use super::Host;
 
 const ETHERNET_MTU: u32 = 1_500;
@@ -10,17 +14,31 @@ pub(crate) enum ProblemKind {
     /// Another network uses the addresses of another host's replicas.
     Addresses,
     PacketSize,
+    /// A test within the host fails for an unknown reason.
+    Path,
+}
+
+/// The results of `connectivity::paths` and `connectivity::reachability`, which use those of each other.
+#[derive(Debug, Default)]
+pub(crate) struct Paths {
+    /// Whether the replicas of other nodes answer, as far as they have any to test.
+    pub(crate) replicas_answer: BTreeMap<NodeId, bool>,
+    /// The nodes that new connections avoid.
+    pub(crate) avoided: BTreeSet<NodeId>,
+    /// The descriptions of the failing tests within this host.
+    pub(crate) broken: Vec<String>,
 }
 
 impl ProblemKind {
-    pub(crate) const ALL: [ProblemKind; 3] =
-        [ProblemKind::Firewall, ProblemKind::Addresses, ProblemKind::PacketSize];
+    pub(crate) const ALL: [ProblemKind; 4] =
+        [ProblemKind::Firewall, ProblemKind::Addresses, ProblemKind::PacketSize, ProblemKind::Path];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             ProblemKind::Firewall => "firewall",
             ProblemKind::Addresses => "addresses",
             ProblemKind::PacketSize => "packet_size",
+            ProblemKind::Path => "path",
         }
     }
 }
@@ -33,6 +51,8 @@ impl Host {
         let unreachable =
             self.network.unreachable_peers().into_iter().map(|peer| (ProblemKind::Addresses, peer));
         let mut network_problems: Vec<_> = firewalls.chain(unreachable).collect();
+        network_problems
+            .extend(self.paths.lock().broken.iter().map(|reason| (ProblemKind::Path, reason.clone())));
         let losing = self.packet_loss.lock();
         if !losing.is_empty() {
             let reason = format!(

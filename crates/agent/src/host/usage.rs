@@ -1,10 +1,16 @@
 //! The resource usage of the whole host.
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
+use std::{
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use agent_core::ContainerId;
-use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Usage, VolumeKey};
+use model::{Bytes, MilliCpu, Name, NodeHealth, Resources, Symptoms, Usage, VolumeKey};
 use runtime::Runtime;
+use rustix::fs::StatVfsMountFlags;
 
 use super::{Host, Sandbox};
 
@@ -12,6 +18,10 @@ use super::{Host, Sandbox};
 const CPU_STEP: u64 = 10;
 const MEMORY_STEP: u64 = 1 << 20;
 const DISK_STEP: u64 = 64 << 20;
+
+/// The shortest pause between two measurements of the volumes, and the most sizes in a heartbeat.
+const VOLUME_PAUSE: Duration = Duration::from_secs(30);
+const MAX_MEASURED_VOLUMES: usize = 1_000;
 
 /// Measures the processor usage between two calls.
 #[derive(Debug, Default)]
@@ -43,10 +53,12 @@ impl Meter {
     }
 }
 
-/// Returns the free space for root, which writes the images.
+/// Returns the space that containers can use, which excludes the reserve for root.
 pub(super) fn free_disk(path: &Path) -> Option<Bytes> {
     let found = rustix::fs::statvfs(path).ok()?;
-    Some(Bytes(found.f_bfree * found.f_frsize / DISK_STEP * DISK_STEP))
+    // File systems turn read-only after errors of their disk.
+    let blocks = if found.f_flag.contains(StatVfsMountFlags::RDONLY) { 0 } else { found.f_bavail };
+    Some(Bytes(blocks * found.f_frsize / DISK_STEP * DISK_STEP))
 }
 
 impl Sandbox {
@@ -63,22 +75,50 @@ fn is_near_limit(directory: &Path, disk_blocks: u64) -> bool {
 }
 
 impl Host {
-    /// Returns the facts about the space for volumes.
-    pub(crate) fn volume_health(&self) -> NodeHealth {
+    /// Returns the facts about the disks, and the latest results of other measurements.
+    pub(crate) fn health(&self) -> NodeHealth {
         let volumes = self.config.volumes_dir();
         let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
         let has_own_disk = device(&volumes) != device(&self.config.images_dir());
         let (disk_blocks, free_blocks) =
-            rustix::fs::statvfs(&volumes).map_or((0, 0), |it| (it.f_blocks, it.f_bfree));
+            rustix::fs::statvfs(&volumes).map_or((0, 0), |it| (it.f_blocks, it.f_bavail));
         // A small disk always has little room, which the leader would take for a problem.
         let is_filling = free_blocks < disk_blocks / 10;
         let copies = fs::read_dir(&volumes).into_iter().flatten().flatten();
         let full = copies.filter(|copy| is_near_limit(&copy.path(), disk_blocks));
         let full = full.filter_map(|copy| Some(VolumeKey::of_directory(copy.file_name().to_str()?)?.1));
+        let disks = [&volumes, &self.config.images_dir()].map(|path| rustix::fs::statvfs(path).ok());
+        let disks = || disks.iter().flatten();
+        let symptoms = Symptoms {
+            is_disk_filling: disks().any(|it| it.f_bavail < it.f_blocks.saturating_sub(it.f_bfree) / 19),
+            free_inodes: disks().filter(|it| it.f_favail < it.f_files / 20).map(|it| it.f_favail).min(),
+            ..self.symptoms.lock().clone()
+        };
         NodeHealth {
             free_volume_disk: free_disk(&volumes).filter(|_| has_own_disk && is_filling),
             full_volumes: full.take(NodeHealth::MAX_FULL_VOLUMES).collect(),
             overdue_certificate: None,
+            symptoms,
+        }
+    }
+
+    /// Measures the copies of volumes until the agent ends. That takes at most half a percent of the time.
+    pub(crate) async fn measure_volumes(self) {
+        loop {
+            let began = Instant::now();
+            let sizes = self.blocking(|host| {
+                let copies = fs::read_dir(host.config.volumes_dir()).into_iter().flatten().flatten();
+                let size = |copy: fs::DirEntry| {
+                    Some((
+                        VolumeKey::of_directory(copy.file_name().to_str()?)?.1,
+                        Bytes(image::disk_usage(&copy.path()).ok()?),
+                    ))
+                };
+                copies.filter_map(size).take(MAX_MEASURED_VOLUMES).collect()
+            });
+            let sizes = sizes.await.unwrap_or_default();
+            self.symptoms.lock().volume_sizes = sizes;
+            tokio::time::sleep(VOLUME_PAUSE.max(began.elapsed() * 200)).await;
         }
     }
 

@@ -52,9 +52,10 @@ pub fn table<'a>(volumes: impl IntoIterator<Item = &'a VolumeView>) -> Markup {
             widgets::service_links(found.users().into_iter().filter_map(user)),
             state(found),
             widgets::time(found.volume.created_at),
+            widgets::or_dash(found.used_bytes.map(client::display::size)),
         ]
     };
-    widgets::table(["Volume", "Node", "Used by", "State", "Created"], volumes.into_iter().map(row))
+    widgets::table(["Volume", "Node", "Used by", "State", "Created", "Size"], volumes.into_iter().map(row))
 }
 
 fn state(found: &VolumeView) -> Markup {

@@ -19,7 +19,12 @@ impl<C: Codec> Manager<C> {
         let Some(open) = self.sessions.open.get_mut(&session) else { return };
         open.last_message_at = now;
         let node = open.node;
-        if let Some(usage) = usage {
+        if let Some(mut usage) = usage {
+            // The time itself would publish a new view for each heartbeat.
+            if let Some(clock) = usage.health.symptoms.clock.take() {
+                let ahead_s = (clock.0 / 1_000) as i64 - (self.clock.wall().0 / 1_000) as i64;
+                self.observed.change_if(|observed| observed.set_clock(node, ahead_s));
+            }
             self.observed.change_if(|observed| observed.set_usage(node, usage));
         }
         self.reads.add_heartbeat(session, number);

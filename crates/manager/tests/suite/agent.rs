@@ -187,6 +187,7 @@ impl Agent {
                 free_volume_disk: free("volumes="),
                 full_volumes: copies.filter(|_| facts.contains(&"full")).collect(),
                 overdue_certificate: facts.contains(&"overdue").then_some(Timestamp(0)),
+                symptoms: Default::default(),
             },
             cpu: model::MilliCpu(0),
             memory: Bytes(0),

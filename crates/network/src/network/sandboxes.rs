@@ -94,6 +94,12 @@ impl Network {
         Ok(Some(Ipv6 { address: ipv6_address(pin.address), ports: ports.map_err(Error::Visit)?? }))
     }
 
+    /// Runs `work` in the network namespace of a sandbox. Returns `None` if that is gone.
+    pub fn visit<T: Send>(&self, id: &str, work: impl FnOnce() -> T + Send) -> Option<T> {
+        let path = self.sandboxes.lock().get(id)?.pin.path(&self.config.state_dir);
+        call_in_namespace(&path, work).ok()
+    }
+
     /// Decides whether a sandbox reaches link-local addresses, as new ones do. Does nothing for a missing sandbox.
     pub fn set_link_local(&self, id: &str, access: LinkLocal) -> Result<(), Error> {
         let _open = self.require_open()?;

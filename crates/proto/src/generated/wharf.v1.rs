@@ -1773,7 +1773,7 @@ pub mod node {
     }
 }
 /// The resource usage of a whole host.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Usage {
     #[prost(uint64, tag = "1")]
     pub cpu_millicores: u64,
@@ -1794,6 +1794,9 @@ pub struct Usage {
     /// The end of the agent's certificate, while its renewal is overdue.
     #[prost(uint64, optional, tag = "7")]
     pub overdue_certificate_unix_ms: ::core::option::Option<u64>,
+    /// Only from agents to servers.
+    #[prost(message, optional, tag = "8")]
+    pub symptoms: ::core::option::Option<Symptoms>,
 }
 /// The resource usage of all containers of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2418,6 +2421,43 @@ pub struct ScriptRuns {
     /// Whether the script of each slot has succeeded.
     #[prost(btree_map = "uint32, bool", tag = "3")]
     pub slots: ::prost::alloc::collections::BTreeMap<u32, bool>,
+}
+/// The results of a node's own tests and measurements.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Symptoms {
+    /// The nodes whose replicas this one does not reach.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub unreachable: ::prost::alloc::vec::Vec<u64>,
+    /// The published TCP ports, and those of the proxy, at which the node's own connections fail.
+    #[prost(uint32, repeated, tag = "2")]
+    pub failing_ports: ::prost::alloc::vec::Vec<u32>,
+    /// Whether the disk of the images or of the volumes has less than a twentieth of its space left.
+    #[prost(bool, tag = "3")]
+    pub is_disk_filling: bool,
+    /// The free inodes of one of these disks, if they are less than a twentieth.
+    #[prost(uint64, optional, tag = "4")]
+    pub free_inodes: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "5")]
+    pub cpu_pressure: ::core::option::Option<Pressure>,
+    #[prost(message, optional, tag = "6")]
+    pub memory_pressure: ::core::option::Option<Pressure>,
+    /// By the id of the copy.
+    #[prost(btree_map = "fixed64, uint64", tag = "7")]
+    pub volume_bytes: ::prost::alloc::collections::BTreeMap<u64, u64>,
+    #[prost(uint64, optional, tag = "8")]
+    pub clock_unix_ms: ::core::option::Option<u64>,
+    /// The time between the previous session of the agent and this one.
+    #[prost(uint64, optional, tag = "9")]
+    pub leaderless_for_ms: ::core::option::Option<u64>,
+}
+/// A resource of a host that has been nearly exhausted for a while.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Pressure {
+    #[prost(uint32, tag = "1")]
+    pub used_percent: u32,
+    /// The services that use at least a tenth of it, the largest first.
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<ServiceKey>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3280,6 +3320,9 @@ pub struct VolumeStatus {
     /// The names of all services that mount a shared volume, even without replicas. Empty for other volumes.
     #[prost(string, repeated, tag = "10")]
     pub shared_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The disk space of the current copy at its last measurement.
+    #[prost(uint64, optional, tag = "11")]
+    pub used_bytes: ::core::option::Option<u64>,
 }
 /// Moves the data of a slot to another node: this volume and all others that the same replica uses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11119,7 +11162,7 @@ pub struct NodeImage {
     #[prost(string, repeated, tag = "5")]
     pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Heartbeat {
     /// Grows with each heartbeat of a session.
     #[prost(uint64, tag = "1")]

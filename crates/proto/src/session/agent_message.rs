@@ -1,9 +1,9 @@
 //! Messages from agents to servers. Only the outer layers use these types; the pure state machines have their own.
 
 use model::{
-    Bytes, Event, EventKind, Exit, FeatureLevel, HostTrust, MilliCpu, Name, NodeId, NodeImage, NodeInfo,
-    Observed, ProxyReport, ReplicaId, ServiceKey, Slot, Stop, Timestamp, TunnelKey, Usage, VolumeInventory,
-    VolumeReport,
+    Bytes, Event, EventKind, Exit, FeatureLevel, HostTrust, MilliCpu, Millis, Name, NodeId, NodeImage,
+    NodeInfo, Observed, Pressure, ProxyReport, ReplicaId, ServiceKey, Slot, Stop, Symptoms, Timestamp,
+    TunnelKey, Usage, VolumeInventory, VolumeReport,
 };
 
 use crate::{
@@ -139,6 +139,7 @@ impl From<Usage> for v1::Usage {
             free_volume_disk_bytes: usage.health.free_volume_disk.map(|free| free.0),
             full_volumes: usage.health.full_volumes.iter().map(|copy| copy.0).collect(),
             overdue_certificate_unix_ms: usage.health.overdue_certificate.map(|end| end.0),
+            symptoms: Some(&usage.health.symptoms).filter(|it| **it != Symptoms::default()).map(Into::into),
         }
     }
 }
@@ -156,12 +157,39 @@ impl From<v1::Usage> for Usage {
                 free_volume_disk: wire.free_volume_disk_bytes.map(Bytes),
                 full_volumes: full_volumes.map(model::CopyId).collect(),
                 overdue_certificate: wire.overdue_certificate_unix_ms.map(model::Timestamp),
+                symptoms: wire.symptoms.and_then(|it| it.try_into().ok()).unwrap_or_default(),
             },
         }
     }
 }
 
 table::conversions! {
+    Symptoms as v1::Symptoms {
+        unreachable: with(
+            |nodes| nodes.iter().map(|node| node.0).collect(),
+            |wire| wire.into_iter().map(model::NodeId).collect(),
+        ),
+        failing_ports: with(
+            |ports| ports.iter().copied().map(u32::from).collect(),
+            |wire| wire.into_iter().filter_map(|port| port.try_into().ok()).collect(),
+        ),
+        is_disk_filling: same,
+        free_inodes: same,
+        cpu_pressure: optional,
+        memory_pressure: optional,
+        volume_sizes as volume_bytes: with(
+            |sizes| sizes.iter().map(|(copy, size)| (copy.0, size.0)).collect(),
+            |wire| wire.into_iter().map(|(copy, size)| (model::CopyId(copy), Bytes(size))).collect(),
+        ),
+        clock as clock_unix_ms: optional_newtype(Timestamp),
+        leaderless_for as leaderless_for_ms: optional_newtype(Millis),
+    }
+
+    Pressure as v1::Pressure {
+        used_percent: ranged(0..=100),
+        services: list,
+    }
+
     Hello as v1::Hello {
         protocol_version: same,
         node: required,

@@ -239,6 +239,17 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                     free_volume_disk: (cpu % 2 == 0).then_some(Bytes(memory)),
                     full_volumes: (cpu % 3 == 0).then_some(model::CopyId(memory)).into_iter().collect(),
                     overdue_certificate: (memory % 2 == 0).then_some(model::Timestamp(cpu)),
+                    symptoms: model::Symptoms {
+                        unreachable: vec![model::NodeId(cpu)],
+                        failing_ports: vec![cpu as u16],
+                        is_disk_filling: cpu > memory,
+                        free_inodes: Some(memory),
+                        cpu_pressure: Some(model::Pressure { used_percent: 97, services: Vec::new() }),
+                        memory_pressure: None,
+                        volume_sizes: [(model::CopyId(cpu), Bytes(memory))].into(),
+                        clock: Some(model::Timestamp(memory)),
+                        leaderless_for: Some(model::Millis(cpu)),
+                    },
                 },
                 obstacle: (cpu < memory).then(|| cpu.to_string()),
             });

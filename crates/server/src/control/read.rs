@@ -308,7 +308,7 @@ fn node_statuses(view: &View) -> Vec<v1::NodeStatus> {
             replicas: view.state.replicas_on(id).count() as u32,
             reason: report.and_then(|report| report.unreachable_reason).map(|silence| silence.to_string()),
             labels: node.effective_labels(),
-            used: usage.map(Into::into),
+            used: usage.map(|usage| v1::Usage { symptoms: None, ..usage.into() }),
             isolated: problems::network_obstacle(view, node),
             encrypts: view.state.level() >= FeatureLevel::ENCRYPTION
                 && report.is_some_and(|report| report.tunnel_key.is_some()),

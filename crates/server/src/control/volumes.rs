@@ -186,6 +186,10 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
         progress,
         conflict: explain_conflict(reported(view), &volume.key),
         mounted_by: mounting.first().cloned(),
+        used_bytes: view
+            .observed
+            .symptoms(volume.current.node)
+            .and_then(|it| Some(it.volume_sizes.get(&volume.current.id)?.0)),
         shared_by: if view.state.is_shared(&volume.key) { mounting } else { Vec::new() },
         is_moved_by_drain: view.state.is_moved_by_drain(volume),
     }

@@ -55,7 +55,7 @@ struct Peer {
     ping_at: Instant,
     /// The number of pings since the last answer.
     unanswered: u32,
-    /// A host that has never answered may have a firewall that drops pings.
+    /// A host that has never answered may have a firewall that drops pings, so its connections are not dropped.
     has_answered: bool,
     outage: Option<Outage>,
     /// The remaining resets of connections that were dropped in the last outage.
@@ -137,9 +137,14 @@ impl Peers {
         self.peers.iter().filter(|(_, peer)| peer.has_answered).map(|(node, _)| *node).collect()
     }
 
-    /// Returns the hosts that answered earlier and do not any more.
-    pub(super) fn unreachable(&self) -> BTreeSet<NodeId> {
-        self.peers.iter().filter(|(_, peer)| peer.outage.is_some()).map(|(node, _)| *node).collect()
+    /// Returns the hosts that do not answer, or whose replicas do not. Only the replicas can vouch for a host that has
+    /// never answered.
+    pub(super) fn unreachable(&self, replicas_answer: &BTreeMap<NodeId, bool>) -> BTreeSet<NodeId> {
+        let is_reached = |node, peer: &Peer| {
+            peer.outage.is_none()
+                && replicas_answer.get(node).copied().unwrap_or(peer.unanswered <= MAX_UNANSWERED)
+        };
+        self.peers.iter().filter(|(node, peer)| !is_reached(*node, peer)).map(|(node, _)| *node).collect()
     }
 }
 
@@ -213,7 +218,7 @@ mod tests {
             let begin = self.now;
             (begin..=end).find(|at| {
                 self.until(*at, false);
-                !self.peers.unreachable().is_empty()
+                !self.peers.unreachable(&BTreeMap::new()).is_empty()
             })
         }
     }
@@ -223,7 +228,7 @@ mod tests {
         let mut run = Run::new();
         let pings = run.until(70_000, true).into_iter().filter(|(_, step)| matches!(step, Step::Ping(_)));
         assert_eq!(pings.count(), 101);
-        assert!(run.peers.unreachable().is_empty());
+        assert!(run.peers.unreachable(&BTreeMap::new()).is_empty());
         let last_answer = run.now;
         let unreachable = run.unreachable_since(80_000).unwrap();
         assert!(unreachable - last_answer <= 1_500, "{unreachable} - {last_answer}");
@@ -235,7 +240,7 @@ mod tests {
         run.until(1_000, true);
         run.unreachable_since(5_000).unwrap();
         run.until(run.now + 700, true);
-        assert!(run.peers.unreachable().is_empty());
+        assert!(run.peers.unreachable(&BTreeMap::new()).is_empty());
     }
 
     #[test]
@@ -259,7 +264,7 @@ mod tests {
         run.until(1_000, true);
         let late = run.start + Duration::from_secs(60);
         run.peers.step(late);
-        assert!(run.peers.unreachable().is_empty());
+        assert!(run.peers.unreachable(&BTreeMap::new()).is_empty());
     }
 
     #[test]

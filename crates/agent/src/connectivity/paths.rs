@@ -1,0 +1,185 @@
+//! Tests the paths that traffic takes: to the replicas of each node, to the ports of this host, and from a replica to the
+//! resolver. Pings (`reachability`) end at the other host, and so do not show whether it forwards packets.
+//!
+//! Programs notice nothing, because no test completes its TCP handshake. With 100 hosts, an agent sends 20 packets a second.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    time::Duration,
+};
+
+use model::{NodeId, Protocol, ServiceKey};
+use rustix::net::sockopt;
+use tokio::{
+    net::TcpSocket,
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::load_balancer::LoadBalancerConfig;
+use crate::host::Host;
+
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// It covers one repetition of the first packet.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// The number of consecutive failures after which a path counts as broken.
+const FAILURES: u32 = 3;
+
+/// The number of replicas of a node that are tried.
+const REPLICAS: usize = 3;
+
+/// A port without a program, at which the kernel answers even if the program hangs.
+const CLOSED_PORT: u16 = 9;
+
+/// A query for the address of `wharf.internal`, which the resolver answers itself. Source: RFC 1035, section 4.1.
+const QUERY: &[u8] = b"\0\0\0\0\0\x01\0\0\0\0\0\0\x05wharf\x08internal\0\0\x01\0\x01";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Path {
+    /// To a node that new connections avoid, after the tests of its replicas and the pings.
+    Peer(NodeId),
+    Replicas(NodeId),
+    OwnReplicas,
+    Port(u16),
+    Resolver,
+}
+
+/// Runs until the load balancer ends. `address` is that of this node.
+pub(crate) async fn test_periodically(
+    host: Host,
+    address: Ipv4Addr,
+    configs: watch::Receiver<LoadBalancerConfig>,
+) {
+    let mut failures: BTreeMap<Path, u32> = BTreeMap::new();
+    for round in (0..).take_while(|_| configs.has_changed().is_ok()) {
+        sleep(PAUSE).await;
+        let mut tests = start_tests(&host, address, &configs.borrow());
+        let asker = host.clone();
+        tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round).unwrap_or(true)));
+        let mut results = tests.join_all().await;
+        results.extend(host.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), false)));
+        let count = |(path, works)| (path, if works { 0 } else { failures.get(&path).unwrap_or(&0) + 1 });
+        failures = results.into_iter().map(count).collect();
+        publish(&host, &failures);
+    }
+}
+
+fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> JoinSet<(Path, bool)> {
+    let mut tests = JoinSet::new();
+    let mut test = |path, targets: Vec<SocketAddr>| {
+        if !targets.is_empty() {
+            tests.spawn(async move { (path, answers_any(targets).await) });
+        }
+    };
+    for (node, listing) in config.directory.nodes().iter().filter(|(_, it)| it.subnet.is_some()) {
+        let ready = listing.replicas.iter().filter(|replica| replica.is_ready);
+        test(
+            Path::Replicas(*node),
+            targets(config, ready.map(|replica| (&replica.service, replica.address))),
+        );
+    }
+    let ready =
+        config.services.iter().flat_map(|(key, service)| service.revisions.keys().map(move |at| (key, *at)));
+    test(Path::OwnReplicas, targets(config, ready.filter(|(_, at)| host.subnet.contains(*at))));
+    // Behind NAT, a connection to the address of the node would test the router.
+    let is_own = |address: &IpAddr| address.is_ipv4() && UdpSocket::bind((*address, 0)).is_ok();
+    for port in config.ports.iter().filter(|port| port.protocol == Protocol::Tcp && !port.backends.is_empty())
+    {
+        let at = Some(port.address.unwrap_or(address.into())).filter(is_own);
+        test(Path::Port(port.port), Vec::from_iter(at.map(|at| (at, port.port).into())));
+    }
+    for port in host.proxy_ports().into_iter().filter(|_| is_own(&address.into())) {
+        tests.spawn(async move { (Path::Port(port), knock((address, port).into()).await.is_ok()) });
+    }
+    tests
+}
+
+/// Returns the addresses to try for some of these replicas. One with its own firewall answers only at declared ports.
+fn targets<'a>(
+    config: &LoadBalancerConfig,
+    replicas: impl Iterator<Item = (&'a ServiceKey, Ipv4Addr)>,
+) -> Vec<SocketAddr> {
+    let both = replicas.filter_map(|(service, address)| {
+        let declared =
+            config.services.get(service)?.listed.ports.iter().find(|it| it.protocol == Protocol::Tcp)?;
+        Some([CLOSED_PORT, declared.port].map(|port| SocketAddr::from((address, port))))
+    });
+    both.take(REPLICAS).flatten().collect()
+}
+
+/// A refusal counts as an answer, because network policies cause them too.
+async fn answers_any(targets: Vec<SocketAddr>) -> bool {
+    let mut knocks: JoinSet<_> = (0..)
+        .zip(targets)
+        .map(|(rank, target)| async move {
+            sleep(TIMEOUT / 10 * rank).await;
+            knock(target).await
+        })
+        .collect();
+    while let Some(Ok(result)) = knocks.join_next().await {
+        if result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Begins a connection, and resets it in place of the last packet of the handshake. Source: tcp(7), socket(7).
+async fn knock(target: SocketAddr) -> io::Result<()> {
+    // A lack of descriptors says nothing about the path.
+    let Ok(socket) = TcpSocket::new_v4() else { return Ok(()) };
+    sockopt::set_tcp_quickack(&socket, false)?;
+    sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+    timeout(TIMEOUT, socket.connect(target)).await?.map(drop)
+}
+
+/// Asks from another replica in each round. Returns `None` if the query cannot be sent, as from behind a replica's own
+/// firewall.
+fn ask_resolver(host: &Host, round: usize) -> Option<bool> {
+    let sandboxes = host.network.sandboxes().ok()?;
+    let (id, _) = &sandboxes[round.checked_rem(sandboxes.len())?];
+    let socket = host.network.visit(id, || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?.ok()?;
+    socket.set_read_timeout(Some(TIMEOUT)).ok()?;
+    socket.send_to(QUERY, (host.subnet.gateway(), 53)).ok()?;
+    Some(socket.recv(&mut [0; 12]).is_ok())
+}
+
+fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
+    let (mut replicas_answer, mut unreachable, mut ports, mut broken) =
+        (BTreeMap::new(), BTreeSet::new(), Vec::new(), Vec::new());
+    let advice = "check the host's firewall and routes, for example with `wharf doctor`";
+    for (path, count) in failures {
+        match *path {
+Path::Replicas(node) if *count == 0 => drop(replicas_answer.insert(node, true)),
+_ if *count < FAILURES => {}
+Path::Replicas(node) => { replicas_answer.insert(node, false); unreachable.insert(node); }
+Path::Peer(node) => drop(unreachable.insert(node)),
+Path::Port(port) => ports.push(port),
+Path::OwnReplicas => broken.push(format!("it does not reach its own replicas in {}; {advice}", host.subnet)),
+Path::Resolver => broken.push(format!("its replicas cannot resolve names: {} does not answer at UDP port 53, which leads to port {}; {advice}", host.subnet.gateway(), network::RESOLVER_PORT)), }
+    }
+    let (mut paths, mut symptoms) = (host.paths.lock(), host.symptoms.lock());
+    (paths.replicas_answer, paths.broken) = (replicas_answer, broken);
+    (symptoms.unreachable, symptoms.failing_ports) = (Vec::from_iter(unreachable), ports);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_program_does_not_see_the_test_of_its_port() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        // A busy machine can delay one reset until the kernel completes the handshake.
+        for _ in 0..10 {
+            knock(listener.local_addr().unwrap()).await.unwrap();
+        }
+        assert!(listener.incoming().take_while(Result::is_ok).count() < 5);
+    }
+}

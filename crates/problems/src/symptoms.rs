@@ -1,0 +1,139 @@
+//! The problems that nodes find with their own tests: broken paths, overload, wrong clocks and a time without a leader.
+
+use std::collections::BTreeMap;
+
+use manager::View;
+use model::{
+    Millis, Node, NodeId, Pressure, Problem, ProblemKind, Severity, Subject, Symptoms, Timestamp,
+    listing::first_few, reserved_ports, waiting::roughly,
+};
+
+use crate::{hosts::of_node, routes::failed_proxy};
+
+/// The smallest difference of a clock that is a problem.
+const WRONG_CLOCK_S: u64 = 30;
+
+/// The shortest time without a leader that is reported. An election or a restart takes less.
+const LEADERLESS: Millis = Millis::from_secs(30);
+
+/// The time for which that is a problem afterwards, so that receivers learn of it.
+const LEADERLESS_NOTICE: Millis = Millis::from_secs(60);
+
+/// The time in which a node that has connected may still be starting its network.
+const STARTING: Millis = Millis::from_secs(10);
+
+pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
+    let mut problems = unreachable(view, now);
+    let listeners = &view.state.routing().settings().listeners;
+    for (node, symptoms) in reports(view) {
+        let pressures = [("memory", &symptoms.memory_pressure), ("processor time", &symptoms.cpu_pressure)];
+        problems.extend(
+            pressures.into_iter().filter_map(|(what, it)| Some(overloaded(node, what, it.as_ref()?))),
+        );
+        let (failing, open): (Vec<_>, Vec<_>) = [listeners.http_port, listeners.https_port]
+            .into_iter()
+            .partition(|port| symptoms.failing_ports.contains(port));
+        if let Some(port) = failing.first() {
+            let reason = format!(
+                "the node's own connections to {}:{port} fail; check its firewall",
+                node.info.address
+            );
+            let problem =
+                failed_proxy(&view.state, node, &Vec::from_iter(open.into_iter().map(u32::from)), "");
+            problems.extend((!problem.affected.is_empty()).then_some(Problem { reason, ..problem }));
+        }
+    }
+    problems.into_iter().chain(wrong_clocks(view)).chain(was_leaderless(view, now)).collect()
+}
+
+/// Iterates over the connected nodes.
+pub(super) fn reports(view: &View) -> impl Iterator<Item = (&Node, &Symptoms)> {
+    let ready = view.state.nodes().filter(|node| view.observed.is_ready(node.info.id));
+    ready.filter_map(|node| Some((&**node, view.observed.symptoms(node.info.id)?)))
+}
+
+/// Each broken path is a problem of the end that has more of them, so that one host that is cut off is one problem.
+fn unreachable(view: &View, now: Timestamp) -> Vec<Problem> {
+    let is_up = |id: &&NodeId| {
+        view.observed.is_ready(**id)
+            && view.observed.node(**id).is_some_and(|it| now.since(it.since) >= STARTING)
+    };
+    let mut others: BTreeMap<NodeId, BTreeMap<NodeId, &Node>> = BTreeMap::new();
+    let mut complaints: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for (from, symptoms) in reports(view) {
+        for to in symptoms.unreachable.iter().filter(is_up).filter_map(|id| view.state.node(*id)) {
+            others.entry(from.info.id).or_default().insert(to.info.id, to);
+            others.entry(to.info.id).or_default().insert(from.info.id, from);
+            *complaints.entry(to.info.id).or_default() += 1;
+        }
+    }
+    let rank = |id: NodeId| (others.get(&id).map(BTreeMap::len), complaints.get(&id), id);
+    let problem = |(id, ends): (&NodeId, &BTreeMap<NodeId, &Node>)| {
+        let node = view.state.node(*id)?;
+        let ends = ends.values().filter(|other| rank(other.info.id) < rank(*id));
+        let ends = Vec::from_iter(ends.map(|other| format!("{} ({})", other.info.name, other.info.address)));
+        let reason = format!(
+            "packets of replicas do not pass between {} ({}) and {}; open UDP port {} between them, also at the provider, \
+             and check that the hosts forward packets and answer pings",
+            node.info.name,
+            node.info.address,
+            first_few(&ends, 5),
+            reserved_ports::OVERLAY
+        );
+        let affected =
+            view.state.replicas_on(*id).filter(|it| it.fills_slot()).map(|it| it.service.clone()).collect();
+        (!ends.is_empty()).then(|| Problem {
+            affected,
+            ..of_node(node, ProblemKind::NodeIsolated, Severity::Critical, reason)
+        })
+    };
+    others.iter().filter_map(problem).collect()
+}
+
+fn overloaded(node: &Node, what: &str, Pressure { used_percent, services }: &Pressure) -> Problem {
+    let users = match services.as_slice() {
+        [] => "no single service has a tenth of it".to_owned(),
+        _ => format!("the largest services are {}", first_few(services, 3)),
+    };
+    let reason = format!("{used_percent}% of its {what} is in use; {users}");
+    Problem {
+        affected: services.clone(),
+        ..of_node(node, ProblemKind::Overloaded, Severity::Warning, reason)
+    }
+}
+
+/// Compares each clock with the median, because that of the leader may be the wrong one.
+fn wrong_clocks(view: &View) -> impl Iterator<Item = Problem> {
+    let clocks = || {
+        reports(view).filter_map(|(node, _)| Some((node, view.observed.node(node.info.id)?.clock_ahead_s)))
+    };
+    let mut all = Vec::from_iter(clocks().map(|(_, ahead_s)| ahead_s));
+    all.sort_unstable();
+    let usual = if all.len() > 2 { all[all.len() / 2] } else { 0 };
+    clocks().filter(move |(_, ahead_s)| ahead_s.abs_diff(usual) >= WRONG_CLOCK_S).map(move |(node, ahead_s)| {
+let difference = roughly(Millis(ahead_s.abs_diff(usual).saturating_mul(1_000)));
+let direction = if ahead_s > usual { "ahead of" } else { "behind" };
+let reason = format!("its clock is {difference} {direction} those of the other hosts; `timedatectl` shows whether they synchronize");
+of_node(node, ProblemKind::WrongClock, Severity::Warning, reason) })
+}
+
+/// Agents are the witnesses, because the servers may all have restarted. Agents that have restarted know nothing.
+fn was_leaderless(view: &View, now: Timestamp) -> Option<Problem> {
+    let connected = view.observed.nodes().filter(|(id, _)| view.observed.is_ready(**id));
+    let ended_at =
+        connected.map(|(_, report)| report.since).min().filter(|at| now.since(*at) < LEADERLESS_NOTICE)?;
+    let length =
+        reports(view).filter_map(|(_, it)| it.leaderless_for).min().filter(|length| *length >= LEADERLESS)?;
+    let reason = format!(
+        "no node reached a leader for {}, so nothing could be changed, replaced or reported; that is over",
+        roughly(length)
+    );
+    let problem = Problem::new(
+        ProblemKind::QuorumWasLost,
+        Severity::Warning,
+        Subject::Cluster,
+        reason,
+        "wharf cluster status".to_owned(),
+    );
+    Some(Problem { since: Some(Timestamp(ended_at.0.saturating_sub(length.0))), ..problem })
+}
