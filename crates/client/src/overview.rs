@@ -40,6 +40,8 @@ pub struct Workload {
     pub revision: RevisionNumber,
     /// The image of the main container, as it was declared.
     pub image: String,
+    /// See [`model::Revision::build`].
+    pub build: String,
     /// The same word as [`crate::display::rollout`].
     pub rollout: String,
     /// The start of the last rollout.
@@ -131,6 +133,7 @@ impl Workload {
             wanted: summary.wanted,
             revision: RevisionNumber(summary.revision),
             image: summary.image,
+            build: summary.build,
             rollout: summary.rollout,
             deployed_at: Timestamp(summary.deployed_at_unix_ms),
             hosts: summary.hosts,

@@ -55,6 +55,18 @@ pub async fn unknown(client: &mut Client, key: &ValueSetKey) -> Error {
     failure.suggest(key.name.as_str(), names.iter().map(String::as_str))
 }
 
+/// Replaces the declared values of a config with those that run after a rollback. Returns a note if it does.
+pub fn show_running(status: &mut v1::ValueSetStatus) -> Option<&'static str> {
+    if status.running_values.is_empty() {
+        return None;
+    }
+    status.values = std::mem::take(&mut status.running_values);
+    status.sizes = status.values.iter().map(|(key, value)| (key.clone(), value.len() as u64)).collect();
+    Some(
+        "these values run; newer ones were rolled back, and return with the next deploy unless it replaces them",
+    )
+}
+
 pub fn set(status: &v1::ValueSetStatus) -> Result<ValueSet, Error> {
     decoded(status.set.clone().unwrap_or_default().try_into())
 }

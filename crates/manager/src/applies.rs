@@ -1,7 +1,7 @@
 //! Converts the declared services of an apply to commands: resolves their images and values, and adds what the cluster
 //! contributes to their specs.
 
-use model::{ImageRef, ServiceDeclaration, ServiceKey, Timestamp};
+use model::{Author, ImageRef, ServiceDeclaration, ServiceKey, Timestamp};
 use store::{Apply, State};
 
 use crate::{
@@ -65,6 +65,7 @@ impl<C: Codec> Manager<C> {
             annotations,
             mut spec,
             keep_replicas,
+            commit,
             amendment,
             registry,
             facts,
@@ -103,9 +104,24 @@ impl<C: Codec> Manager<C> {
         if let Some(settings) = state.settings_of(&service.namespace) {
             settings.allowance.defaults.apply_to(&mut spec.template);
         }
-        let (hash, author) = (self.hash(&spec.template), self.author());
+        let (hash, release) = (self.hash(&spec.template), self.next_release());
+        let is_name =
+            |text: &String| text.len() <= 80 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        let author =
+            self.author().map(|author| Author { commit: release.and(commit).filter(is_name), ..author });
         let schedule_from = spec.schedule().map(|_| self.clock.wall());
-        Ok(Apply { service, labels, annotations, spec, hash, expects, schedule_from, author, at: now })
+        Ok(Apply {
+            service,
+            labels,
+            annotations,
+            spec,
+            hash,
+            expects,
+            release,
+            schedule_from,
+            author,
+            at: now,
+        })
     }
 }
 

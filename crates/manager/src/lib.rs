@@ -28,6 +28,7 @@ mod grants;
 mod images;
 pub mod limits;
 mod namespaces;
+mod releases;
 mod requests;
 mod routes;
 mod running;

@@ -38,7 +38,7 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    fn of_objects(objects: impl IntoIterator<Item = ObjectChange>) -> Change {
+    pub(crate) fn of_objects(objects: impl IntoIterator<Item = ObjectChange>) -> Change {
         let mut change = Change::default();
         for (key, command) in objects {
             change.objects.push((key, command.is_some().then_some(change.commands.len())));
@@ -154,6 +154,9 @@ impl<C: Codec> Manager<C> {
                 of(service.clone(), Command::Scale { service, replicas, at })
             }
             Request::Undo { service, to } => of(service.clone(), self.undo_command(at, service, to)?),
+            Request::UndoRelease { service, number, downgrades } => {
+                self.undo_release(at, &service, number, downgrades)?
+            }
             Request::Restart { service } => of(service.clone(), self.restart_command(at, service)?),
             Request::Pause { service } => of(service.clone(), self.pause_command(at, service)?),
             Request::Promote { service, full } => {
@@ -211,6 +214,11 @@ impl<C: Codec> Manager<C> {
         to: Option<RevisionNumber>,
     ) -> Result<Command, RequestError> {
         let to = to.map_or_else(|| self.newest_other_stable(&service), Ok)?;
+        self.check_undo(service.clone(), to)?;
+        Ok(Command::Undo { service, to, skips_run: false, author: self.author(), at })
+    }
+
+    pub(crate) fn check_undo(&self, service: ServiceKey, to: RevisionNumber) -> Result<(), RequestError> {
         let state = self.proposed_state();
         if let Some(revision) = state.revision(&service, to) {
             self.check_own_ports(&service, &revision.template)?;
@@ -218,7 +226,7 @@ impl<C: Codec> Manager<C> {
                 return Err(VolumeError::HiddenByUndo { service, path: path.to_owned() }.into());
             }
         }
-        Ok(Command::Undo { service, to, author: self.author(), at })
+        Ok(())
     }
 
     /// Returns the changes of an apply, ordered by [`model::Kind::stage`].
@@ -258,7 +266,7 @@ impl<C: Codec> Manager<C> {
         let running = state.revision(&key, service.revision).map(|revision| &*revision.template);
         let restart_nonce = next_nonce(state, &key);
         let template = ReplicaTemplate { restart_nonce, ..running.unwrap_or(&service.spec.template).clone() };
-        Ok(self.template_command(now, service, template))
+        Ok(Command::Apply(self.template_change(now, service, template)))
     }
 
     fn pause_command(&self, at: Timestamp, key: ServiceKey) -> Result<Command, RequestError> {
@@ -274,14 +282,14 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the command that changes nothing but the template of a service.
-    pub(crate) fn template_command(
+    pub(crate) fn template_change(
         &self,
         now: Timestamp,
         service: &Service,
         template: ReplicaTemplate,
-    ) -> Command {
+    ) -> Apply {
         let hash = self.hash(&template);
-        Command::Apply(Apply {
+        Apply {
             service: service.key.clone(),
             labels: service.labels.clone(),
             annotations: service.annotations.clone(),
@@ -291,7 +299,8 @@ impl<C: Codec> Manager<C> {
             schedule_from: None,
             author: self.author(),
             at: now,
-        })
+            release: None,
+        }
     }
 
     fn newest_other_stable(&self, key: &ServiceKey) -> Result<RevisionNumber, RequestError> {

@@ -84,7 +84,11 @@ impl<C: Codec> Manager<C> {
             let mut template = current.clone();
             errors.extend(sets.resolve(state, key, &mut template, Scope::Declared));
             if template != *current {
-                commands.push((key.clone(), self.template_command(now, service, template)));
+                let apply = store::Apply {
+                    release: self.next_release(),
+                    ..self.template_change(now, service, template)
+                };
+                commands.push((key.clone(), Command::Apply(apply)));
             }
         }
         if errors.is_empty() { Ok(commands) } else { Err(RequestError::Values(errors)) }

@@ -11,6 +11,8 @@ pub struct Author {
     pub job: Option<JobIdentity>,
     /// Whether the token has the role `ci`, to which grants apply.
     pub is_ci: bool,
+    /// The Git commit of the deployed project, as the client states it.
+    pub commit: Option<String>,
 }
 
 /// A CI job, as the claims of its ID token describe it. A field is empty if the token has no such claim.

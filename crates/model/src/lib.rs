@@ -43,6 +43,7 @@ pub mod pushed_image;
 pub mod quantity;
 pub mod ranges;
 mod receiver;
+mod release;
 pub mod replica;
 pub mod reserved_ports;
 mod restriction;
@@ -120,6 +121,7 @@ pub use pushed_image::{CLUSTER_REGISTRY, PushedImage, PushedName, PushedNameErro
 pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};
 pub use receiver::{Reach, Receiver, ReceiverFormat, ReceiverKey};
+pub use release::{Release, ReplacedSettings};
 pub use replica::{Desired, Replica, StopReason};
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};

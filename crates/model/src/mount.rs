@@ -66,6 +66,15 @@ pub enum Mount {
 }
 
 impl Mount {
+    /// Whether the container can write files there that outlive it.
+    pub fn keeps_writes(&self) -> bool {
+        match self {
+            Mount::HostPath { read_only, .. } | Mount::Volume { read_only, .. } => !read_only,
+            Mount::Nfs { export, .. } => !export.read_only,
+            Mount::Tmpfs { .. } | Mount::Values { .. } | Mount::Image { .. } => false,
+        }
+    }
+
     /// The size of a tmpfs that only the memory limits.
     pub const UNLIMITED_TMPFS: Bytes = Bytes(64 << 40);
 

@@ -148,6 +148,8 @@ pub struct ServiceDeclaration {
     pub spec: ServiceSpec,
     /// Keeps the number of replicas of an existing service; `spec.replicas` then applies to a new one only.
     pub keep_replicas: bool,
+    /// See [`crate::Author::commit`].
+    pub commit: Option<String>,
     /// Set if `spec` is a changed copy of the one that runs, and not a manifest.
     pub amendment: Option<Amendment>,
     /// Digests from registries, by image name, for images that the cluster does not have. Only servers add them.
@@ -176,6 +178,7 @@ impl ServiceDeclaration {
             expects,
             facts: NodeFacts::default(),
             client_level,
+            commit: None,
         }
     }
 

@@ -49,6 +49,14 @@ impl Revision {
     /// The number of deploys that are kept for each revision.
     pub const MAX_DEPLOYS: usize = 4;
 
+    /// Returns a short text that tells revisions with the same image name apart: `3f2a91c07b5e, commit 5d41402-dirty`.
+    pub fn build(&self) -> String {
+        let digest = self.template.main.image.digest.as_ref().map(|digest| format!("{:.12}", digest.hex()));
+        let commit =
+            self.deploys.iter().find_map(|deploy| Some(format!("commit {}", deploy.author.commit.as_ref()?)));
+        Vec::from_iter(digest.into_iter().chain(commit)).join(", ")
+    }
+
     /// Whether the role `ci` made the latest deploy.
     pub fn was_last_deployed_by_ci(&self) -> bool {
         self.deploys.last().is_some_and(|deploy| deploy.author.is_ci)

@@ -6,9 +6,9 @@ use std::{
 };
 
 use crate::{
-    AllowRule, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis, Mode, Name, NodeLoss, OnDrain,
-    Overlap, PlacementRules, ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, Runs, Schedule,
-    ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version,
+    AllowRule, AwaitedRun, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis, Mode, Name,
+    NodeLoss, OnDrain, Overlap, PlacementRules, Release, ReplicaTemplate, RevisionNumber, Rollout, Route,
+    RunCause, RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -325,6 +325,8 @@ pub struct Service {
     /// Set while the routes answer with a maintenance page: its text, which may be empty. It is not part of the spec, so
     /// that a deploy during the maintenance does not end it.
     pub maintenance: Option<String>,
+    /// `None` below [`FeatureLevel::RELEASES`].
+    pub last_release: Option<Release>,
 }
 
 impl Service {
@@ -336,6 +338,13 @@ impl Service {
     /// Returns the desired number of replicas: 0 for a service that is being deleted.
     pub fn wanted(&self) -> u32 {
         if self.deleting_since.is_some() { 0 } else { self.spec.replicas }
+    }
+
+    /// Whether the rollout of a job has ended with a run that may have done its work, and must not be repeated unasked.
+    pub fn awaits_unknown_run(&self) -> bool {
+        let Some(AwaitedRun::Created(number)) = self.rollout.awaited_run else { return false };
+        self.spec.mode.as_job().is_some_and(|job| !job.retry_unknown)
+            && self.runs.get(number).is_some_and(|run| run.result() == Some(RunResult::Unknown))
     }
 
     /// Returns when the last rollout or run began. Failures of nodes before that may have been repaired.

@@ -40,6 +40,9 @@ fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
     if let RolloutPhase::Paused { reason, .. } = &draft.rollout.phase {
         let key = &draft.service.key;
         waiting.push(match draft.service.spec.is_job() {
+            true if draft.service.awaits_unknown_run() => {
+                WaitingOn::Run { state: format!("{reason}; `wharf job run {key}` tries again") }
+            }
             true => WaitingOn::Run {
                 state: format!("{reason}; another apply or `wharf job run {key}` tries again"),
             },

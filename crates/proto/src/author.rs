@@ -14,6 +14,7 @@ table::conversions! {
         name: same,
         job: optional,
         is_ci: same,
+        commit: same,
     }
 
     JobIdentity as v1::JobIdentity {

@@ -26,6 +26,7 @@ table::oneofs! {
         Undo {
             service: required,
             to: newtype(RevisionNumber),
+            skips_run: same,
             author: optional,
             at as at_unix_ms: newtype(Timestamp),
         } => Undo(command::Undo) in "undo",
@@ -148,6 +149,7 @@ table::conversions! {
         spec: required,
         hash: with(|hash| hash.0.to_vec().into(), |wire| field::hash(&wire)?),
         expects: optional_newtype(Version),
+        release: same,
         schedule_from as schedule_from_unix_ms: optional_newtype(Timestamp),
         author: optional,
         at as at_unix_ms: newtype(Timestamp),

@@ -56,6 +56,7 @@ impl From<&ServiceDeclaration> for v1::ServiceDeclaration {
             spec: Some((&service.spec).into()),
             expects_version: service.expects.map(|version| version.0),
             keep_replicas: service.keep_replicas,
+            commit: service.commit.clone(),
             amendment: service.amendment.as_ref().map(amendment),
             client_level: service.is_copy().then_some(service.client_level.0),
         }
@@ -123,6 +124,7 @@ fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
         labels: wire.labels,
         annotations: wire.annotations,
         keep_replicas: wire.keep_replicas,
+        commit: wire.commit,
         amendment: wire
             .amendment
             .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),

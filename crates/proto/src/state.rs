@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use model::{
-    AwaitedRun, Generation, NodeId, Replica, ReplicaId, Revision, RevisionNumber, RevisionStatus, Rollout,
-    RolloutPhase, RunNumber, ScriptRuns, ScriptState, Service, StopReason, Timestamp, Version,
+    AwaitedRun, Generation, NodeId, Release, ReplacedSettings, Replica, ReplicaId, Revision, RevisionNumber,
+    RevisionStatus, Rollout, RolloutPhase, RunNumber, ScriptRuns, ScriptState, Service, StopReason,
+    Timestamp, Version,
 };
 
 use crate::{
@@ -39,6 +40,23 @@ table::conversions! {
         runs: unless_default,
         scripts: optional,
         maintenance: same,
+        last_release: optional,
+    }
+
+    Release as v1::Release {
+        number: same,
+        from: optional_newtype(RevisionNumber),
+        to: newtype(RevisionNumber),
+        replaced: with(
+            |replaced| replaced.as_deref().map(Into::into),
+            |wire| wire.map(ReplacedSettings::try_from).transpose()?.map(Into::into),
+        ),
+    }
+
+    ReplacedSettings as v1::ReplacedSettings {
+        labels: same,
+        annotations: same,
+        spec: required,
     }
 
     ScriptRuns as v1::ScriptRuns {

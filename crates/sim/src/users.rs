@@ -118,7 +118,7 @@ impl World {
             text.take_if(|_| self.cx.has(Bug::IgnoreMaintenance));
         }
         let requester = (self.is_of_ci(planned) && !self.cx.has(Bug::ForgetCaller)).then(|| {
-            let author = Author { name: "ci".to_owned(), job: None, is_ci: true };
+            let author = Author { name: "ci".to_owned(), job: None, is_ci: true, commit: None };
             Arc::new(Requester { author, binding: ci_binding() })
         });
         self.server_receives(server, Event::Request { id, request, requester });
@@ -156,6 +156,9 @@ impl World {
             }
             UserRequest::Configure(service) => apply(vec![values::declaration(&service, planned)]),
             UserRequest::Scale(service, replicas) => Request::Scale { service, replicas },
+            UserRequest::Undo(service) if planned.is_multiple_of(2) => {
+                Request::UndoRelease { service, number: None, downgrades: planned.is_multiple_of(4) }
+            }
             UserRequest::Undo(service) => Request::Undo { service, to: None },
             UserRequest::Restart(service) => Request::Restart { service },
             UserRequest::Promote { service, full } => self.promotion(service, full),

@@ -20,7 +20,7 @@ pub enum Command {
     /// A user changes the number of replicas, without changing the revision.
     Scale { service: ServiceKey, replicas: u32, at: Timestamp },
     /// A user returns to the template of an earlier revision.
-    Undo { service: ServiceKey, to: RevisionNumber, author: Option<Author>, at: Timestamp },
+    Undo { service: ServiceKey, to: RevisionNumber, skips_run: bool, author: Option<Author>, at: Timestamp },
     /// An agent opens its first session, or reports changed facts about its host.
     Register { info: NodeInfo, at: Timestamp },
     /// Decisions of the scheduler. Placements that are no longer possible are skipped. A command without placements
@@ -109,6 +109,10 @@ impl Command {
             Command::PushImage(PushChange::Put(image)) if !image.platforms.is_implied() => {
                 FeatureLevel::PLATFORMS
             }
+            Command::Apply(apply @ Apply { release: Some(_), .. }) => {
+                apply.spec.needs().max(FeatureLevel::RELEASES)
+            }
+            Command::Undo { skips_run: true, .. } => FeatureLevel::RELEASES,
             Command::Apply(apply @ Apply { author: Some(_), .. }) => {
                 apply.spec.needs().max(FeatureLevel::AUTHORS)
             }
@@ -321,6 +325,8 @@ pub struct Apply {
     pub hash: RevisionHash,
     /// Rejects the command if the service has another version. `Version(0)` means that it must not exist.
     pub expects: Option<Version>,
+    /// The number under which the change is recorded: [`model::Release`]. `None` for restarts and undos.
+    pub release: Option<u64>,
     /// The time of day at which a new, changed or resumed schedule begins. `None` without a schedule.
     pub schedule_from: Option<Timestamp>,
     /// Recorded in the revision, if the command makes it the current one.

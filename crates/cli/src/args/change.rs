@@ -88,6 +88,10 @@ pub struct Apply {
     /// Print what would change, without changing it
     #[arg(long)]
     pub dry_run: bool,
+    /// Wait, and if the deploy fails, take back all its changes (exit code 3), or say why that is not possible (4)
+    #[arg(long)]
+    pub atomic: bool,
+
     #[command(flatten)]
     pub waiting: Waiting,
 }
@@ -318,6 +322,12 @@ pub enum Rollout {
         /// Number of the revision (default: the last stable revision before the current one)
         #[arg(long, alias = "to-revision", value_name = "N", add = completion::revisions())]
         to: Option<u64>,
+        /// Take back the whole apply that last changed the service: other services, settings, configs and secrets
+        #[arg(long, value_name = "N", require_equals = true, conflicts_with = "to")]
+        release: Option<Option<u64>>,
+        /// Let older images start on data that newer ones have written
+        #[arg(long, requires = "release")]
+        downgrade: bool,
         #[command(flatten)]
         waiting: Waiting,
     },

@@ -91,6 +91,9 @@ pub struct Up {
     /// The same as --detach
     #[arg(long)]
     pub wait: bool,
+    /// If the deploy fails, take back all its changes (exit code 3), or say why that is not possible (4)
+    #[arg(long)]
+    pub atomic: bool,
     /// Accepted for users of Compose: images are built in any case
     #[arg(long, hide = true, conflicts_with = "no_build")]
     build: bool,

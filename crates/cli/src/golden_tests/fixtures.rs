@@ -69,6 +69,7 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
         runs: Default::default(),
         maintenance: None,
         scripts: None,
+        last_release: None,
     }
 }
 

@@ -127,6 +127,8 @@ fn waiting_sections(page: &mut Page, found: &ServiceView) {
 /// Describes a config with its values, or a secret with their sizes.
 pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> String {
     let mut page = Page::default();
+    let found = &mut found.clone();
+    let rollback = client::value_sets::show_running(found);
     page.title(&set.key.to_string());
     page.indented(&manifest::yaml(&views::value_set(set, found).manifest));
     page.heading("Values");
@@ -138,6 +140,7 @@ pub fn value_set(set: &ValueSet, found: &v1::ValueSetStatus, clock: &Clock) -> S
     page.fact("created", format_args!("{} ago", clock.age(set.created_at)));
     page.fact("changed", format_args!("{} ago", clock.age(set.changed_at)));
     page.fact("used by", text_or_dash(&display::users(&found.users)));
+    rollback.inspect(|note| page.fact("rollback", note));
     page.0
 }
 

@@ -13,7 +13,7 @@ use std::{fmt::Display, time::Instant};
 
 use client::{
     Client,
-    deploy::{Deployment, ServiceChange},
+    deploy::{Deployment, Plan},
     text::{lines, one_line},
 };
 pub use client::{
@@ -35,6 +35,7 @@ use crate::{
         ports, report, say,
     },
     verbs::previews,
+    verbs::release,
     wait::{self, WaitTarget},
 };
 
@@ -43,11 +44,17 @@ pub use deployed::Deployed;
 pub use projects::{deploy, orphan_warning, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
-    let ownership = Ownership::from(&args.manifests);
+    let ownership = Ownership { is_atomic: args.atomic, ..Ownership::from(&args.manifests) };
     let input = manifests::read_named(global, args.manifests)?;
     let client = &mut connect(global).await?;
     if !args.dry_run {
-        return deploy(client, input, &ownership, &args.waiting).await;
+        return deploy(
+            client,
+            input,
+            &ownership,
+            &Waiting { wait: args.waiting.wait || args.atomic, ..args.waiting },
+        )
+        .await;
     }
     let deployment = preview(client, input, &ownership).await?;
     say(plan::describe(&deployment, Detail::Fields).trim_end());
@@ -64,14 +71,11 @@ pub async fn apply(
     expected: Option<Expected>,
 ) -> Result<Vec<WaitTarget>, Failure> {
     let mut deployment = Deployment::plan(client, manifests, &Ownership::default(), expected, &[]).await?;
-    show_and_apply(client, &mut deployment).await
+    Ok(show_and_apply(client, &mut deployment).await?.targets())
 }
 
-/// Prints the plan and applies it, without pruning. Returns the targets to wait for.
-async fn show_and_apply(
-    client: &mut Client,
-    deployment: &mut Deployment,
-) -> Result<Vec<WaitTarget>, Failure> {
+/// Prints the plan and applies it, without pruning. Returns the completed changes.
+async fn show_and_apply(client: &mut Client, deployment: &mut Deployment) -> Result<Plan, Failure> {
     let text = plan::describe(deployment, Detail::Summary);
     if !text.is_empty() {
         say(text.trim_end());
@@ -85,18 +89,26 @@ async fn show_and_apply(
     done.services.iter().map(plan::done).for_each(say);
     let namespaces = done.declarations().iter().map(|object| object.key().namespace().clone()).collect();
     previews::note_expiry(client, namespaces).await;
-    Ok(done.services.iter().map(ServiceChange::target).collect())
+    Ok(done)
 }
 
 /// Applies the manifests and then prunes. With `--wait`, it prunes only after all rollouts have succeeded.
 async fn execute(
     client: &mut Client,
     mut deployment: Deployment,
+    ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let targets = show_and_apply(client, &mut deployment).await?;
+    let done = show_and_apply(client, &mut deployment).await?;
     let began = Instant::now();
-    let result = wait::if_requested(client, targets, waiting).await;
+    let result = wait::if_requested(client, done.targets(), waiting).await;
+    match result {
+        Ok(code) if release::has_failed(code) && ownership.is_atomic => {
+            return release::take_back(client, &done, code, waiting).await;
+        }
+        Ok(code) if release::has_failed(code) => release::advise(&done),
+        Ok(_) | Err(_) => {}
+    }
     if deployment.deletions().next().is_none() {
         return result;
     }

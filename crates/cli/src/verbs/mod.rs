@@ -34,6 +34,7 @@ mod project;
 mod proxy;
 mod rebalance;
 mod registry;
+mod release;
 mod rollout;
 mod run;
 mod scale;

@@ -37,7 +37,7 @@ pub async fn up(global: &Global, mut args: args::Up) -> Result<Code, Failure> {
     }
     let (global, began) = (global.in_namespace(input.namespace.clone()), Instant::now());
     let client = &mut connect(&global).await?;
-    let ownership = Ownership { prune: args.remove_orphans, ..Ownership::default() };
+    let ownership = Ownership { prune: args.remove_orphans, is_atomic: args.atomic, ..Ownership::default() };
     let code =
         apply::deploy(client, input, &ownership, &Waiting { wait: true, timeout: args.timeout }).await?;
     if args.detach || args.wait || !code.is_deployed() {

@@ -36,9 +36,17 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
             let service = lookup::key(client, global, &service.target()?).await;
             history(client, &service, &list).await
         }
-        Rollout::Undo { service, to, waiting } => {
+        Rollout::Undo { service, release: Some(number), downgrade, waiting, .. } => {
             let service = lookup::key(client, global, &service.target()?).await;
-            let request = v1::UndoRequest { service: Some(v1::ServiceKey::from(&service)), to_revision: to };
+            super::release::undo(client, &service, v1::UndoRelease { number, downgrade }, &waiting).await
+        }
+        Rollout::Undo { service, to, waiting, .. } => {
+            let service = lookup::key(client, global, &service.target()?).await;
+            let request = v1::UndoRequest {
+                service: Some(v1::ServiceKey::from(&service)),
+                to_revision: to,
+                release: None,
+            };
             let answer = query::answer_for(client.undo(request).await, client, &service).await?;
             // The change has been made, so a failed query is no error.
             let noun = query::service(client, &service).await.map_or("service", |it| noun(&it.service.spec));

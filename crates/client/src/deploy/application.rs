@@ -28,10 +28,11 @@ pub const ANNOTATION: &str = "wharf/application";
 /// The start of names that no user has chosen. The rest is random.
 const GENERATED: &str = "auto-";
 
-/// The options `--prune` and `--application`.
+/// The options `--prune`, `--application` and `--atomic`.
 #[derive(Clone, Debug, Default)]
 pub struct Ownership {
     pub prune: bool,
+    pub is_atomic: bool,
     pub application: Option<Name>,
     /// The services of inactive Compose profiles, which are not pruned.
     pub inactive: BTreeSet<ObjectKey>,

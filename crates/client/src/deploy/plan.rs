@@ -1,6 +1,6 @@
 //! The answer to an apply or its dry run: each declared object with its result.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use manifest::Change;
 use model::{Declaration, Namespace, NamespaceDeclaration, ObjectKey, ServiceKey, ValueSetDeclaration};
@@ -12,6 +12,7 @@ use crate::{
     amend::{self, Expected},
     levels::{NETWORK_POLICIES, VALUE_SETS, unsupported},
     status::decoded,
+    wait::WaitTarget,
 };
 
 /// The objects in the order in which they are applied.
@@ -85,6 +86,20 @@ impl Plan {
 
     pub fn changed_services(&self) -> BTreeSet<ServiceKey> {
         self.services.iter().filter(|it| it.outcome != Outcome::Unchanged).map(|it| it.key.clone()).collect()
+    }
+
+    /// Returns the releases of a completed apply, each with one of its services, for each namespace and the newest first. A
+    /// retry belongs to the release that has failed before.
+    pub fn releases(&self) -> Vec<(u64, &ServiceChange)> {
+        let changed = self.services.iter().filter(|it| it.outcome != Outcome::Unchanged);
+        let mut all = Vec::from_iter(changed.filter_map(|it| Some((it.result.release?, it))));
+        all.sort_by_key(|(number, it)| (Reverse(*number), &it.key.namespace, it.outcome == Outcome::Created));
+        all.dedup_by_key(|(number, it)| (*number, it.key.namespace.clone()));
+        all
+    }
+
+    pub fn targets(&self) -> Vec<WaitTarget> {
+        self.services.iter().map(ServiceChange::target).collect()
     }
 
     pub(super) fn has_changes(&self) -> bool {

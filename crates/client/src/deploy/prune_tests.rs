@@ -72,6 +72,7 @@ fn store(known: &mut Inventory, declaration: Declaration) {
                 runs: Default::default(),
                 maintenance: None,
                 scripts: None,
+                last_release: None,
             };
             known.services.insert(key, service);
         }

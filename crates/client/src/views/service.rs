@@ -210,7 +210,7 @@ pub struct JobIdentity {
 }
 
 fn deploy(deploy: &model::Deploy) -> Deploy {
-    let model::Author { name, job, is_ci: _ } = deploy.author.clone();
+    let model::Author { name, job, is_ci: _, commit: _ } = deploy.author.clone();
     let job = job.map(|model::JobIdentity { issuer, repository, commit, job }| JobIdentity {
         issuer,
         repository,

@@ -208,6 +208,13 @@ fn job_result(found: &ServiceView) -> Option<(Outcome, String)> {
             let run = successes.find(|run| run.revision == revision);
             Some(run.map_or_else(stored, |run| (Outcome::Done, format!("succeeded in run {}", run.number))))
         }
+        RolloutPhase::Paused { reason, .. } if job.awaits_unknown_run() => Some((
+            Outcome::FailedAndPaused,
+            format!(
+                "did not succeed: {reason}; check whether it has done its work, and `wharf job run {}` repeats it",
+                job.key
+            ),
+        )),
         RolloutPhase::Paused { reason, .. } | RolloutPhase::RolledBack { reason, .. } => {
             Some((Outcome::FailedAndPaused, format!("did not succeed: {reason}; apply it again to retry")))
         }

@@ -7,6 +7,7 @@ use serde_json::json;
 use super::draft::Draft;
 use super::environment::Environment;
 use super::field::Field;
+use super::lifecycle::DEADLINE_MS;
 
 /// Docker's defaults.
 const INTERVAL_MS: u64 = 30_000;
@@ -57,7 +58,7 @@ pub(super) fn translate<'a>(
                     "repeat its `test` here",
                 );
             }
-            return Some(start_limit);
+            return Some(start_limit.max(DEADLINE_MS));
         }
     };
     let probe = |interval: u64, failures: u64| {
@@ -72,5 +73,7 @@ pub(super) fn translate<'a>(
         container.set("health.startup", probe(pause.max(SPAN_MS.0), MAX_FAILURES), check);
     }
     container.set("health.readiness", probe(interval, retries), check);
-    Some(start_limit)
+    // A check that fails hardly ever takes the default timeout.
+    let unused = if span("timeout").is_some() { 0 } else { TIMEOUT_MS - EAGER_PAUSE_MS };
+    Some(start_limit - unused)
 }

@@ -18,7 +18,9 @@ const MIN_READY_CHECKED_MS: u64 = 1_000;
 const MIN_READY_UNCHECKED_MS: u64 = 2_000;
 
 /// The default of `healthyDeadline`, which is also the distance to that of `progressDeadline`.
-const DEADLINE_MS: u64 = 300_000;
+pub(super) const DEADLINE_MS: u64 = 300_000;
+/// The shortest `healthyDeadline` that a health check causes.
+const MIN_DEADLINE_MS: u64 = 10_000;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Translates the keys that do not depend on the containers. `is_stack`: the file is for Swarm.
@@ -270,10 +272,17 @@ pub(super) fn update<'a>(workload: &Workload<'a>, start_limit_ms: Option<u64>, s
     let span = |key: &str| config?.get(key)?.milliseconds();
     let usual = if start_limit_ms.is_some() { MIN_READY_CHECKED_MS } else { MIN_READY_UNCHECKED_MS };
     let min_ready = span("monitor").unwrap_or(usual).max(span("delay").unwrap_or(0)).min(HOUR_MS);
-    let deadline = start_limit_ms.unwrap_or(0).clamp(DEADLINE_MS, 12 * HOUR_MS);
+    // The deadline also covers the containers that start before the checked one.
+    let is_alone = spec.get("initContainers").is_null() && spec.get("sidecars").is_null();
+    let shortest = if is_alone { MIN_DEADLINE_MS } else { DEADLINE_MS };
+    let deadline = start_limit_ms.unwrap_or(DEADLINE_MS).clamp(shortest, 12 * HOUR_MS);
     spec.set("update.minReady", format!("{min_ready}ms"), origin);
     spec.set("update.healthyDeadline", format!("{deadline}ms"), origin);
-    spec.set("update.progressDeadline", format!("{}ms", deadline + DEADLINE_MS.max(2 * min_ready)), origin);
+    spec.set(
+        "update.progressDeadline",
+        format!("{}ms", deadline.max(DEADLINE_MS) + DEADLINE_MS.max(2 * min_ready)),
+        origin,
+    );
     if let Some((field, action)) = config.and_then(|config| config.word("failure_action")) {
         spec.set("update.onFailure", action, field);
     }

@@ -75,10 +75,11 @@ fn users(found: &v1::ValueSetStatus) -> Markup {
 pub async fn show(visit: Visit) -> Result<Page, Error> {
     let ServiceKey { namespace, name } = visit.key()?;
     let (key, mut client) = (ValueSetKey { kind: ValueSetKind::Config, namespace, name }, visit.client());
-    let Some(Found { status, now }) = value_sets::find(&mut client, &key).await? else {
+    let Some(Found { mut status, now }) = value_sets::find(&mut client, &key).await? else {
         return Err(not_found(value_sets::unknown(&mut client, &key).await));
     };
     let set = value_sets::set(&status)?;
+    let rollback = value_sets::show_running(&mut status);
     let values: Vec<_> = status.values.iter().collect();
     let (shown, pager) = widgets::pager(&visit, &values);
     let body = html! {
@@ -90,6 +91,7 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
                 ("Created", widgets::time(set.created_at)),
                 ("Labels", widgets::labels(&set.labels)),
             ]))
+            @if let Some(note) = rollback { p { (widgets::state("rolled-back")) (note) } }
             (pager)
         }
         @for (name, bytes) in shown {

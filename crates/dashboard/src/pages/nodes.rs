@@ -98,19 +98,29 @@ fn server_row(member: &views::Member, silent: &[String]) -> [Markup; 3] {
     ]
 }
 
-/// A meter that warns when less than a tenth is left.
-fn reserved(part: u64, whole: u64, show: impl Fn(u64) -> String) -> Markup {
+/// A meter that warns when less than a tenth is left, and the real use of the whole host.
+fn reserved(part: u64, whole: u64, used: Option<u64>, show: impl Fn(u64) -> String) -> Markup {
     let left = whole.saturating_sub(part);
     let tone = if left < whole / 10 { Tone::Warning } else { Tone::Busy };
-    html! { (widgets::meter(tone, part, whole, format!("{} of {}", show(part), show(whole)))) small { (show(left)) " left" } }
+    html! {
+        (widgets::meter(tone, part, whole, format!("{} of {}", show(part), show(whole))))
+        small { (show(left)) " left" @if let Some(used) = used { ", " (show(used)) " in use" } }
+    }
 }
 
 fn reserved_cpu(found: &NodeView) -> Markup {
-    reserved(found.allocated_cpu.0, found.node.info.cpu.0, |amount| (amount as f64 / 1e3).to_string())
+    reserved(found.allocated_cpu.0, found.node.info.cpu.0, found.used.as_ref().map(|it| it.cpu.0), |amount| {
+        (amount as f64 / 1e3).to_string()
+    })
 }
 
 fn reserved_memory(found: &NodeView) -> Markup {
-    reserved(found.allocated_memory.0, found.node.info.memory.0, |amount| Bytes(amount).roughly())
+    reserved(
+        found.allocated_memory.0,
+        found.node.info.memory.0,
+        found.used.as_ref().map(|it| it.memory.0),
+        |amount| Bytes(amount).roughly(),
+    )
 }
 
 fn disk(found: &NodeView) -> Markup {

@@ -83,7 +83,7 @@ fn verdict(overview: &Overview) -> Markup {
             div {
                 h2 aria-live="polite" { (words) }
                 @if !overview.is_complete { p { "Not everything is known now, so there may be more problems." } }
-                @else if number == 0 { p { "No rollout, replica, job, node, disk or certificate needs attention." } }
+                @else if number == 0 { p { "No route, rollout, replica, job, node, disk or certificate needs attention." } }
             }
         }
     }
@@ -105,7 +105,13 @@ fn hosts_tile(overview: &Overview, name: &str, hosts: HostCount, word: &str) -> 
 }
 
 fn share(overview: &Overview, part: u64, whole: u64, words: &str) -> Markup {
-    let tone = if part < whole { Tone::Warning } else { Tone::Good };
+    let tone = if part == whole && !overview.problems.is_empty() {
+        Tone::Neutral
+    } else if part < whole {
+        Tone::Warning
+    } else {
+        Tone::Good
+    };
     match workloads::knows_readiness(overview) {
         true if whole == 0 => widgets::dash(),
         true => widgets::meter(tone, part, whole, format!("{part} of {whole} {words}")),

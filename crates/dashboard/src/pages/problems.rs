@@ -15,6 +15,10 @@ pub fn tone(severity: Severity) -> Tone {
     }
 }
 
+pub fn badge(problem: &Problem) -> Markup {
+    widgets::badge(tone(problem.severity), problem.kind.title())
+}
+
 /// Each problem with its reason, its links and the command that shows more. It fills the width of a card.
 pub fn list<'a>(problems: impl IntoIterator<Item = &'a Problem>, now: Timestamp) -> Markup {
     html! { ul.problems.flush { @for problem in problems { (item(problem, now)) } } }
@@ -28,7 +32,7 @@ fn item(problem: &Problem, now: Timestamp) -> Markup {
         li.(tone(problem.severity).class()) id={ "problem-" (assets::hash(&problem.id())) } {
             div {
                 p.title {
-                    (widgets::badge(tone(problem.severity), problem.kind.title()))
+                    (badge(problem))
                     span.unseen { " (" (problem.severity.as_str()) ") " }
                     @if let Some(url) = &page { a.name href=(url) { (subject) } } @else { strong { (subject) } }
                     @if let Some(since) = problem.since { span.muted { (widgets::age(since, now)) } }

@@ -7,7 +7,7 @@ use client::{
     routes::{self, RouteView},
 };
 use maud::{Markup, html};
-use model::Timestamp;
+use model::{Problem, Timestamp};
 use proto::v1::{self, certificate_status::State};
 
 use crate::{
@@ -26,12 +26,13 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let selected: Vec<&RouteView> = all.routes.iter().filter(is_selected).collect();
     let (shown, pager) = widgets::pager(&visit, &selected);
     let namespaces = all.routes.iter().map(|found| found.service.namespace.as_str());
+    let problems = client::overview::problems(&mut visit.client(), None).await?.problems;
     let body = html! {
         (widgets::heading("Routes", widgets::filter(&visit, namespaces)))
         div.card {
             @if shown.is_empty() {
                 (widgets::nothing(&visit, "routes", "A service gets HTTPS with `routes: [{ host: app.example.com }]` in its manifest."))
-            } @else { (table(shown.iter().copied(), all.now)) (pager) }
+            } @else { (table(shown.iter().copied(), &problems, all.now)) (pager) }
         }
         @if !all.proxies.is_empty() {
             (widgets::card("Proxies", widgets::table(["Node", "Address", "State"], all.proxies.iter().map(proxy))))
@@ -41,7 +42,11 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
 }
 
 /// `now` is the server's time of day.
-pub fn table<'a>(routes: impl IntoIterator<Item = &'a RouteView>, now: Timestamp) -> Markup {
+pub fn table<'a>(
+    routes: impl IntoIterator<Item = &'a RouteView>,
+    problems: &[Problem],
+    now: Timestamp,
+) -> Markup {
     let row = |found: &RouteView| {
         [
             html! {
@@ -51,14 +56,14 @@ pub fn table<'a>(routes: impl IntoIterator<Item = &'a RouteView>, now: Timestamp
                 @if let Some(problem) = &found.problem { small { (widgets::message(problem)) } }
             },
             widgets::service_link(&found.service),
-            state(found),
+            state(found, problems.iter().find(|problem| problem.is_about(&found.service))),
             certificate(found, now),
         ]
     };
     widgets::table(["Address", "Service", "State", "Certificate"], routes.into_iter().map(row))
 }
 
-fn state(found: &RouteView) -> Markup {
+fn state(found: &RouteView, problem: Option<&Problem>) -> Markup {
     let (tone, word) = match found.ready_replicas {
         _ if found.route.redirect.is_some() => (Tone::Neutral, "redirect".to_owned()),
         _ if found.is_in_maintenance => (Tone::Warning, "maintenance".to_owned()),
@@ -67,7 +72,8 @@ fn state(found: &RouteView) -> Markup {
         ready => (Tone::Good, format!("{ready} ready")),
     };
     html! {
-        (widgets::badge(tone, &word))
+        @if let Some(problem) = problem.filter(|_| tone == Tone::Good) { (super::problems::badge(problem)) }
+        @else { (widgets::badge(tone, &word)) }
         @if let Some(to) = &found.route.redirect { small { "to " (text(to)) } }
         @if !found.pending_nodes.is_empty() { small { "not yet on " (text(&found.pending_nodes.join(", "))) } }
     }

@@ -72,15 +72,11 @@ fn worst_problems(overview: &Overview) -> BTreeMap<&ServiceKey, &Problem> {
     worst
 }
 
-fn problem_badge(problem: &Problem) -> Markup {
-    widgets::badge(problems::tone(problem.severity), problem.kind.title())
-}
-
 pub fn services_table<'a>(overview: &Overview, services: impl IntoIterator<Item = &'a Workload>) -> Markup {
     let (worst, is_known) = (worst_problems(overview), knows_readiness(overview));
     let row = |found: &Workload| {
         let tone = match found.ready {
-            ready if ready >= found.wanted => Tone::Good,
+            ready if ready >= found.wanted && !worst.contains_key(&found.key) => Tone::Good,
             _ => Tone::Warning,
         };
         let replicas = html! { (found.ready) "/" (found.wanted) @if found.mode == Mode::Global { span.muted { " global" } } };
@@ -92,14 +88,14 @@ pub fn services_table<'a>(overview: &Overview, services: impl IntoIterator<Item 
                 }
             },
             match worst.get(&found.key) {
-                Some(problem) => problem_badge(problem),
+                Some(problem) => problems::badge(problem),
                 None if is_known => service_state(found),
                 None => widgets::state("unknown"),
             },
             widgets::or_dash(
                 is_known.then(|| widgets::meter(tone, found.ready.into(), found.wanted.into(), replicas)),
             ),
-            html! { code { (text(&found.image)) } },
+            html! { code { (text(&found.image)) } small.mono { (text(&found.build)) } },
             deployed(found, overview.now),
         ]
     };
@@ -133,7 +129,7 @@ fn jobs_table(overview: &Overview, jobs: &[&Workload]) -> Markup {
             html! { (widgets::named_link(&urls::job(&found.key), &found.key)) small.mono { (text(&found.image)) } },
             match worst.get(&found.key) {
                 _ if found.active_runs > 0 => widgets::badge(Tone::Busy, "Running"),
-                Some(problem) => problem_badge(problem),
+                Some(problem) => problems::badge(problem),
                 None => widgets::badge(Tone::Neutral, "Idle"),
             },
             widgets::or_dash(found.mode.as_job().map(|job| text(&runs::trigger(&job.trigger)))),

@@ -57,6 +57,7 @@ impl<C: Codec> Manager<C> {
             // Only their results are checked.
             Request::Delete { .. }
             | Request::Undo { .. }
+            | Request::UndoRelease { .. }
             | Request::Restart { .. }
             | Request::Pause { .. }
             | Request::Promote { .. }

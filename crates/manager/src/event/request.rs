@@ -43,6 +43,13 @@ pub enum Request {
         service: ServiceKey,
         to: Option<RevisionNumber>,
     },
+    /// Takes back a [`model::Release`] in the namespace of a service; without a number, the last one of that service.
+    UndoRelease {
+        service: ServiceKey,
+        number: Option<u64>,
+        /// Whether older images may start on data that newer ones have written.
+        downgrades: bool,
+    },
     /// Replaces all replicas: rolls out the running template as a new revision. After a rollback, the running template
     /// is not the one that failed.
     Restart {

@@ -118,6 +118,7 @@ impl Checks {
             | Request::Delete { .. }
             | Request::Scale { .. }
             | Request::Undo { .. }
+            | Request::UndoRelease { .. }
             | Request::Restart { .. }
             | Request::Pause { .. }
             | Request::Promote { .. }

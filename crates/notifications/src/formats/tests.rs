@@ -51,7 +51,7 @@ fn a_retried_webhook_has_the_same_id_and_body_and_a_new_signature() {
 #[test]
 fn chat_messages_have_the_reason_the_author_the_command_and_the_time_if_late() {
     let job = Some(JobIdentity::new("https://ci.test", "acme/shop", "0123456789abcdef", "<!channel>"));
-    let author = Some(Author { name: "ci".to_owned(), job, is_ci: true });
+    let author = Some(Author { name: "ci".to_owned(), job, is_ci: true, commit: None });
     let one = message(vec![Notice { author, ..problem("web") }]);
     assert_eq!(
         body_of(ReceiverFormat::Slack, &one, AT)["text"],
@@ -93,7 +93,7 @@ fn notices() -> impl Strategy<Value = Vec<Notice>> {
     };
     let notice = (text(600), text(250), text(250), text(200)).prop_map(|(text, subject, command, job)| {
         let job = Some(JobIdentity::new("", &job, &job, &job));
-        let author = Some(Author { name: "ci".to_owned(), job, is_ci: true });
+        let author = Some(Author { name: "ci".to_owned(), job, is_ci: true, commit: None });
         Notice { text, subject, command, author, ..problem("web") }
     });
     prop::collection::vec(notice, 1..6)

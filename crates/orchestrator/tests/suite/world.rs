@@ -183,7 +183,9 @@ impl World {
         let kept: Vec<_> = self.cluster.state.revisions(&self.service).map(|kept| kept.number).collect();
         let to = kept[self.below(kept.len() as u64) as usize];
         let (service, at) = (self.service.clone(), self.cluster.now);
-        self.cluster.commit(Command::Undo { service, to, author: None, at }).expect("the revision is kept");
+        self.cluster
+            .commit(Command::Undo { service, to, author: None, at, skips_run: false })
+            .expect("the revision is kept");
     }
 
     // Nodes and leaders.

@@ -1337,6 +1337,9 @@ pub struct Service {
     pub maintenance: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "14")]
     pub scripts: ::core::option::Option<ScriptRuns>,
+    /// The last apply that changed the service.
+    #[prost(message, optional, tag = "15")]
+    pub last_release: ::core::option::Option<Release>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Runs {
@@ -1565,6 +1568,9 @@ pub struct Author {
     /// Whether the token has the role `ci`.
     #[prost(bool, tag = "3")]
     pub is_ci: bool,
+    /// The Git commit of the deployed project, as the client states it.
+    #[prost(string, optional, tag = "4")]
+    pub commit: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A CI job, as the claims of its ID token describe it. A field is empty if the token has no such claim.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2458,6 +2464,36 @@ pub struct Pressure {
     /// The services that use at least a tenth of it, the largest first.
     #[prost(message, repeated, tag = "2")]
     pub services: ::prost::alloc::vec::Vec<ServiceKey>,
+}
+/// The part that one service has in an apply.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Release {
+    /// The same for all services of the apply.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The previous revision. Absent if the apply has created the service.
+    #[prost(uint64, optional, tag = "2")]
+    pub from: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub to: u64,
+    /// Absent if the apply has changed nothing but the template.
+    #[prost(message, optional, tag = "4")]
+    pub replaced: ::core::option::Option<ReplacedSettings>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplacedSettings {
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub annotations: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(message, optional, tag = "3")]
+    pub spec: ::core::option::Option<ServiceSpec>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -5088,6 +5124,9 @@ pub mod command {
         pub schedule_from_unix_ms: ::core::option::Option<u64>,
         #[prost(message, optional, tag = "9")]
         pub author: ::core::option::Option<super::Author>,
+        /// The number under which the change is recorded for a later undo.
+        #[prost(uint64, optional, tag = "10")]
+        pub release: ::core::option::Option<u64>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Delete {
@@ -5107,6 +5146,9 @@ pub mod command {
         pub at_unix_ms: u64,
         #[prost(message, optional, tag = "4")]
         pub author: ::core::option::Option<super::Author>,
+        /// Neither a job nor `preDeploy` runs for the revision.
+        #[prost(bool, tag = "5")]
+        pub skips_run: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Register {
@@ -6612,6 +6654,9 @@ pub struct WorkloadSummary {
     pub last_run: u64,
     #[prost(message, optional, tag = "13")]
     pub last_run_end: ::core::option::Option<Ending>,
+    /// The start of the digest of the image, and the Git commit, as text.
+    #[prost(string, tag = "14")]
+    pub build: ::prost::alloc::string::String,
 }
 /// The number of nodes or servers, and of those that the leader reaches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6652,6 +6697,9 @@ pub struct ServiceDeclaration {
     /// service needs a higher one, because the client has dropped the fields that it does not know. Absent: 14.
     #[prost(uint32, optional, tag = "8")]
     pub client_level: ::core::option::Option<u32>,
+    /// The Git commit of the project. It is recorded with the deploy, and is no change by itself.
+    #[prost(string, optional, tag = "9")]
+    pub commit: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `ServiceDeclaration`.
 pub mod service_declaration {
@@ -6851,6 +6899,9 @@ pub struct ApplyResult {
     /// Whether the rollout has canary or blue-green stages ahead.
     #[prost(bool, tag = "28")]
     pub has_stages: bool,
+    /// The number of the last release that has changed the service.
+    #[prost(uint64, optional, tag = "29")]
+    pub release: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ApplyResult`.
 pub mod apply_result {
@@ -7049,13 +7100,28 @@ pub struct UndoRequest {
     /// Absent: the last stable revision before the current target.
     #[prost(uint64, optional, tag = "2")]
     pub to_revision: ::core::option::Option<u64>,
+    /// Takes back a whole apply in the service's namespace instead. Needs feature level 22.
+    #[prost(message, optional, tag = "3")]
+    pub release: ::core::option::Option<UndoRelease>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndoRelease {
+    /// Absent: the last one that has changed the service.
+    #[prost(uint64, optional, tag = "1")]
+    pub number: ::core::option::Option<u64>,
+    /// Allows older images to start on data that newer ones have written.
+    #[prost(bool, tag = "2")]
+    pub downgrade: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UndoResponse {
     #[prost(uint64, tag = "1")]
     pub generation: u64,
     #[prost(uint64, tag = "2")]
     pub revision: u64,
+    /// The changes for `release`. Deleted services have no outcome.
+    #[prost(message, optional, tag = "3")]
+    pub release: ::core::option::Option<ApplyResponse>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestartRequest {
@@ -7155,6 +7221,12 @@ pub struct ValueSetStatus {
     /// The services that use the set.
     #[prost(message, repeated, tag = "4")]
     pub users: ::prost::alloc::vec::Vec<ServiceKey>,
+    /// The values of a config that its users run instead of `values`, because all of them were rolled back.
+    #[prost(btree_map = "string, bytes", tag = "5")]
+    pub running_values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::bytes::Bytes,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListNamespacesRequest {

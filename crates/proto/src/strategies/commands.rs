@@ -35,6 +35,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
                     schedule_from,
                     author,
                     at,
+                    release: None,
                 })
             }),
         (key(), time()).prop_map(|(service, at)| Command::Delete { service, at }),
@@ -43,8 +44,9 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
             replicas,
             at
         }),
-        (key(), number(), option::of(super::author()), time())
-            .prop_map(|(service, to, author, at)| Command::Undo { service, to, author, at }),
+        (key(), number(), option::of(super::author()), time()).prop_map(|(service, to, author, at)| {
+            Command::Undo { service, to, author, at, skips_run: false }
+        }),
         (node_info(), time()).prop_map(|(info, at)| Command::Register { info, at }),
         (vec(placement, 0..4), time()).prop_map(|(placements, at)| Command::Place { placements, at }),
         (key(), version(), vec(step(), 0..5), time()).prop_map(|(service, based_on, steps, at)| {

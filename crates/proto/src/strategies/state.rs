@@ -64,6 +64,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 runs,
                 maintenance,
                 scripts,
+                last_release: None,
             },
         )
 }
@@ -124,6 +125,7 @@ pub(crate) fn author() -> impl Strategy<Value = model::Author> {
         name,
         job,
         is_ci,
+        commit: None,
     })
 }
 

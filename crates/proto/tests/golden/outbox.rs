@@ -17,7 +17,7 @@ fn outbox() -> Outbox {
         service: Some(service.clone()),
         text: "a reason".into(),
         command: "wharf status".into(),
-        author: Some(Author { name: "ann".into(), job: None, is_ci: true }),
+        author: Some(Author { name: "ann".into(), job: None, is_ci: true, commit: None }),
     };
     let others = [NoticeEvent::Ended, NoticeEvent::Deployed, NoticeEvent::Test].map(|event| Notice {
         event,

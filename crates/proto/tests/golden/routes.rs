@@ -45,6 +45,7 @@ fn apply() -> Command {
         schedule_from,
         author: None,
         at: AT,
+        release: None,
     })
 }
 

@@ -24,6 +24,7 @@ fn apply(service: ServiceKey, spec: ServiceSpec) -> Command {
         schedule_from: Some(AT),
         author: None,
         at: AT,
+        release: None,
     })
 }
 

@@ -138,6 +138,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         schedule_from: None,
         author: None,
         at,
+        release: None,
     };
     let apply_with_rules =
         Apply { spec: ServiceSpec { allow_from: Some(rules()), ..spec() }, ..apply.clone() };
@@ -149,7 +150,16 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         ("name-images", Command::NameImages { names: image_names().into_iter().collect() }),
         ("push-image", Command::PushImage(PushChange::Put(pushed_image()))),
         ("remove-pushed-image", Command::PushImage(remove_pushed_image())),
-        ("undo", Command::Undo { service: service.clone(), to: RevisionNumber(1), author: None, at }),
+        (
+            "undo",
+            Command::Undo {
+                service: service.clone(),
+                to: RevisionNumber(1),
+                author: None,
+                at,
+                skips_run: false,
+            },
+        ),
         ("register", Command::Register { info: node_info(), at }),
         ("place", Command::Place { placements: vec![ReplicaPlacement { replica: REPLICA, node: NODE }], at }),
         ("progress", Command::Progress { service, based_on: Version(41), steps: steps(), at }),
@@ -294,6 +304,7 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
         runs: Default::default(),
         maintenance: None,
         scripts: None,
+        last_release: None,
     }
 }
 

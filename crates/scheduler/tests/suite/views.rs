@@ -66,6 +66,7 @@ impl Cluster {
                 schedule_from: None,
                 author: None,
                 at: NOW,
+                release: None,
             }));
         }
         cluster
@@ -292,6 +293,7 @@ fn host_port_is_free_only_for_the_next_replica_of_its_slot_until_the_holder_ends
             schedule_from: None,
             author: None,
             at: NOW,
+            release: None,
         }));
     }
     let taken = |cluster: &Cluster| -> Vec<String> {
@@ -364,6 +366,7 @@ fn configs_with_subfolders_need_newer_servers_and_nodes() {
             schedule_from: None,
             author: None,
             at: NOW,
+            release: None,
         }));
         cluster.create(1, 1, 3, Desired::Running);
         assert_eq!(cluster.views().0[0].needs, expected);

@@ -57,11 +57,14 @@ impl Caller {
 
     pub(crate) fn requester(&self) -> Arc<Requester> {
         let author = match &self.identity {
-            CallerIdentity::Root(_) => Author { name: "root".to_owned(), job: None, is_ci: false },
+            CallerIdentity::Root(_) => {
+                Author { name: "root".to_owned(), job: None, is_ci: false, commit: None }
+            }
             CallerIdentity::Token(token) => Author {
                 name: token.name.to_string(),
                 job: token.job.clone(),
                 is_ci: token.binding.role == AccessRole::Ci,
+                commit: None,
             },
         };
         Arc::new(Requester { author, binding: self.binding() })

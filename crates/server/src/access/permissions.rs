@@ -316,7 +316,10 @@ calls! { |asked|
 
 results! { |answer|
     ScaleResponse => json!({ "generation": answer.generation, "revision": answer.revision });
-    UndoResponse => json!({ "generation": answer.generation, "revision": answer.revision });
+    UndoResponse => match &answer.release {
+        Some(release) => json!({ "release": Vec::from_iter(release.results.iter().map(|it| named(&it.service))) }),
+        None => json!({ "generation": answer.generation, "revision": answer.revision }),
+    };
     RestartResponse => json!({ "generation": answer.generation, "revision": answer.revision });
     PauseResponse => json!({ "revision": answer.revision });
     PromoteResponse => json!({ "generation": answer.generation, "revision": answer.revision });

@@ -90,6 +90,7 @@ fn summary(view: &View, service: &Service, now: Timestamp) -> v1::WorkloadSummar
         wanted: counts.wanted,
         revision: service.revision.0,
         image: template.main.image.reference.clone(),
+        build: revision.map(|revision| revision.build()).unwrap_or_default(),
         rollout: rollout.to_owned(),
         deployed_at_unix_ms: service.rollout.started_at.0,
         hosts,

@@ -94,6 +94,17 @@ impl Control {
     }
 }
 
+/// Returns the values that the users of a set run, if none of them runs the current ones.
+fn running_values<'a>(state: &'a State, set: &ValueSet) -> Option<&'a Values> {
+    let templates =
+        state.services_using(&set.key).filter_map(|key| state.target_template(state.service(key)?));
+    let uses = templates
+        .flat_map(|template| template.value_refs())
+        .filter(|it| it.set(&set.key.namespace) == set.key);
+    let contents: BTreeSet<_> = uses.filter_map(|used| used.content).collect();
+    Some(&state.value_sets().content(*contents.first().filter(|_| !contents.contains(&set.content))?)?.values)
+}
+
 /// `with_values` adds the values of a config.
 fn status(state: &State, set: &ValueSet, with_values: bool) -> v1::ValueSetStatus {
     let content = state.value_sets().content(set.content);
@@ -104,6 +115,10 @@ fn status(state: &State, set: &ValueSet, with_values: bool) -> v1::ValueSetStatu
         set: Some(set.into()),
         sizes: values.into_iter().flatten().map(size).collect(),
         values: shown.map(values_to_wire).unwrap_or_default(),
+        running_values: shown
+            .and_then(|_| running_values(state, set))
+            .map(values_to_wire)
+            .unwrap_or_default(),
         users: state.services_using(&set.key).map(v1::ServiceKey::from).collect(),
     }
 }

@@ -43,16 +43,10 @@ impl Control {
         let published = ports::published(&declarations);
         let reply = self.apply_declarations(declarations, dry_run, may_read.as_ref()).await?;
         let result = |applied: &Applied| match applied {
-            Applied::Service(service) => {
-                match declared.contains(&ObjectKey::Service(service.service.clone())) {
-                    true => ObjectResult::Service(apply_result(service, answer, &binding)),
-                    false => ObjectResult::Affected(apply_result(service, answer, &binding)),
-                }
+            Applied::Service(service) if !declared.contains(&ObjectKey::Service(service.service.clone())) => {
+                ObjectResult::Affected(apply_result(service, answer, &binding))
             }
-            Applied::ValueSet(set) => {
-                ObjectResult::ValueSet(value_sets::result(set, dry_run && answer == Answer::Full))
-            }
-            Applied::Namespace(namespace) => ObjectResult::Namespace(namespaces::result(namespace)),
+            _ => object_result(applied, answer, dry_run, &binding),
         };
         let mut response: v1::ApplyResponse = reply.applied.iter().map(result).collect();
         if dry_run {
@@ -103,12 +97,26 @@ impl Control {
         &self,
         asked: Authorized<v1::UndoRequest>,
     ) -> Result<v1::UndoResponse, Status> {
-        let may_read = asked.visible_namespaces();
+        let (may_read, binding) = (asked.visible_namespaces(), asked.binding().clone());
         let request = asked.into_inner();
         let service = read_key(request.service)?;
+        if let Some(v1::UndoRelease { number, downgrade }) = request.release {
+            let reply = self
+                .request_as(
+                    Request::UndoRelease { service, number, downgrades: downgrade },
+                    may_read.as_ref(),
+                )
+                .await?;
+            let release = reply
+                .applied
+                .iter()
+                .map(|applied| object_result(applied, Answer::Brief, false, &binding))
+                .collect();
+            return Ok(v1::UndoResponse { release: Some(release), ..Default::default() });
+        }
         let to = request.to_revision.map(RevisionNumber);
         let applied = self.request_one(Request::Undo { service, to }, may_read).await?;
-        Ok(v1::UndoResponse { generation: applied.generation.0, revision: revision(&applied) })
+        Ok(v1::UndoResponse { generation: applied.generation.0, revision: revision(&applied), release: None })
     }
 
     pub(super) async fn do_restart(
@@ -176,6 +184,16 @@ enum Answer {
     Brief,
 }
 
+fn object_result(applied: &Applied, answer: Answer, dry_run: bool, binding: &RoleBinding) -> ObjectResult {
+    match applied {
+        Applied::Service(service) => ObjectResult::Service(apply_result(service, answer, binding)),
+        Applied::ValueSet(set) => {
+            ObjectResult::ValueSet(value_sets::result(set, dry_run && answer == Answer::Full))
+        }
+        Applied::Namespace(namespace) => ObjectResult::Namespace(namespaces::result(namespace)),
+    }
+}
+
 fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding) -> v1::ApplyResult {
     use v1::apply_result::Outcome as Wire;
     let (outcome, rollout) = match applied.outcome {
@@ -199,6 +217,7 @@ fn apply_result(applied: &AppliedService, answer: Answer, binding: &RoleBinding)
         value_warnings: applied.value_warnings.iter().filter(may_know).map(ToString::to_string).collect(),
         running: running.iter().map(|runs| v1::Revision::from(&**runs)).collect(),
         warnings: applied.warnings.clone(),
+        release: applied.current.as_ref().and_then(|service| Some(service.last_release.as_ref()?.number)),
         has_stages: applied.current.as_ref().is_some_and(|service| service.stage().is_some()),
         earlier_failure: applied.earlier_failure.clone(),
         paused_revision: paused_revision(applied),

@@ -25,7 +25,11 @@ impl User {
     /// Returns the spec after an undo, which has to be a valid manifest.
     async fn undo(&self, name: &str, to: u64) -> Result<ServiceSpec, Status> {
         self.control()
-            .undo(self.sends(v1::UndoRequest { service: in_shop(name), to_revision: Some(to) }))
+            .undo(self.sends(v1::UndoRequest {
+                service: in_shop(name),
+                to_revision: Some(to),
+                release: None,
+            }))
             .await?;
         let all = self.control().status(self.sends(everything())).await?.into_inner().services;
         let mut all = all.into_iter().map(|found| Service::try_from(found.service.unwrap()).unwrap());

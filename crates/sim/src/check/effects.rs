@@ -67,6 +67,7 @@ effects! {
     Write {
         Request::Apply { dry_run: true, .. } => true,
         Request::Undo { .. } => true,
+        Request::UndoRelease { .. } => true,
         Request::Promote { .. } => true,
         Request::Rebalance(_) => true,
     }

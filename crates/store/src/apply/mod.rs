@@ -186,7 +186,9 @@ impl State {
             Command::Apply(apply) => self.apply_service(apply),
             Command::Delete { service, at } => self.delete_service(service, at),
             Command::Scale { service, replicas, at } => self.scale(service, replicas, at),
-            Command::Undo { service, to, author, at } => self.undo(service, to, author, at),
+            Command::Undo { service, to, skips_run, author, at } => {
+                self.undo(service, to, skips_run, author, at)
+            }
             Command::Register { info, at } => Ok(self.register(info, at)),
             Command::Place { placements, at } => Ok(self.place(placements, at)),
             Command::Progress { service, based_on, steps, at } => self.progress(service, based_on, steps, at),

@@ -6,9 +6,9 @@ use std::{
 };
 
 use model::{
-    Author, AwaitedRun, Deploy, EventKind, FeatureLevel, Generation, Mode, ReplicaTemplate, Revision,
-    RevisionHash, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Runs, Service, ServiceKey,
-    ServiceSpec, Timestamp, ValueRef,
+    Author, AwaitedRun, Deploy, EventKind, FeatureLevel, Generation, Mode, Release, ReplacedSettings,
+    ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Runs,
+    Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
 };
 
 use super::{
@@ -42,7 +42,11 @@ impl State {
         // Applying the same manifest retries a failed rollout, because the cause may be outside of the manifest. Older
         // servers do not retry, and all servers must reach the same state, so this depends on the feature level.
         let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
-        let is_retried = is_same && is_paused && self.level >= FeatureLevel::ROLLOUT_RETRIES;
+        let keeps_run = same_template
+            && apply.release.is_some()
+            && service.awaits_unknown_run()
+            && apply.spec.mode == service.spec.mode;
+        let is_retried = is_same && is_paused && !keeps_run && self.level >= FeatureLevel::ROLLOUT_RETRIES;
         if is_same && !is_retried && has_learned {
             let changed = Outcome::Changed { revision: service.revision, rollout: false };
             return Ok((changed, Changes::of_service(&service.key)));
@@ -56,15 +60,16 @@ impl State {
             true => "the failed rollout is tried again".to_owned(),
             false => describe_change(&service.spec, &apply.spec, same_template),
         };
-        let key = apply.service;
+        let key = apply.service.clone();
         let generation = service.generation.next();
         let template = Arc::new(apply.spec.template.clone());
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
+        let last_release = release(&service, &apply, revision).or_else(|| service.last_release.clone());
         if revision != service.revision {
             self.record_deploy(&key, revision, apply.author, apply.at);
         }
         self.record_service_event(apply.at, &key, EventKind::Applied { change, slot: None });
-        let mut next = Service::clone(&service);
+        let mut next = Service { last_release, ..Service::clone(&service) };
         next.labels = apply.labels;
         next.annotations = apply.annotations;
         let schedules = service.spec.schedule().zip(apply.spec.schedule());
@@ -74,7 +79,9 @@ impl State {
                 next.runs.scheduled_until.max(apply.schedule_from.unwrap_or_default());
         }
         let is_migrated = baseline(&service) == Some(revision);
-        next.rollout.awaited_run = self.awaited_run(&service, &apply.spec).filter(|_| !is_migrated);
+        if !keeps_run {
+            next.rollout.awaited_run = self.awaited_run(&service, &apply.spec).filter(|_| !is_migrated);
+        }
         next.spec = apply.spec;
         next.advance_generation(revision);
         let changes = self.stop_unreleased(&service, revision, apply.at);
@@ -165,6 +172,12 @@ impl State {
             runs,
             maintenance: None,
             scripts: None,
+            last_release: apply.release.map(|number| Release {
+                number,
+                from: None,
+                to: revision,
+                replaced: None,
+            }),
         };
         service.rollout.awaited_run = service.spec.begins_with_run().then_some(AwaitedRun::Due);
         self.put_service(service);
@@ -211,6 +224,7 @@ impl State {
         &mut self,
         key: ServiceKey,
         to: RevisionNumber,
+        skips_run: bool,
         author: Option<Author>,
         at: Timestamp,
     ) -> Result<(Outcome, Changes), Rejected> {
@@ -248,7 +262,8 @@ impl State {
         // A revision that was rolled out has had its migration. A job has no effect but its runs.
         let is_migrated =
             revision.status == RevisionStatus::Stable && to != service.revision && !service.spec.is_job();
-        next.rollout.awaited_run = self.awaited_run(&service, &next.spec).filter(|_| !is_migrated);
+        next.rollout.awaited_run =
+            self.awaited_run(&service, &next.spec).filter(|_| !is_migrated && !skips_run);
         let changes = self.stop_unreleased(&service, to, at);
         next.rollout.stage = self.next_stage(&next, to, Stages::Skip);
         self.start_rollout(next, to, at);
@@ -368,6 +383,28 @@ impl State {
             }
         }
     }
+}
+
+/// Returns the record of an apply. The retry of a failed rollout has none, because it belongs to the first attempt.
+fn release(old: &Service, apply: &Apply, to: RevisionNumber) -> Option<Release> {
+    let has_failed = old.revision != to || matches!(old.rollout.phase, RolloutPhase::Paused { .. });
+    let is_retry =
+        has_failed && old.spec == apply.spec && old.last_release.as_ref().is_some_and(|it| it.to == to);
+    let number = apply.release.filter(|_| !is_retry)?;
+    let Service { labels, annotations, spec, .. } = old;
+    let has_other_settings = (labels, annotations, spec.replicas)
+        != (&apply.labels, &apply.annotations, apply.spec.replicas)
+        || spec.changed_settings(&apply.spec).next().is_some();
+    let replaced = has_other_settings.then(|| {
+        Arc::new(ReplacedSettings {
+            labels: labels.clone(),
+            annotations: annotations.clone(),
+            spec: spec.clone(),
+        })
+    });
+    // A canary that this apply supersedes was never released.
+    let from = baseline(old).filter(|_| to != old.revision).unwrap_or(old.revision);
+    Some(Release { number, from: Some(from), to, replaced })
 }
 
 fn new_rollout(

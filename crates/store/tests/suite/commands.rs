@@ -371,12 +371,18 @@ fn a_new_address_range_applies_only_to_new_nodes() {
 #[test]
 fn revisions_keep_their_first_and_their_latest_deploys() {
     let mut state = State::default();
-    let by = |name: &str| Some(model::Author { name: name.to_owned(), job: None, is_ci: false });
+    let by =
+        |name: &str| Some(model::Author { name: name.to_owned(), job: None, is_ci: false, commit: None });
     let apply = |name, replicas, nonce| {
         Command::Apply(store::Apply { author: by(name), ..apply_of("web", spec(nonce, replicas, &[])) })
     };
-    let undo =
-        |name| Command::Undo { service: key("web"), to: revision(1), author: by(name), at: Timestamp(0) };
+    let undo = |name| Command::Undo {
+        service: key("web"),
+        to: revision(1),
+        author: by(name),
+        at: Timestamp(0),
+        skips_run: false,
+    };
     let authors = |state: &State| -> Vec<String> {
         let deploys = &state.revision(&key("web"), revision(1)).unwrap().deploys;
         deploys.iter().map(|deploy| deploy.author.name.clone()).collect()

@@ -76,7 +76,7 @@ fn command(state: &State, word: Word) -> Command {
             Command::Apply(apply_of(&name, spec(nonce, replicas, &[port])))
         }
         Word::Undo { name, to } => {
-            Command::Undo { service: key(&name), to: RevisionNumber(to), author: None, at }
+            Command::Undo { service: key(&name), to: RevisionNumber(to), author: None, at, skips_run: false }
         }
         Word::Scale { name, replicas } => Command::Scale { service: key(&name), replicas, at },
         Word::Delete { name } => Command::Delete { service: key(&name), at },

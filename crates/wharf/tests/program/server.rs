@@ -289,7 +289,7 @@ impl v1::control_server::Control for Control {
 
     async fn undo(&self, _: Request<v1::UndoRequest>) -> Answer<v1::UndoResponse> {
         self.may_change()?;
-        Ok(Response::new(v1::UndoResponse { generation: 2, revision: 2 }))
+        Ok(Response::new(v1::UndoResponse { generation: 2, revision: 2, release: None }))
     }
 
     async fn restart(&self, _: Request<v1::RestartRequest>) -> Answer<v1::RestartResponse> {
@@ -475,6 +475,7 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
         runs: Default::default(),
         maintenance: None,
         scripts: None,
+        last_release: None,
     };
     let ready = if is_over { 2 } else { 0 };
     v1::ServiceStatus {

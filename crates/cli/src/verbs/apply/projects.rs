@@ -1,5 +1,7 @@
 //! Deployments of what a command has read, with the additional steps for Compose projects: builds, and their volumes.
 
+use std::{collections::BTreeMap, path::Path, process::Command};
+
 use client::{Client, deploy::Deployment, levels::server_level, text::lines};
 use compose::Translation;
 use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
@@ -41,7 +43,7 @@ pub async fn deploy(
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
     }
-    let result = super::execute(client, deployment, waiting).await;
+    let result = super::execute(client, deployment, &ownership, waiting).await;
     warn_of(&warnings);
     result
 }
@@ -52,7 +54,7 @@ pub async fn start(client: &mut Client, mut input: Input) -> Result<Vec<WaitTarg
     build::push_all(client, &input).await?;
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.warnings = warnings;
-    super::show_and_apply(client, &mut deployment).await
+    Ok(super::show_and_apply(client, &mut deployment).await?.targets())
 }
 
 /// Plans without building and pushing images.
@@ -82,6 +84,16 @@ pub async fn preview(
     Ok(deployment)
 }
 
+/// Returns the abbreviated Git commit of a folder, with `-dirty` if it has changes.
+fn commit(folder: &Path) -> Option<String> {
+    let output = Command::new("git")
+        .current_dir(folder)
+        .args(["describe", "--always", "--dirty", "--exclude=*"])
+        .output()
+        .ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
 /// Returns the images that a deploy pushes.
 fn unpushed(input: &Input) -> Vec<String> {
     let of_files = input.file_images().into_iter().map(|(reference, _)| reference);
@@ -97,6 +109,9 @@ async fn adapt(
     mode: Mode,
 ) -> Result<(Ownership, Vec<String>), Failure> {
     input.check_obstacles()?;
+    if ownership.is_atomic {
+        crate::verbs::release::require_support(client).await?;
+    }
     let deployed = Deployed::read(client, &input.projects).await?;
     let (mut ownership, mut warnings) =
         (Ownership { takes_over: input.may_take_over, ..ownership.clone() }, Vec::new());
@@ -124,8 +139,12 @@ async fn adapt(
         warnings.push(older_servers::omit_settings(input, &deployed)?);
     }
     sharing::keep_shared(input, &deployed);
+    let commits = BTreeMap::from_iter(
+        input.projects.iter().filter_map(|it| Some((it.namespace.clone(), commit(&it.directory)?))),
+    );
     // Scaling to 0 takes the place of `docker compose stop`, so a project does not keep that number.
     for (_, service) in input.translated_mut() {
+        service.commit = commits.get(&service.key.namespace).cloned();
         service.keep_replicas &= deployed.service(&service.key).is_none_or(|it| it.spec.replicas > 0);
     }
     eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));

@@ -103,7 +103,7 @@ pub(super) const SECTIONS: &[Section] = &[
     ] },
     Section { title: "healthcheck", paths: &["services.*.healthcheck"], rows: &[
         ("test interval timeout retries", Translated("the readiness probe. A replica that fails it is not restarted. It gets no requests of routes, and other connections only while no replica is ready (`serveUnready`)")),
-        ("start_period", Translated("extends `update.healthyDeadline` beyond 5 minutes")),
+        ("start_period", Translated("part of `update.healthyDeadline`: a deploy fails after this time, `retries` intervals and one `timeout`")),
         ("start_interval", Translated("a startup probe, if it is below 5 seconds. Nodes check at least that often until the first success")),
         ("disable", Translated("`health: none`")),
     ] },

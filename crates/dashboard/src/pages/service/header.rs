@@ -9,7 +9,7 @@ use client::{
     status::{ClusterStatus, NodeView, ServiceView},
 };
 use maud::{Markup, html};
-use model::{NodeReadiness, RolloutPhase, Service, ServiceKey, Timestamp};
+use model::{NodeReadiness, Problem, RolloutPhase, Service, ServiceKey, Timestamp};
 
 use crate::{
     actions,
@@ -52,6 +52,8 @@ pub(crate) struct Workload {
     pub(crate) now: Timestamp,
     /// The number of nodes in the cluster.
     pub(super) nodes: usize,
+    /// Its own and those that affect it, the most urgent first.
+    pub(super) problems: Vec<Problem>,
     addresses: Vec<String>,
     state: Markup,
     buttons: Markup,
@@ -76,8 +78,13 @@ impl Workload {
                 served.map(|route| routes::url(&route, ports.http_port.into(), ports.https_port.into()));
             addresses.extend(all.filter(|url| !url.contains('*')).take(MAX_LINKS));
         }
+        let key = &found.service.key;
+        let mut problems =
+            client::overview::problems(&mut visit.client(), Some(&key.namespace)).await?.problems;
+        problems.retain(|problem| problem.is_about(key));
         Ok(Workload {
-            state: state(&found, &answer.nodes),
+            state: state(&found, &answer.nodes, problems.first()),
+            problems,
             buttons: actions::of_service(&visit.session, &found),
             found,
             now: answer.now,
@@ -97,11 +104,12 @@ impl Workload {
             (key.name) " " (self.state)
         };
         let body = html! {
-            div #workload .workload {
+            div #workload .workload.troubled[!self.problems.is_empty()] {
                 (widgets::heading(title, self.buttons.clone()))
                 ul.summary {
                     li { (service.spec.mode.noun()) ", revision " (service.revision) }
                     li { code { (text(&service.spec.template.main.image.reference)) } }
+                    @if let Some(revision) = self.found.revision(service.revision) { li.mono { (text(&revision.build())) } }
                     @for url in &self.addresses { li { a href=(url) rel="noreferrer" { (text(url)) } } }
                 }
                 (widgets::tabs("Views", name, &tabs))
@@ -131,7 +139,7 @@ pub(crate) fn logs_url(service: &Service, filter: &str, value: impl Display) -> 
 }
 
 /// Shows whether the service serves, and beside that a rollout that has not completed.
-fn state(found: &ServiceView, nodes: &[NodeView]) -> Markup {
+fn state(found: &ServiceView, nodes: &[NodeView], worst: Option<&Problem>) -> Markup {
     let service = &found.service;
     if service.deleting_since.is_some() {
         return widgets::state(display::rollout(service));
@@ -154,7 +162,9 @@ fn state(found: &ServiceView, nodes: &[NodeView]) -> Markup {
         .any(|one| found.replicas.iter().any(|view| view.replica.node == Some(one.node.info.id)));
     let (tone, words) = match (found.ready, found.wanted) {
         (_, 0) => (Tone::Neutral, "no replicas"),
-        (ready_slots, wanted) if ready_slots >= wanted => (Tone::Good, ready.as_str()),
+        (ready_slots, wanted) if ready_slots >= wanted => {
+            (worst.map_or(Tone::Good, |it| crate::pages::problems::tone(it.severity)), ready.as_str())
+        }
         (0, _) if is_unknown => (Tone::Neutral, "waiting for reports"),
         _ if service.rollout.phase == RolloutPhase::Progressing => (Tone::Busy, ready.as_str()),
         (0, _) => (Tone::Bad, ready.as_str()),

@@ -59,14 +59,17 @@ async fn overview(visit: Visit) -> Result<Page, Error> {
     let workload = Workload::load(&visit).await?;
     let (found, now) = (&workload.found, workload.now);
     let (service, key) = (&found.service, &found.service.key);
-    let problems = problems(&visit, found).await?;
+    // A failed revision has a card of its own, with more details.
+    let has_card =
+        |problem: &Problem| problem.kind == ProblemKind::RolloutFailed && Failed::of(found).is_some();
+    let problems = Vec::from_iter(workload.problems.iter().filter(|problem| !has_card(problem)));
     let volumes = volumes(&visit, found).await?;
     let pace = ROUTES_PACE.max(pace_of_asking(workload.nodes));
     // The ids let the parts keep their place while others come and go.
     let body = html! {
         @if let Some(failed) = Failed::of(found) { (rollout::failure(&visit, found, &failed)) }
         @if !problems.is_empty() {
-            div #problems { (widgets::card("Problems", super::problems::list(&problems, now))) }
+            div #problems { (widgets::card("Problems", super::problems::list(problems, now))) }
         }
         @if service.spec.is_job() {
             div #schedule { (job::schedule(found, now)) }
@@ -91,16 +94,6 @@ async fn overview(visit: Visit) -> Result<Page, Error> {
     Ok(workload.page(Tab::Overview, body))
 }
 
-async fn problems(visit: &Visit, found: &ServiceView) -> Result<Vec<Problem>, Error> {
-    let key = &found.service.key;
-    let mut problems = client::overview::problems(&mut visit.client(), Some(&key.namespace)).await?.problems;
-    // A failed revision has a card of its own, with more details.
-    let has_card =
-        |problem: &Problem| problem.kind == ProblemKind::RolloutFailed && Failed::of(found).is_some();
-    problems.retain(|problem| problem.is_about(key) && !has_card(problem));
-    Ok(problems)
-}
-
 async fn volumes(visit: &Visit, found: &ServiceView) -> Result<Option<Markup>, Error> {
     let (key, mounted) = (&found.service.key, found.service.spec.template.volumes());
     if mounted.is_empty() {
@@ -121,7 +114,8 @@ async fn volumes(visit: &Visit, found: &ServiceView) -> Result<Option<Markup>, E
 
 async fn routes(visit: Visit) -> Result<Page, Error> {
     let found = routes::of_services(&mut visit.client(), &[visit.key()?]).await?;
-    Ok(Page::fragment(super::routes::table(&found.routes, found.now)))
+    let problems = client::overview::problems(&mut visit.client(), None).await?.problems;
+    Ok(Page::fragment(super::routes::table(&found.routes, &problems, found.now)))
 }
 
 async fn events(visit: Visit) -> Result<Page, Error> {

@@ -302,7 +302,9 @@ fn an_undo_runs_the_earlier_template_again() {
     work.apply(job(2, JobSpec::default()));
     work.finish(0);
     let (service, at) = (work.key.clone(), work.cluster.now);
-    work.cluster.commit(Command::Undo { service, to: model::RevisionNumber(1), author: None, at }).unwrap();
+    work.cluster
+        .commit(Command::Undo { service, to: model::RevisionNumber(1), author: None, at, skips_run: false })
+        .unwrap();
     work.settle();
     assert_eq!(work.runs().iter().map(|run| run.revision.0).collect::<Vec<_>>(), [1, 2, 1]);
 }

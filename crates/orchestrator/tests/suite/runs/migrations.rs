@@ -89,7 +89,9 @@ fn scaling_a_restart_a_drain_and_an_undo_run_no_command() {
     web.apply(restarted);
     assert_eq!(revisions(&web), [3, 3]);
     web.cluster.decide(model::NodeId(1), NodeChange::Drain { deadline: None, reason: None });
-    web.cluster.commit(Command::Undo { service: key, to: RevisionNumber(1), author: None, at }).unwrap();
+    web.cluster
+        .commit(Command::Undo { service: key, to: RevisionNumber(1), author: None, at, skips_run: false })
+        .unwrap();
     web.settle();
     assert_eq!((revisions(&web), web.runs().len()), (vec![1, 1], 2));
 }
@@ -107,7 +109,9 @@ fn neither_scaling_nor_a_restart_nor_an_undo_skips_a_failed_command() {
     assert_eq!((revisions(&web), web.results(), web.phase().as_str()), (vec![], vec!["failed"], "paused"));
     web.apply(service(2, &["migrate"]));
     web.finish(1);
-    web.cluster.commit(Command::Undo { service: key, to: RevisionNumber(1), author: None, at }).unwrap();
+    web.cluster
+        .commit(Command::Undo { service: key, to: RevisionNumber(1), author: None, at, skips_run: false })
+        .unwrap();
     web.settle();
     assert_eq!((revisions(&web), web.attempts().len()), (vec![], 1));
 }

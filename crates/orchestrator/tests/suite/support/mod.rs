@@ -71,6 +71,7 @@ impl Cluster {
             schedule_from: Some(at),
             author: None,
             at,
+            release: None,
         }))
     }
 

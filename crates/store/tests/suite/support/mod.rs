@@ -49,6 +49,7 @@ pub(crate) fn apply_of(name: &str, spec: ServiceSpec) -> Apply {
         schedule_from: None,
         author: None,
         at: Timestamp(0),
+        release: None,
     }
 }
 
@@ -75,7 +76,13 @@ pub(crate) trait Speak {
     }
 
     fn undo(&mut self, name: &str, to: u64) -> Answer {
-        self.say(Command::Undo { service: key(name), to: RevisionNumber(to), author: None, at: Timestamp(0) })
+        self.say(Command::Undo {
+            service: key(name),
+            to: RevisionNumber(to),
+            author: None,
+            at: Timestamp(0),
+            skips_run: false,
+        })
     }
 
     fn scale(&mut self, name: &str, replicas: u32) -> Answer {

@@ -1,0 +1,149 @@
+//! Takes back everything that one apply has changed in a namespace. Start at [`Manager::undo_release`].
+//!
+//! Services that a later apply has changed no longer belong to the release. Jobs return without a run, and scripts stay,
+//! because both have done their work. The records remain, so a repetition changes nothing.
+
+use std::collections::BTreeMap;
+
+use model::{
+    ContainerSpec, Desired, FeatureLevel, Mount, ObjectKey, Release, Revision, RevisionStatus, Service,
+    ServiceKey, Timestamp, ValueSet,
+};
+use store::{Apply, Command, PutValueSet, Rejected, State};
+
+use crate::{
+    Codec, Manager, RequestError,
+    requests::{Change, ObjectChange},
+};
+
+impl<C: Codec> Manager<C> {
+    /// Returns the number for the apply that is being handled: the index of its first entry in the log.
+    pub(crate) fn next_release(&self) -> Option<u64> {
+        (self.proposed_state().level() >= FeatureLevel::RELEASES).then(|| self.next_index())
+    }
+
+    pub(crate) fn undo_release(
+        &self,
+        at: Timestamp,
+        named: &ServiceKey,
+        number: Option<u64>,
+        downgrades: bool,
+    ) -> Result<Change, RequestError> {
+        let state = self.proposed_state();
+        let last = self.kept_service(named)?.last_release.as_ref().map(|release| release.number);
+        let Some(number) = last.filter(|last| number.is_none_or(|number| number == *last)) else {
+            let why =
+                last.map_or("none is recorded for it".to_owned(), |last| format!("its last one is {last}"));
+            return Err(RequestError::Invalid(format!(
+                "this release of {named} cannot be taken back, because {why}; `wharf rollout undo {named} --to N` returns one service"
+            )));
+        };
+        let (mut deletions, mut sets, mut returns, mut downgraded) =
+            (Vec::new(), BTreeMap::new(), Vec::new(), Vec::new());
+        for service in
+            state.services().filter(|it| it.key.namespace == named.namespace && it.deleting_since.is_none())
+        {
+            let Some(release) = service.last_release.as_ref().filter(|it| it.number == number) else {
+                continue;
+            };
+            let key = service.key.clone();
+            let Some(from) = release.from else {
+                deletions.push((ObjectKey::Service(key.clone()), Some(Command::Delete { service: key, at })));
+                continue;
+            };
+            let missing = || {
+                RequestError::Rejected(vec![Rejected::NoRevision { service: key.clone(), revision: from }])
+            };
+            let earlier = state.revision(&key, from).ok_or_else(missing)?;
+            sets.extend(earlier_values(state, service, release, earlier, at));
+            if from == service.revision || !service.was_script(earlier) && service.spent_slots().is_empty() {
+                self.check_undo(key.clone(), from)?;
+                downgraded.extend(
+                    (!downgrades && has_newer_data(state, service, earlier)).then(|| key.to_string()),
+                );
+                returns.push((key, self.return_commands(at, service, release, earlier)));
+            }
+        }
+        if !downgraded.is_empty() {
+            return Err(RequestError::VolumeInUse(format!(
+                "the older image of {} would start on data that the newer one may have changed, so nothing was taken back; \
+                 if it can read that data, run `wharf rollout undo {named} --release={number} --downgrade`",
+                downgraded.join(", ")
+            )));
+        }
+        let mut change = Change::of_objects(deletions.into_iter().chain(sets));
+        for (key, commands) in returns {
+            change.commands.extend(commands);
+            change.objects.push((ObjectKey::Service(key), Some(change.commands.len() - 1)));
+        }
+        Ok(change)
+    }
+
+    /// The undo comes first, because an apply of the earlier template would have stages and a migration.
+    fn return_commands(
+        &self,
+        at: Timestamp,
+        service: &Service,
+        release: &Release,
+        earlier: &Revision,
+    ) -> Vec<Command> {
+        let undo = Command::Undo {
+            service: service.key.clone(),
+            to: earlier.number,
+            skips_run: true,
+            author: self.author(),
+            at,
+        };
+        let settings = release.replaced.as_ref().map(|old| {
+            Command::Apply(Apply {
+                labels: old.labels.clone(),
+                annotations: old.annotations.clone(),
+                spec: old.spec.with_template((*earlier.template).clone()),
+                schedule_from: old.spec.schedule().map(|_| self.clock.wall()),
+                ..self.template_change(at, service, (*earlier.template).clone())
+            })
+        });
+        [undo].into_iter().chain(settings).collect()
+    }
+}
+
+/// Returns the changes of the configs and secrets that still have the values which the release gave to a service.
+fn earlier_values(
+    state: &State,
+    service: &Service,
+    release: &Release,
+    earlier: &Revision,
+    at: Timestamp,
+) -> Vec<ObjectChange> {
+    let Some(released) = state.revision(&service.key, release.to) else { return Vec::new() };
+    let changes = earlier.template.value_refs().filter_map(|old| {
+        let ValueSet { key, labels, annotations, content: current, .. } =
+            ValueSet::clone(state.value_sets().get(&old.set(&service.key.namespace))?);
+        let content = old.content.filter(|old| {
+            *old != current && released.template.value_refs().any(|new| new.content == Some(current))
+        })?;
+        let put = PutValueSet { key: key.clone(), labels, annotations, content, values: None, at };
+        Some((ObjectKey::ValueSet(key), Some(Command::PutValueSet(put))))
+    });
+    changes.collect()
+}
+
+/// Whether the present revision has started a container with data that had another image in the earlier one.
+fn has_newer_data(state: &State, service: &Service, earlier: &Revision) -> bool {
+    let Some(present) = state.revision(&service.key, service.revision).filter(|_| !service.spec.is_job())
+    else {
+        return false;
+    };
+    let has_started = present.status != RevisionStatus::Untried
+        || state
+            .replicas_of(&service.key)
+            .any(|it| it.revision == present.number && it.node.is_some() && it.desired != Desired::Prepared);
+    let is_downgraded = |new: &ContainerSpec| {
+        new.mounts.iter().any(Mount::keeps_writes)
+            && earlier
+                .template
+                .containers()
+                .any(|old| old.name == new.name && old.image.digest != new.image.digest)
+    };
+    has_started && present.template.containers().any(is_downgraded)
+}
