@@ -97,16 +97,21 @@ class Cluster:
             self.start(host, role)
         wait_for("the cluster", self.expect_complete)
 
-    def wharf(self, *words, **options) -> subprocess.CompletedProcess[str]:
-        socket = str(path_on(1, "/run/wharf/wharf.sock"))
+    def wharf(self, *words, host: int = 1, **options) -> subprocess.CompletedProcess[str]:
+        socket = str(path_on(host, "/run/wharf/wharf.sock"))
         return run(self.program, *words, env=os.environ | {"WHARF_SOCKET": socket}, **options)
 
     def get(self, kind: str, namespace: str) -> list[dict]:
         return json.loads(self.wharf("get", kind, "-n", namespace, "-o", "json").stdout)
 
-    def start(self, host: int, role: str) -> None:
+    def problems(self, host: int = 1) -> list[dict]:
+        result = self.wharf("status", "-o", "json", host=host, check=False)
+        expect(result.returncode in (0, 12, 13), f"wharf status: exit code {result.returncode}\n{result.stderr}")
+        return json.loads(result.stdout)
+
+    def start(self, host: int, role: str, *variables: str) -> None:
         with open(self.folder / f"{role}-{host}.log", "a") as log:
-            command = [HOST, "on", str(host), self.program, role]
+            command = [HOST, "on", str(host), "env", *variables, self.program, role]
             self.daemons[host, role] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def expect_complete(self) -> None:
