@@ -324,3 +324,15 @@ fn oracle_finds_no_silent_difference_from_docker_compose() {
 fn wordpress_keeps_a_post_and_an_upload() {
     passes("wordpress", &[]);
 }
+
+#[test]
+#[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
+fn outside_client_fails_only_while_wharf_reports_a_problem() {
+    passes("outages", &[]);
+}
+
+#[test]
+#[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
+fn outside_client_with_rare_errors_causes_no_problem_and_no_rollback() {
+    passes("calm", &[]);
+}

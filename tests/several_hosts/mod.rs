@@ -29,6 +29,7 @@ mod ports;
 mod power;
 mod pushes;
 mod readme;
+mod releases;
 mod rolling;
 mod route_visibility;
 mod routes;

@@ -8,10 +8,13 @@
 //! A service with `serveUnready` may need connections to become ready, like the members of a quorum that are all
 //! updated at once. Its gaps last half as long, which leaves it the other half, and it has none before it was ever stable.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
-    Millis, Mode, Replica, RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Timestamp,
+    Desired, Millis, Mode, Replica, RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Timestamp,
 };
 use store::{Observations, State};
 
@@ -22,6 +25,8 @@ pub(crate) struct Gaps {
     /// Whether clients still wait. An expired gap remains until the service recovers, so that it does not begin again.
     open: BTreeMap<ServiceKey, bool>,
     ends: Timers<ServiceKey>,
+    /// The services with `serveUnready` whose gap has a new replica.
+    starting: BTreeSet<ServiceKey>,
 }
 
 impl Gaps {
@@ -39,15 +44,27 @@ impl Gaps {
             self.close(key);
         } else if !self.open.contains_key(key) && has_planned_cause(state, observed, service) {
             self.open.insert(key.clone(), true);
-            let deadline = service.spec.update.healthy_deadline;
-            let longest = if service.spec.serve_unready { Millis(deadline.0 / 2) } else { deadline };
-            self.ends.set(key, Some(now + longest));
+            self.ends.set(key, Some(now + service.spec.replacement_time()));
+        }
+        // Replicas that need each other to become ready get the second half of their deadline.
+        let has_started = |it: &Arc<Replica>| {
+            it.run.is_none()
+                && it.desired == Desired::Running
+                && observed.replica(it.id).is_some_and(|seen| seen.address.is_some())
+        };
+        if service.spec.serve_unready
+            && self.open.get(key) == Some(&true)
+            && state.replicas_of(key).any(has_started)
+            && self.starting.insert(key.clone())
+        {
+            self.ends.set(key, Some(now + Millis(service.spec.update.healthy_deadline.0 / 2)));
         }
         self.open.get(key) == Some(&true)
     }
 
     pub(crate) fn close(&mut self, key: &ServiceKey) {
         if self.open.remove(key).is_some() {
+            self.starting.remove(key);
             self.ends.set(key, None);
         }
     }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    ContainerSpec, Desired, FeatureLevel, Mount, ObjectKey, Release, Revision, RevisionStatus, Service,
-    ServiceKey, Timestamp, ValueSet,
+    Desired, FeatureLevel, ObjectKey, Release, Revision, RevisionStatus, Service, ServiceKey, Timestamp,
+    ValueSet, listing::first_few,
 };
 use store::{Apply, Command, PutValueSet, Rejected, State};
 
@@ -30,6 +30,7 @@ impl<C: Codec> Manager<C> {
         downgrades: bool,
     ) -> Result<Change, RequestError> {
         let state = self.proposed_state();
+        let is_named = number.is_some();
         let last = self.kept_service(named)?.last_release.as_ref().map(|release| release.number);
         let Some(number) = last.filter(|last| number.is_none_or(|number| number == *last)) else {
             let why =
@@ -63,6 +64,12 @@ impl<C: Codec> Manager<C> {
                 );
                 returns.push((key, self.return_commands(at, service, release, earlier)));
             }
+        }
+        if !is_named && !deletions.is_empty() {
+            let created = first_few(deletions.iter().map(|(key, _)| key), 5);
+            return Err(RequestError::Invalid(format!(
+                "taking back this release deletes what it has created: {created}; confirm that with --release={number}"
+            )));
         }
         if !downgraded.is_empty() {
             return Err(RequestError::VolumeInUse(format!(
@@ -117,10 +124,12 @@ fn earlier_values(
 ) -> Vec<ObjectChange> {
     let Some(released) = state.revision(&service.key, release.to) else { return Vec::new() };
     let changes = earlier.template.value_refs().filter_map(|old| {
-        let ValueSet { key, labels, annotations, content: current, .. } =
+        let ValueSet { key, labels, annotations, content: current, version, .. } =
             ValueSet::clone(state.value_sets().get(&old.set(&service.key.namespace))?);
         let content = old.content.filter(|old| {
-            *old != current && released.template.value_refs().any(|new| new.content == Some(current))
+            version.0 >= release.number
+                && *old != current
+                && released.template.value_refs().any(|new| new.content == Some(current))
         })?;
         let put = PutValueSet { key: key.clone(), labels, annotations, content, values: None, at };
         Some((ObjectKey::ValueSet(key), Some(Command::PutValueSet(put))))
@@ -138,12 +147,5 @@ fn has_newer_data(state: &State, service: &Service, earlier: &Revision) -> bool 
         || state
             .replicas_of(&service.key)
             .any(|it| it.revision == present.number && it.node.is_some() && it.desired != Desired::Prepared);
-    let is_downgraded = |new: &ContainerSpec| {
-        new.mounts.iter().any(Mount::keeps_writes)
-            && earlier
-                .template
-                .containers()
-                .any(|old| old.name == new.name && old.image.digest != new.image.digest)
-    };
-    has_started && present.template.containers().any(is_downgraded)
+    has_started && present.shares_data_with_other_image(earlier)
 }

@@ -1,9 +1,12 @@
 //! Requests of users about the stages of a rollout, and the responses by which rollouts are judged.
 
-use model::{Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp};
+use model::{Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, StageProgress, Timestamp};
 use store::{AFTER_STAGES, Command, Step};
 
 use crate::{Codec, Manager, RequestError, RunError, requests};
+
+/// The time in which a program that has one port may open others.
+const FURTHER_PORTS: Millis = Millis::from_secs(30);
 
 /// The reason why a rollout cannot be promoted or aborted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -95,13 +98,20 @@ impl<C: Codec> Manager<C> {
 
     /// Counts the responses of one proxy. Readers see the rates only in the plans of rollouts, so no view is published.
     pub(crate) fn responses_reported(&mut self, now: Timestamp, mut responses: Vec<Responses>) {
-        // Without a probe, a program gets requests while it starts. It has `healthyDeadline` to open its port.
+        // Without a probe, a program gets requests while it starts. Soon after it listens elsewhere, it has started.
+        let is_starting = |id| {
+            self.observed.replica(id).is_some_and(|it| {
+                !it.listens || it.ready_since.is_some_and(|since| now.since(since) < FURTHER_PORTS)
+            })
+        };
         responses.retain(|counted| {
             let routes = self.state.service(&counted.service).map_or(&[][..], |service| &service.spec.routes);
             let mut replicas =
                 self.state.replicas_of(&counted.service).filter(|it| it.revision == counted.revision);
             counted.failed == 0
-                || replicas.all(|it| self.observed.closed_port(&self.state, it, routes).is_none())
+                || replicas.all(|it| {
+                    !is_starting(it.id) || self.observed.closed_port(&self.state, it, routes).is_none()
+                })
         });
         let mut changed = Vec::new();
         self.observed.change_if(|observed| {

@@ -134,6 +134,7 @@ pub struct RouteSample {
 pub struct Responses {
     pub service: ServiceKey,
     pub revision: RevisionNumber,
+    /// 0 if requests are only running.
     pub total: u64,
     /// Those with a status of 5xx, including the proxy's own for a replica that broke off or did not answer in time.
     pub failed: u64,

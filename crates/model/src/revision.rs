@@ -2,7 +2,9 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::{Deploy, Generation, ReplicaTemplate, RevisionNumber, Timestamp, quantity::debug_as_display};
+use crate::{
+    Deploy, Generation, Mount, ReplicaTemplate, RevisionNumber, Timestamp, quantity::debug_as_display,
+};
 
 /// SHA-256 of the template's canonical encoding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +57,17 @@ impl Revision {
         let commit =
             self.deploys.iter().find_map(|deploy| Some(format!("commit {}", deploy.author.commit.as_ref()?)));
         Vec::from_iter(digest.into_iter().chain(commit)).join(", ")
+    }
+
+    /// Whether a container keeps what it writes, and has another image in an earlier revision.
+    pub fn shares_data_with_other_image(&self, earlier: &Revision) -> bool {
+        let mut writers = self.template.containers().filter(|new| new.mounts.iter().any(Mount::keeps_writes));
+        writers.any(|new| {
+            earlier
+                .template
+                .containers()
+                .any(|old| old.name == new.name && old.image.digest != new.image.digest)
+        })
     }
 
     /// Whether the role `ci` made the latest deploy.

@@ -299,6 +299,16 @@ impl Default for UpdatePolicy {
     }
 }
 
+impl ServiceSpec {
+    /// Returns the time that a replacement may take, with its pull and the stop of its predecessor. Compose files, which
+    /// set `serveUnready`, have a `healthyDeadline` that covers only the health check.
+    pub fn replacement_time(&self) -> Millis {
+        let shortest =
+            if self.serve_unready { UpdatePolicy::default().healthy_deadline } else { Millis::ZERO };
+        self.update.healthy_deadline.max(shortest)
+    }
+}
+
 /// A service or job in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {

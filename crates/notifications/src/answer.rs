@@ -152,7 +152,7 @@ mod tests {
         assert_eq!(pauses(Cause::Unavailable(Some(Duration::MAX))), [60, 60, 60, 300]);
         assert_eq!(pauses(Cause::Refused), [10, 20, 160, 3_600]);
         let of_ping = |stated| Cause::Unavailable(Some(Duration::from_secs(stated))).pause(99, HOUR / 60);
-        assert_eq!([1, 90].map(|stated| of_ping(stated).as_secs()), [60, 90]);
+        assert_eq!([1, 90].map(|stated| of_ping(stated).as_secs()), [60, 60]);
     }
 
     #[test]

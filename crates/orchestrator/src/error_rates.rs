@@ -16,6 +16,9 @@ const REASON: &str = "too many 5xx responses";
 /// The longest wait for the first response of a new revision. At one request a second, it nearly always comes.
 const FIRST_RESPONSE: Millis = Millis::from_secs(6);
 
+/// The same while requests wait for it. They fail at the default `timeouts.response`.
+const HANGING: Millis = Millis::from_secs(60);
+
 /// A reason not to complete a rollout yet.
 pub(crate) struct Doubt {
     pub(crate) reason: String,
@@ -75,8 +78,10 @@ pub(crate) fn doubt(draft: &Draft<'_>) -> Option<Doubt> {
     let reconnected = proxy_sessions(draft).flatten().min().filter(|since| *since > started_at);
     let is_busy =
         responses.busy_until(draft.service, old).is_some_and(|last| last + FIRST_RESPONSE >= started_at);
-    let until = reconnected.max(is_busy.then_some(draft.rollout.progressed_at))? + FIRST_RESPONSE;
-    let reason = format!("waiting for the first request to revision {}", draft.target);
+    let hanging = responses.silent_at(draft.service).map(|at| at.min(draft.rollout.progressed_at + HANGING));
+    let until =
+        reconnected.max(hanging).max(is_busy.then_some(draft.rollout.progressed_at))? + FIRST_RESPONSE;
+    let reason = format!("waiting for the first response of revision {}", draft.target);
     (draft.now < until && draft.limits.wanted > 0 && draft.is_all_available_at_target())
         .then_some(Doubt { reason, until })
 }

@@ -174,7 +174,7 @@ fn other_services_start(draft: &Draft<'_>) -> bool {
     let mut others = others.filter(|other| !depends_on(draft, other, key));
     others.any(|other| match other.rollout.phase {
         RolloutPhase::Progressing => {
-            let must_start_by = other.rollout.started_at + other.spec.update.healthy_deadline;
+            let must_start_by = other.rollout.started_at + other.spec.replacement_time();
             draft.now < must_start_by && starts(draft, other)
         }
         // The other rollout ended during this one.

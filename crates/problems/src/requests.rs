@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use manager::View;
 use model::{
-    EventKind, Millis, Name, Problem, ProblemKind, Protocol, RolloutPhase, Route, Service, Severity, Subject,
-    Timestamp, listing::first_few, waiting::roughly,
+    EventKind, Millis, Name, Problem, ProblemKind, Protocol, Release, RolloutPhase, Route, Service, Severity,
+    Subject, Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ErrorPeriod;
 
@@ -33,7 +33,7 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
             let explains = |it: &&mut Problem| match &it.subject {
                 _ if it.severity < Severity::Critical => false,
                 Subject::Route { .. } => it.subject == problem.subject,
-                Subject::Job(_) => false,
+                Subject::Job(_) | Subject::Proxy(Some(_)) => false,
                 _ => it.is_about(&service.key) || service.dependencies().any(|key| it.is_about(&key)),
             };
             match problems[..known].iter_mut().find(explains) {
@@ -105,12 +105,28 @@ fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Opt
 fn preceding(view: &View, service: &Service, since: Timestamp) -> Option<String> {
     let events = view.state.events().rev().skip_while(|event| event.at > since);
     events.take_while(|event| since.since(event.at) < LEAD).find_map(|event| {
-let key = event.service.as_ref().filter(|key| key.namespace == service.key.namespace)?;
-let what = match &event.kind {
-EventKind::RolloutStarted { from: Some(_), to } if view.state.service(key)?.revision == *to => format!("the deploy of revision {to} of {key}, which `wharf rollout undo {key} --release` takes back"),
-EventKind::ContainerExited { stop: None, exit, .. } if !exit.cause.is_success() => format!("a container of {key} ended ({})", exit.cause),
-EventKind::RolloutStarted { .. } | EventKind::Applied { .. } if !view.state.service(key)?.spec.is_job() => format!("a change of {key}"),
-EventKind::Deleted => format!("the deletion of {key}"),
-_ => return None, };
-Some(format!("; that began {} after {what}", roughly(since.since(event.at)))) })
+        let key = event.service.as_ref().filter(|key| key.namespace == service.key.namespace)?;
+        let what = match view.state.service(key) {
+            Some(other) => possible_cause(other, &event.kind)?,
+            None if event.kind == EventKind::Deleted => format!("the deletion of {key}"),
+            None => return None,
+        };
+        Some(format!("; that began {} after {what}", roughly(since.since(event.at))))
+    })
+}
+
+fn possible_cause(service: &Service, event: &EventKind) -> Option<String> {
+    let key = &service.key;
+    let release = service.last_release.as_ref().filter(|it| it.to == service.revision && it.from.is_some());
+    Some(match (event, release) {
+        (EventKind::RolloutStarted { to, .. }, Some(Release { number, .. })) if *to == service.revision => {
+            let undo = format!("wharf rollout undo {key} --release={number}");
+            format!("the deploy of revision {to} of {key}, which `{undo}` takes back")
+        }
+        (EventKind::ContainerExited { stop: None, exit, .. }, _) if !exit.cause.is_success() => {
+            format!("a container of {key} ended ({})", exit.cause)
+        }
+        (EventKind::Applied { .. }, _) if !service.spec.is_job() => format!("a change of {key}"),
+        _ => return None,
+    })
 }

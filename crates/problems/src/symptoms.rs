@@ -110,11 +110,15 @@ fn wrong_clocks(view: &View) -> impl Iterator<Item = Problem> {
     let mut all = Vec::from_iter(clocks().map(|(_, ahead_s)| ahead_s));
     all.sort_unstable();
     let usual = if all.len() > 2 { all[all.len() / 2] } else { 0 };
-    clocks().filter(move |(_, ahead_s)| ahead_s.abs_diff(usual) >= WRONG_CLOCK_S).map(move |(node, ahead_s)| {
-let difference = roughly(Millis(ahead_s.abs_diff(usual).saturating_mul(1_000)));
-let direction = if ahead_s > usual { "ahead of" } else { "behind" };
-let reason = format!("its clock is {difference} {direction} those of the other hosts; `timedatectl` shows whether they synchronize");
-of_node(node, ProblemKind::WrongClock, Severity::Warning, reason) })
+    clocks().filter(move |(_, ahead_s)| ahead_s.abs_diff(usual) >= WRONG_CLOCK_S).map(
+        move |(node, ahead_s)| {
+            let difference = roughly(Millis(ahead_s.abs_diff(usual).saturating_mul(1_000)));
+            let direction = if ahead_s > usual { "ahead of" } else { "behind" };
+            let reason =
+                format!("its clock is {difference} {direction} the others; check NTP with `timedatectl`");
+            of_node(node, ProblemKind::WrongClock, Severity::Warning, reason)
+        },
+    )
 }
 
 /// Agents are the witnesses, because the servers may all have restarted. Agents that have restarted know nothing.

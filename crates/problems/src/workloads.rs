@@ -13,6 +13,9 @@ use super::{critical_if, hosts::LostNodes, replicas, runs};
 /// The time for which a new replica may be without a node. Replicas that stop free their resources meanwhile.
 const UNPLACED_AFTER: Millis = Millis::from_secs(5);
 
+/// The time by which the pause of a stage may be late. A new leader prolongs it by as much.
+const OVERDUE_PAUSE: Millis = Millis::from_secs(300);
+
 /// One service or job at one moment.
 #[derive(Clone, Copy)]
 pub(super) struct Workload<'a> {
@@ -208,7 +211,11 @@ impl Workload<'_> {
                 );
                 return waiting(reason, rollout.stage.and_then(|stage| stage.since));
             }
-            RolloutPhase::Progressing | RolloutPhase::Completed { .. } => return None,
+            RolloutPhase::Progressing => {
+                let (reason, since) = self.overdue_stage()?;
+                return waiting(reason, Some(since));
+            }
+            RolloutPhase::Completed { .. } => return None,
             RolloutPhase::Paused { reason, at, cause: PauseCause::User } => {
                 let next =
                     format!("`wharf rollout resume {key}` continues, `wharf rollout undo {key}` goes back");
@@ -241,6 +248,18 @@ impl Workload<'_> {
         };
         let problem = self.problem(ProblemKind::RolloutFailed, self.severity(), reason);
         Some(Problem { since, logs: Some(logs), command: format!("wharf logs {key} {option}"), ..problem })
+    }
+
+    /// Describes a timed pause that errors or a lack of requests prolong, and returns its planned end.
+    fn overdue_stage(&self) -> Option<(String, Timestamp)> {
+        let (stage, progress) = self.service.stage()?;
+        let end = Some(progress.since? + stage.pause?).filter(|end| self.now.since(*end) > OVERDUE_PAUSE)?;
+        let state = self
+            .view
+            .waiting_on(&self.service.key)
+            .iter()
+            .find(|it| matches!(it, WaitingOn::Stage { .. }))?;
+        Some((state.to_string(), end))
     }
 
     fn maintenance(&self) -> Option<Problem> {

@@ -1,7 +1,7 @@
 //! The counters of responses: by route for metrics and problems, and by revision for rollouts. They outlive configurations.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{
         Arc,
@@ -63,7 +63,15 @@ impl Verdicts {
 /// The results of one route since the last report, by a hash of the client's address. So a scanner counts as one
 /// client, and memory is constant.
 #[derive(Default)]
-pub(crate) struct ClientVerdicts([Verdicts; 31]);
+pub(crate) struct ClientVerdicts([Verdicts; CLIENTS]);
+
+const CLIENTS: usize = 31;
+
+/// The number of reports for which the result of a client is remembered.
+const MEMORY: u8 = 30;
+
+/// The last share of failures of each client, and the number of reports for which it still counts.
+type Recent = [(u64, u8); CLIENTS];
 
 impl ClientVerdicts {
     pub fn add(&self, client: IpAddr, verdict: Verdict) {
@@ -75,11 +83,19 @@ impl ClientVerdicts {
         self.0[number % self.0.len()].add(verdict);
     }
 
-    /// Returns the mean share of failures in percent, unless there were no requests.
-    fn take(&self) -> Option<u8> {
+    /// Returns the mean share of failures in percent, unless there were no requests. While only one client has failures,
+    /// the mean includes recent visitors, because a small site has none in most seconds.
+    fn take(&self, recent: &mut Recent) -> Option<u8> {
+        for ((total, failed), (share, left)) in self.0.iter().map(Verdicts::take).zip(&mut *recent) {
+            (*share, *left) = (100 * failed)
+                .checked_div(total)
+                .map_or((*share, left.saturating_sub(1)), |new| (new, MEMORY));
+        }
+        recent.iter().find(|(_, left)| *left == MEMORY)?;
+        let is_lone = recent.iter().filter(|(share, left)| *share > 0 && *left > 0).count() == 1;
         let shares =
-            self.0.iter().map(Verdicts::take).filter_map(|(total, failed)| (100 * failed).checked_div(total));
-        let (sum, clients) = shares.fold((0, 0), |(sum, clients), share| (sum + share, clients + 1));
+            recent.iter().filter(|(_, left)| *left == MEMORY || is_lone && *left > 0).map(|(share, _)| share);
+        let (sum, clients) = shares.fold((0_u64, 0), |(sum, clients), share| (sum + share, clients + 1));
         sum.checked_div(clients).map(|mean| mean as u8)
     }
 }
@@ -88,7 +104,7 @@ impl ClientVerdicts {
 pub(crate) struct Counters {
     traffic: BTreeMap<(ServiceKey, HostName, String), BTreeMap<RevisionNumber, Arc<Traffic>>>,
     verdicts: BTreeMap<(ServiceKey, RevisionNumber), Arc<Verdicts>>,
-    clients: BTreeMap<(ServiceKey, String), Arc<ClientVerdicts>>,
+    clients: BTreeMap<(ServiceKey, String), (Arc<ClientVerdicts>, Recent)>,
 }
 
 impl Counters {
@@ -107,14 +123,14 @@ impl Counters {
     }
 
     pub fn clients_of(&mut self, service: &ServiceKey, route: &Route) -> Arc<ClientVerdicts> {
-        self.clients.entry((service.clone(), route.name())).or_default().clone()
+        self.clients.entry((service.clone(), route.name())).or_default().0.clone()
     }
 
     pub fn take_samples(&mut self) -> Vec<RouteSample> {
-        self.clients.retain(|_, verdicts| Arc::strong_count(verdicts) > 1);
-        let samples = self.clients.iter().filter_map(|((service, route), verdicts)| {
+        self.clients.retain(|_, (verdicts, _)| Arc::strong_count(verdicts) > 1);
+        let samples = self.clients.iter_mut().filter_map(|((service, route), (verdicts, recent))| {
             Some(RouteSample {
-                failed_percent: verdicts.take()?,
+                failed_percent: verdicts.take(recent)?,
                 service: service.clone(),
                 route: route.clone(),
             })
@@ -135,12 +151,12 @@ impl Counters {
         });
     }
 
-    pub fn take_responses(&mut self) -> Vec<Responses> {
+    pub fn take_responses(&mut self, busy: &BTreeSet<(&ServiceKey, RevisionNumber)>) -> Vec<Responses> {
         let mut all = Vec::new();
         self.verdicts.retain(|(service, revision), verdicts| {
             let is_used = Arc::strong_count(verdicts) > 1;
             let (total, failed) = verdicts.take();
-            all.extend((total > 0).then(|| Responses {
+            all.extend((total > 0 || busy.contains(&(service, *revision))).then(|| Responses {
                 service: service.clone(),
                 revision: *revision,
                 total,
@@ -178,6 +194,12 @@ mod tests {
         let verdicts = ClientVerdicts::default();
         (0..1_000).for_each(|_| verdicts.add([192, 0, 2, 1].into(), Verdict::Failed));
         (2..5).for_each(|last| verdicts.add([192, 0, 2, last].into(), Verdict::Answered));
-        assert_eq!([verdicts.take(), verdicts.take()], [Some(25), None]);
+        let recent = &mut Recent::default();
+        assert_eq!([verdicts.take(recent), verdicts.take(recent)], [Some(25), None]);
+        let mut fail = |last| {
+            verdicts.add([192, 0, 2, last].into(), Verdict::Failed);
+            verdicts.take(recent)
+        };
+        assert_eq!([fail(1), fail(2)], [Some(25), Some(100)]);
     }
 }

@@ -161,9 +161,10 @@ impl Proxy {
         self.0.state.lock().0.draining()
     }
 
-    /// Returns the numbers of responses since the previous call, for the revisions that had any.
+    /// Returns the numbers of responses since the previous call, for the revisions that had any, or owe one.
     pub fn take_responses(&self) -> Vec<Responses> {
-        self.0.state.lock().1.take_responses()
+        let (replicas, counters) = &mut *self.0.state.lock();
+        counters.take_responses(&replicas.busy().collect())
     }
 
     /// Returns the results of clients since the previous call, for the routes that had any.

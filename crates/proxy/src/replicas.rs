@@ -123,6 +123,14 @@ impl Replicas {
         self.removed.iter().map(|(address, _)| *address).filter(|address| !is_back(address)).collect()
     }
 
+    /// Iterates over the revisions of the replicas that have running requests.
+    pub fn busy(&self) -> impl Iterator<Item = (&ServiceKey, RevisionNumber)> {
+        self.current
+            .iter()
+            .filter(|(_, replica)| replica.load() > 0)
+            .map(|((_, service, revision), _)| (service, *revision))
+    }
+
     fn forget_drained(&mut self) {
         self.removed.retain(|(_, replica)| replica.claims.load(Ordering::SeqCst) > 0);
     }

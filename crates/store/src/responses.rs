@@ -6,7 +6,7 @@
 //!
 //! - While both revisions serve, only requests of the same moment are compared: given the number of failures, how many
 //!   of them did the new revision have? An outage of both then proves nothing, however the shares change around it.
-//! - When a stage gives the old revision no traffic, the new one is compared with an upper bound of its earlier rate.
+//! - When the old revision has no traffic any more, the new one is compared with an upper bound of its earlier rate.
 //! - The failures of one moment often have one cause, such as a cold cache, so the evidence rises at a limited speed.
 //!
 //! This needs dozens of errors. `streak` is a second test, for revisions that fail most requests.
@@ -20,11 +20,14 @@ use std::{collections::BTreeMap, fmt};
 use imbl::OrdMap;
 use model::{Desired, Millis, Responses, RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp};
 
-use self::streak::Streak;
+use self::streak::{PATIENCE, Rival, Streak};
 use crate::State;
 
 /// The evidence at which the new revision counts as worse: ln(10^7), in thousandths.
 const CONVINCING: u32 = 16_118;
+/// The evidence at which a rollout waits for more.
+const SUSPECT: u32 = 1_500;
+
 /// Limit of the evidence, so that it vanishes soon when the revisions become equal.
 const MAX_EVIDENCE: u32 = CONVINCING + 2_000;
 /// Limit of the rise of the evidence. One proxy needs four reports to convince, which is less than the default `minReady`.
@@ -125,6 +128,8 @@ struct Test {
     ceiling: u32,
     reported_at: Timestamp,
     streak: Streak,
+    /// The last time at which the new revision had requests, but no response.
+    silent_at: Option<Timestamp>,
 }
 
 impl ResponseCounts {
@@ -168,19 +173,22 @@ impl ResponseCounts {
             false if new.is_suspicious() => Finding::Incomparable,
             true | false => Finding::Inconspicuous,
         };
-        Some(Comparison {
-            old_revision,
-            old,
-            new,
-            finding,
-            suspect_until: counts.test.streak.suspect_until(),
-        })
+        let is_suspect =
+            counts.test.evidence >= SUSPECT && new.failed >= 3 && new.rate() >= old.rate() + MIN_DIFFERENCE;
+        let last_at = counts.revisions.get(&service.rollout.to)?.last_at;
+        let suspect_until = counts.test.streak.suspect_until().or(is_suspect.then(|| last_at + PATIENCE));
+        Some(Comparison { old_revision, old, new, finding, suspect_until })
     }
 
     /// Returns the time of the last response of a revision, if it had steady traffic until then.
     pub fn busy_until(&self, service: &Service, revision: RevisionNumber) -> Option<Timestamp> {
         let window = self.services.get(&service.key)?.revisions.get(&revision)?;
         (window.reports >= STEADY_REPORTS).then_some(window.last_at)
+    }
+
+    /// Returns the last time at which the target of a rollout had requests, but no response.
+    pub fn silent_at(&self, service: &Service) -> Option<Timestamp> {
+        self.services.get(&service.key).filter(|counts| counts.test.is_of(service))?.test.silent_at
     }
 
     /// Converts the times for which rollouts wait. A change of the others only ends a sample early.
@@ -228,6 +236,10 @@ impl OfService {
         if self.test.is_retry && (rollout.started_at..rollout.started_at + REPORT_DELAY).contains(&now) {
             tallies.remove(&rollout.to);
         }
+        if tallies.get(&rollout.to).is_some_and(|new| new.total == 0) {
+            self.test.silent_at = Some(now);
+        }
+        tallies.retain(|_, tally| tally.total > 0);
         for (revision, tally) in &tallies {
             self.revisions.entry(*revision).or_default().add(now, *tally);
         }
@@ -236,17 +248,24 @@ impl OfService {
         let mut replicas = state.replicas_of(&service.key).filter(|replica| replica.run.is_none());
         let old_serves = rollout.stage.is_none_or(|stage| stage.traffic < 100)
             && replicas.any(|replica| replica.revision == old && replica.desired == Desired::Running);
+        let rival = match (old_serves, service.stage()) {
+            (true, None) => Rival::Serving,
+            (true, Some(_)) => Rival::InStage,
+            (false, _) => Rival::Gone,
+        };
         let usual = self.revisions.get(&old).copied().unwrap_or_default();
-        self.test.streak.add(now, [of(rollout.to), of(old)], usual, old_serves && service.stage().is_some());
-        self.test.raise_ceiling(now);
+        self.test.streak.add(now, [of(rollout.to), of(old)], usual, rival);
+        // Replicas that have stopped are started again only after ten seconds of errors.
+        self.test.raise_ceiling(
+            now,
+            if old_serves || service.stage().is_some() { EVIDENCE_PER_SECOND } else { CONVINCING / 10 },
+        );
         if old_serves {
             return self.test.add_concurrent(now, of(rollout.to), of(old));
         }
         (self.test.new, self.test.old, self.test.unmatched) = Default::default();
-        // Only a stage keeps the old replicas. Small differences are no reason to start others again.
-        let earlier = self.revisions.get(&old).filter(|_| service.stage().is_some());
-        if let Some(earlier) = earlier.filter(|old| old.all().total >= MIN_REQUESTS) {
-            self.test.add_alone(of(rollout.to), earlier.highest_plausible_rate());
+        if usual.all().total >= MIN_REQUESTS {
+            self.test.add_alone(of(rollout.to), usual.highest_plausible_rate());
         }
     }
 }
@@ -256,10 +275,10 @@ impl Test {
         self.attempt == Some((service.rollout.to, service.rollout.started_at))
     }
 
-    fn raise_ceiling(&mut self, now: Timestamp) {
+    fn raise_ceiling(&mut self, now: Timestamp, per_second: u32) {
         let millis = now.since(self.reported_at).0.min(1_000) as u32;
-        let raised = self.ceiling + millis * EVIDENCE_PER_SECOND / 1_000;
-        self.ceiling = raised.min(self.evidence + EVIDENCE_PER_SECOND).min(MAX_EVIDENCE);
+        let raised = self.ceiling + millis * per_second / 1_000;
+        self.ceiling = raised.min(self.evidence + per_second).min(MAX_EVIDENCE);
         self.reported_at = now;
     }
 

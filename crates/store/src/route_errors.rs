@@ -16,6 +16,9 @@ const SAMPLES: u64 = 10;
 /// The shortest failure that is a problem. A restart of a database, or a rollback, takes less.
 const LASTING: Millis = Millis::from_secs(20);
 
+/// The time with good samples that ends a period in any case.
+const RECOVERY: Millis = Millis::from_secs(90);
+
 /// The time without requests after which errors are forgotten.
 const LIFETIME: Millis = Millis::from_secs(600);
 
@@ -49,7 +52,7 @@ impl ErrorPeriod {
             self.until = now;
             self.is_problem |= self.excess == full && now.since(self.since) >= LASTING;
         }
-        (self.excess > 0).then_some(self)
+        (self.excess > 0 && now.since(self.until) < RECOVERY).then_some(self)
     }
 
     fn is_current(&self, now: Timestamp) -> bool {

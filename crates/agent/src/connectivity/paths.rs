@@ -60,16 +60,18 @@ pub(crate) async fn test_periodically(
         sleep(PAUSE).await;
         let mut tests = start_tests(&host, address, &configs.borrow());
         let asker = host.clone();
-        tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round).unwrap_or(true)));
+        tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round)));
         let mut results = tests.join_all().await;
-        results.extend(host.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), false)));
-        let count = |(path, works)| (path, if works { 0 } else { failures.get(&path).unwrap_or(&0) + 1 });
-        failures = results.into_iter().map(count).collect();
+        results.extend(host.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), Some(false))));
+        let count = |(path, works): (Path, Option<bool>)| {
+            Some((path, if works? { 0 } else { failures.get(&path).unwrap_or(&0) + 1 }))
+        };
+        failures = results.into_iter().filter_map(count).collect();
         publish(&host, &failures);
     }
 }
 
-fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> JoinSet<(Path, bool)> {
+fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> JoinSet<(Path, Option<bool>)> {
     let mut tests = JoinSet::new();
     let mut test = |path, targets: Vec<SocketAddr>| {
         if !targets.is_empty() {
@@ -94,7 +96,7 @@ fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> J
         test(Path::Port(port.port), Vec::from_iter(at.map(|at| (at, port.port).into())));
     }
     for port in host.proxy_ports().into_iter().filter(|_| is_own(&address.into())) {
-        tests.spawn(async move { (Path::Port(port), knock((address, port).into()).await.is_ok()) });
+        tests.spawn(async move { (Path::Port(port), Some(knock((address, port).into()).await.is_ok())) });
     }
     tests
 }
@@ -104,16 +106,20 @@ fn targets<'a>(
     config: &LoadBalancerConfig,
     replicas: impl Iterator<Item = (&'a ServiceKey, Ipv4Addr)>,
 ) -> Vec<SocketAddr> {
-    let both = replicas.filter_map(|(service, address)| {
-        let declared =
-            config.services.get(service)?.listed.ports.iter().find(|it| it.protocol == Protocol::Tcp)?;
-        Some([CLOSED_PORT, declared.port].map(|port| SocketAddr::from((address, port))))
-    });
-    both.take(REPLICAS).flatten().collect()
+    let declared =
+        |service| config.services.get(service)?.listed.ports.iter().find(|it| it.protocol == Protocol::Tcp);
+    let mut all =
+        Vec::from_iter(replicas.map(|(service, address)| (declared(service).map(|it| it.port), address)));
+    all.sort_by_key(|(port, _)| port.is_none());
+    let both = |(port, address): (Option<u16>, Ipv4Addr)| {
+        [CLOSED_PORT].into_iter().chain(port).map(move |port| (address, port).into())
+    };
+    all.into_iter().take(REPLICAS).flat_map(both).collect()
 }
 
-/// A refusal counts as an answer, because network policies cause them too.
-async fn answers_any(targets: Vec<SocketAddr>) -> bool {
+/// A refusal counts as an answer, because network policies cause them too. The silence of a single closed port is no result.
+async fn answers_any(targets: Vec<SocketAddr>) -> Option<bool> {
+    let is_telling = targets.len() > 1 || targets.iter().any(|target| target.port() != CLOSED_PORT);
     let mut knocks: JoinSet<_> = (0..)
         .zip(targets)
         .map(|(rank, target)| async move {
@@ -123,10 +129,10 @@ async fn answers_any(targets: Vec<SocketAddr>) -> bool {
         .collect();
     while let Some(Ok(result)) = knocks.join_next().await {
         if result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-            return true;
+            return Some(true);
         }
     }
-    false
+    is_telling.then_some(false)
 }
 
 /// Begins a connection, and resets it in place of the last packet of the handshake. Source: tcp(7), socket(7).
@@ -155,13 +161,24 @@ fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
     let advice = "check the host's firewall and routes, for example with `wharf doctor`";
     for (path, count) in failures {
         match *path {
-Path::Replicas(node) if *count == 0 => drop(replicas_answer.insert(node, true)),
-_ if *count < FAILURES => {}
-Path::Replicas(node) => { replicas_answer.insert(node, false); unreachable.insert(node); }
-Path::Peer(node) => drop(unreachable.insert(node)),
-Path::Port(port) => ports.push(port),
-Path::OwnReplicas => broken.push(format!("it does not reach its own replicas in {}; {advice}", host.subnet)),
-Path::Resolver => broken.push(format!("its replicas cannot resolve names: {} does not answer at UDP port 53, which leads to port {}; {advice}", host.subnet.gateway(), network::RESOLVER_PORT)), }
+            Path::Replicas(node) if *count == 0 => drop(replicas_answer.insert(node, true)),
+            _ if *count < FAILURES => {}
+            Path::Replicas(node) => {
+                replicas_answer.insert(node, false);
+                unreachable.insert(node);
+            }
+            Path::Peer(node) => drop(unreachable.insert(node)),
+            Path::Port(port) => ports.push(port),
+            Path::OwnReplicas => {
+                broken.push(format!("it does not reach its own replicas in {}; {advice}", host.subnet))
+            }
+            Path::Resolver => broken.push(format!(
+                "its replicas cannot resolve names: {} does not answer at UDP port 53, which leads to \
+                 port {}; {advice}",
+                host.subnet.gateway(),
+                network::RESOLVER_PORT
+            )),
+        }
     }
     let (mut paths, mut symptoms) = (host.paths.lock(), host.symptoms.lock());
     (paths.replicas_answer, paths.broken) = (replicas_answer, broken);

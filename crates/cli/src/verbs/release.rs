@@ -1,7 +1,7 @@
 //! Takes back whole releases: for `wharf rollout undo --release`, and after an apply that has failed.
 
 use client::{Client, deploy::Plan, levels::require_level, status::decoded};
-use model::{FeatureLevel, ServiceKey, ValueSetKey};
+use model::{FeatureLevel, ObjectKey, ServiceKey, ValueSetKey};
 use proto::v1::{self, apply_result::Outcome};
 
 use crate::{
@@ -23,16 +23,29 @@ pub async fn undo(
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
     require_support(client).await?;
+    let (_, targets) = begin(client, service, release).await?;
+    wait::for_replicas(client, targets, waiting).await
+}
+
+/// Returns the objects that are taken back, and the targets to wait for.
+async fn begin(
+    client: &mut Client,
+    service: &ServiceKey,
+    release: v1::UndoRelease,
+) -> Result<(Vec<ObjectKey>, Vec<WaitTarget>), Failure> {
     let request =
         v1::UndoRequest { service: Some(service.into()), to_revision: None, release: Some(release) };
     let answer = client.undo(request).await?.into_inner().release.unwrap_or_default();
+    let (mut objects, mut targets) = (Vec::new(), Vec::new());
     for result in answer.value_sets {
         let set = decoded(ValueSetKey::try_from(result.set.unwrap_or_default()))?;
         say(format_args!("{set} has its earlier values again"));
+        objects.push(ObjectKey::ValueSet(set));
     }
-    let mut targets = Vec::new();
+
     for result in answer.results {
         let service = decoded(ServiceKey::try_from(result.service.clone().unwrap_or_default()))?;
+        objects.push(ObjectKey::Service(service.clone()));
         if result.outcome() == Outcome::Unspecified {
             say(format_args!("{service} was new, and is deleted; its volumes stay"));
             targets.push(WaitTarget::Gone { service });
@@ -41,7 +54,7 @@ pub async fn undo(
             targets.push(WaitTarget::runs(service, result.generation, result.revision));
         }
     }
-    wait::for_replicas(client, targets, waiting).await
+    Ok((objects, targets))
 }
 
 /// Whether the result of a wait is a reason to take its apply back.
@@ -60,22 +73,32 @@ pub fn advise(done: &Plan) {
 }
 
 /// Takes back an apply whose result was `code`. Returns the result of both.
+///
+/// A retry does not take back the earlier apply, which may have worked for days in its other services. Nor is a first
+/// deploy deleted that only lacks its certificate.
 pub async fn take_back(
     client: &mut Client,
     done: &Plan,
     code: Code,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let mut result = code;
-    for (number, service) in done.releases() {
-        say(format_args!("taking back release {number}"));
-        let release = v1::UndoRelease { number: Some(number), downgrade: false };
-        let undone = undo(client, &service.key, release, waiting).await;
-        // Exit code 3 would claim that everything is as before.
-        if undone.map_err(|failure| failure.code(Code::FailedAndPaused))? != Code::Done {
-            return Ok(Code::FailedAndPaused);
-        }
-        result = Code::RolledBack;
+    let mut releases = done.releases();
+    releases.retain(|(_, it)| !(it.is_retry || code.is_deployed() && it.outcome == Outcome::Created));
+    if releases.is_empty() {
+        advise(done);
+        return Ok(code);
     }
-    Ok(result)
+    let (mut left, mut targets) = (Vec::from_iter(done.changed_objects()), Vec::new());
+    for (number, service) in releases {
+        say(format_args!("taking back release {number}"));
+        let begun =
+            begin(client, &service.key, v1::UndoRelease { number: Some(number), downgrade: false }).await;
+        let (objects, more) = begun.map_err(|failure| failure.code(Code::FailedAndPaused))?;
+        left.retain(|key| !objects.contains(key));
+        targets.extend(more);
+    }
+    let is_back = wait::for_replicas(client, targets, waiting).await? == Code::Done;
+    left.iter()
+        .for_each(|key| report(&format!("{key} was not taken back; apply its earlier version for that\n")));
+    Ok(if is_back && left.is_empty() { Code::RolledBack } else { Code::FailedAndPaused })
 }

@@ -3,7 +3,9 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use manifest::Change;
-use model::{Declaration, Namespace, NamespaceDeclaration, ObjectKey, ServiceKey, ValueSetDeclaration};
+use model::{
+    Declaration, Namespace, NamespaceDeclaration, ObjectKey, RolloutPhase, ServiceKey, ValueSetDeclaration,
+};
 use proto::v1::{self, apply_result::Outcome};
 
 use super::{ServiceChange, hidden_domains, moved_routes};
@@ -98,6 +100,16 @@ impl Plan {
         all
     }
 
+    /// Iterates over the existing objects that a completed apply has changed.
+    pub fn changed_objects(&self) -> impl Iterator<Item = ObjectKey> {
+        let namespaces = self.namespaces.iter().filter(|it| it.result.outcome() == Outcome::Changed);
+        let sets = self.value_sets.iter().filter(|(_, result)| result.outcome() == Outcome::Changed);
+        let services = self.services.iter().filter(|it| it.outcome == Outcome::Changed);
+        (namespaces.map(|it| ObjectKey::Namespace(it.declared.name.clone())))
+            .chain(sets.map(|(set, _)| ObjectKey::ValueSet(set.key.clone())))
+            .chain(services.map(|it| ObjectKey::Service(it.key.clone())))
+    }
+
     pub fn targets(&self) -> Vec<WaitTarget> {
         self.services.iter().map(ServiceChange::target).collect()
     }
@@ -133,6 +145,14 @@ impl Plan {
         for done in &mut self.services {
             let Some(planned) = dry_run.services.iter().find(|it| it.key == done.key) else { continue };
             done.is_job = planned.is_job;
+            if let Some(old) = &planned.previous
+                && let Some(last) =
+                    old.last_release.as_ref().filter(|last| Some(last.number) == done.result.release)
+            {
+                done.is_retry =
+                    last.from.is_some() && !matches!(old.rollout.phase, RolloutPhase::Completed { .. });
+                done.result.release.take_if(|_| !done.is_retry);
+            }
             let is_same = planned.outcome == Outcome::Unchanged && !done.result.rollout;
             if is_same && has_new_owner(ObjectKey::Service(done.key.clone())) {
                 done.outcome = Outcome::Unchanged;

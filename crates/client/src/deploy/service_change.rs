@@ -33,7 +33,9 @@ pub struct ServiceChange {
     pub resolved: Option<ServiceSpec>,
     pub unfit: Vec<Unfit>,
     pub result: v1::ApplyResult,
-    previous: Option<Service>,
+    /// Whether the apply only retries the release in `result`.
+    pub is_retry: bool,
+    pub(super) previous: Option<Service>,
     /// Empty if only the spec of `previous` runs.
     running: Vec<Revision>,
     namespace_rules: Option<Vec<AllowRule>>,
@@ -70,6 +72,7 @@ impl ServiceChange {
             running: decoded(result.running.iter().cloned().map(Revision::try_from).collect())?,
             namespace_rules: decoded(allow_from_from_wire(result.namespace_allow_from.clone()))?,
             kept_values: Vec::new(),
+            is_retry: false,
             result,
         })
     }

@@ -177,7 +177,14 @@ pub fn rollout_result(found: &ServiceView) -> Option<(Outcome, String)> {
         RolloutPhase::Completed { .. } => Some((Outcome::Done, runs_revision(found, rollout.to))),
         RolloutPhase::RolledBack { back_to, reason, .. } => {
             let text = format!("revision {} failed: {reason}; rolled back to revision {back_to}", rollout.to);
-            Some((Outcome::RolledBack, text))
+            let both = found.revision(rollout.to).zip(found.revision(*back_to));
+            let is_downgrade = both.is_some_and(|(new, old)| new.shares_data_with_other_image(old));
+            let warning = if is_downgrade {
+                ", whose older image now has data that the newer one may have changed"
+            } else {
+                ""
+            };
+            Some((Outcome::RolledBack, text + warning))
         }
         RolloutPhase::Paused { reason, .. } => {
             let text = format!("revision {} failed and the rollout is paused: {reason}", rollout.to);

@@ -115,7 +115,7 @@ fn deployed(found: &Workload, now: Timestamp) -> Markup {
 fn service_state(found: &Workload) -> Markup {
     match found.rollout.as_str() {
         "completed" if found.wanted == 0 => widgets::badge(Tone::Neutral, "No replicas"),
-        "completed" if found.ready < found.wanted => widgets::badge(Tone::Busy, "Starting"),
+        "completed" if found.ready < found.wanted => widgets::badge(Tone::Neutral, "Not ready"),
         "completed" => widgets::badge(Tone::Good, "Healthy"),
         "progressing" => widgets::badge(Tone::Busy, "Deploying"),
         other => widgets::state(other),

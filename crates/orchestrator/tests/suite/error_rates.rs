@@ -59,7 +59,7 @@ fn equal_small_or_shared_errors_raise_no_alarm() {
         ("a short burst", &[period(2, 100, 10, (0, 1_000)), period(60, 100, 10, (0, 0))]),
         ("equal rates", &[period(900, 100, 10, (50, 50)), period(900, 100, 50, (50, 50))]),
         ("equal rates and few requests", &[period(3_000, 1, 50, (300, 300))]),
-        ("a few requests that all fail", &[period(15, 1, 50, (0, 1_000))]),
+        ("a few requests that all fail", &[period(9, 1, 50, (0, 1_000))]),
         ("a difference below one point", &[period(300, 500, 50, (0, 3))]),
         ("an outage at a high share", &[period(300, 100, 5, (0, 0)), period(120, 100, 90, (900, 900))]),
         ("an outage with few requests", &[period(300, 2, 10, (0, 0)), period(600, 2, 90, (1_000, 1_000))]),

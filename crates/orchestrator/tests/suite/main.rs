@@ -5,5 +5,6 @@
 mod error_rates;
 mod runs;
 mod scripts;
+mod small_sites;
 mod support;
 mod world;

@@ -75,7 +75,7 @@ fn a_preview_ignores_maintenance_and_the_split_and_does_not_count() {
 }
 
 #[test]
-fn a_sticky_cookie_holds_until_its_replica_has_no_share() {
+fn a_sticky_cookie_holds_until_its_client_belongs_to_the_other_revision() {
     let mut setup = Setup::new();
     setup.change(|route| route.sticky_cookie = Some("id".to_owned()));
     let mut client = setup.client();
@@ -89,7 +89,8 @@ fn a_sticky_cookie_holds_until_its_replica_has_no_share() {
     let cookie = ask(&setup, 1, "id=0").unwrap();
     setup.service.split = Some(Split { new: RevisionNumber(2), old: RevisionNumber(1), percent: 99 });
     setup.set_ready(&[1, 2]);
-    assert!((0..10).all(|_| ask(&setup, 1, &cookie).is_none()));
+    assert!((0..10).all(|_| ask(&setup, 1, &format!("{cookie}; wharf_canary=63")).is_none()));
+    assert!((0..10).all(|_| ask(&setup, 2, &format!("{cookie}; wharf_canary=62")).is_some()));
     setup.service.split = Some(Split { new: RevisionNumber(2), old: RevisionNumber(1), percent: 100 });
     setup.apply();
     assert_ne!(ask(&setup, 2, &cookie).unwrap(), cookie);

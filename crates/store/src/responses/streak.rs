@@ -13,7 +13,16 @@ const BESIDE_OLD: Millis = Millis::from_secs(3);
 const ALONE: Millis = Millis::from_secs(10);
 
 /// The time without responses after which errors no longer hold up a rollout.
-const PATIENCE: Millis = Millis::from_secs(30);
+pub(super) const PATIENCE: Millis = Millis::from_secs(30);
+
+/// The state of the old revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rival {
+    Serving,
+    /// It has a share in a stage, which can wait for its responses.
+    InStage,
+    Gone,
+}
 
 /// The responses since the new revision began to fail more often than usual.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,15 +32,15 @@ pub(super) struct Streak {
     last_at: Timestamp,
     new: Tally,
     old: Tally,
+    old_since: Timestamp,
     /// Whether the old revision fails too.
     is_shared: bool,
     pub(super) is_convincing: bool,
 }
 
 impl Streak {
-    /// Adds the responses of one report. `usual` are all of the old revision. With `awaits_old`, the errors fail the
-    /// revision only when the old one has answered meanwhile.
-    pub(super) fn add(&mut self, now: Timestamp, [new, old]: [Tally; 2], usual: Window, awaits_old: bool) {
+    /// Adds the responses of one report. `usual` are all of the old revision.
+    pub(super) fn add(&mut self, now: Timestamp, [new, old]: [Tally; 2], usual: Window, rival: Rival) {
         let good = (1.5 * usual.all().rate().max(usual.latest.rate())).max(SUSPICIOUS_RATE);
         let bad = f64::midpoint(good, 1.0);
         // The rollout may be the repair of an outage.
@@ -45,6 +54,9 @@ impl Streak {
             self.since = now;
         }
         self.evidence = (evidence as u32).min(MAX_EVIDENCE);
+        if self.old.total == 0 || rival == Rival::Gone {
+            (self.old, self.old_since) = (Tally::default(), now);
+        }
         (self.new, self.old) = (self.new.plus(new), self.old.plus(old));
         self.is_shared = self.old.total >= OLD_PER_SAMPLE && 2.0 * self.old.rate() >= self.new.rate();
         if new.total == 0 {
@@ -52,8 +64,8 @@ impl Streak {
         }
         self.last_at = now;
         let has_lasted = match self.old.total >= OLD_PER_SAMPLE {
-            true => now.since(self.since) >= BESIDE_OLD,
-            false => now.since(self.since) >= ALONE && !awaits_old,
+            true => now.since(self.old_since) >= BESIDE_OLD,
+            false => now.since(self.since) >= ALONE && rival != Rival::InStage,
         };
         let is_unusual = usual.all().total >= MIN_REQUESTS || self.new.rate() > 0.5;
         let is_own = 8.0 * self.old.rate() < self.new.rate();
@@ -66,6 +78,6 @@ impl Streak {
     }
 
     pub(super) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
-        (self.since, self.last_at) = (to(self.since), to(self.last_at));
+        [self.since, self.old_since, self.last_at] = [self.since, self.old_since, self.last_at].map(to);
     }
 }

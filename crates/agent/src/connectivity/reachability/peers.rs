@@ -244,8 +244,10 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_never_answered_is_not_unreachable() {
-        assert_eq!(Run::new().unreachable_since(60_000), None);
+    fn a_host_that_never_answered_is_unreachable_unless_its_replicas_answer() {
+        let mut run = Run::new();
+        assert_eq!(run.unreachable_since(60_000), Some(2_800));
+        assert_eq!(run.peers.unreachable(&BTreeMap::from([(HOST, true)])), BTreeSet::new());
     }
 
     #[test]

@@ -1,0 +1,109 @@
+//! Bad releases of Compose projects with default settings, as a client sees them.
+
+use tests::{Hosts, project::Project};
+
+/// A site that answers with `$STATUS` and `$V` after `$DELAY` seconds, and listens `$BOOT` seconds after its start.
+const SITE: &str = r#"
+  web:
+    <<: *idle
+    command: sh -c 'sleep ${BOOT:-0}; exec httpd -f -p 3000 -h /www'
+    configs: [{source: page, target: /www/cgi-bin/page, mode: 0555}]
+    x-wharf: {routes: [{host: shop.localhost, port: "${PORT:-3000}", tls: none}], update: {healthyDeadline: 20s}}
+  worker: {<<: *idle, environment: [V], scale: "${WORKERS:-1}"}
+configs:
+  page:
+    content: |
+      #!/bin/sh
+      sleep ${DELAY:-0}
+      printf "HTTP/1.0 $$(cat /status || echo ${STATUS:-200}) X\r\n\r\nv${V:-1}\n""#;
+
+const PAGE: &str = "curl -s -w '%{http_code}' http://shop.localhost/cgi-bin/page";
+
+#[test]
+fn a_release_with_errors_is_taken_back_as_a_whole_and_later_errors_are_a_problem() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(SITE);
+    shop.ok(&format!("V=1 wharf up -d; while sleep 1; do {PAGE} || true; done >../answers 2>&1 &"));
+    shop.wait_for("sed -n 5p ../answers", "v1");
+    let (bad, state) =
+        ("V=2 STATUS=500 WORKERS=2 wharf up -d", "wharf exec worker.1 -- env; wharf get services");
+    shop.says(bad, 3, &["too many 5xx responses", "wharf rollout undo"]);
+    shop.says(&format!("{PAGE}; {state}"), 0, &["v1\n200", "V=2", "2/2"]);
+    shop.says("wharf describe config page", 0, &["echo 200", "rolled back"]);
+    // CI tries again, and then runs the printed command.
+    shop.ok(&format!("$({bad} 2>&1 | sed -n 's/^to take back.*: //p') --wait; V=1 wharf diff -f ."));
+    shop.says(&format!("{bad} --atomic"), 3, &["taking back"]);
+    shop.says(&format!("V=1 wharf diff -f .; {state}; {PAGE}"), 0, &["V=1", "v1\n200"]);
+    shop.wait_for("wharf status -n shop", "nothing needs attention");
+
+    shop.ok("V=3 wharf up -d; wharf exec web -- sh -c 'echo 500 >/status'");
+    shop.wait_for("wharf status", "100% of the requests to shop/web");
+    shop.says("wharf status", 13, &["--release=", "` takes back"]);
+    shop.ok("wharf exec web -- rm /status");
+    shop.wait_for("wharf status -n shop", "nothing needs attention");
+
+    shop.says("V=3 PORT=8080 wharf up -d --atomic", 3, &["no connections at port 8080"]);
+    shop.wait_for(PAGE, "v3\n200");
+    hosts.end();
+}
+
+#[test]
+fn no_call_by_name_is_lost_although_the_program_starts_slowly_and_stops_at_once() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(&SITE.replace("environment: [V], ", ""));
+    let calls = "while :; do wget -qO- --post-data x http://web:3000/cgi-bin/page || echo lost; done";
+    shop.ok(&format!("DELAY=2 wharf up -d; wharf exec worker -- sh -c '{calls}' >../calls 2>&1 &"));
+    for version in 2..=3 {
+        shop.ok(&format!("V={version} BOOT=4 DELAY=2 wharf up -d"));
+        shop.wait_for("cat ../calls", &format!("v{version}"));
+    }
+    assert_eq!(shop.ok("sort -u ../calls"), "v1\nv2\nv3\n");
+    hosts.end();
+}
+
+#[test]
+fn taking_back_a_release_downgrades_no_data_unasked_and_repeats_no_job() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    let services = r"
+  db: {<<: *idle, image: '${IMAGE:-box}:1', volumes: ['data:/data']}
+  migrate: {image: 'box:1', command: 'echo ${V:-1}'}
+  web:
+    <<: *idle
+    depends_on: {migrate: {condition: service_completed_successfully}}
+    healthcheck: {test: 'test ${V:-1} = 1', interval: 2s}
+volumes: {data: {}}";
+    shop.write(services);
+    shop.ok("wharf up -d");
+    shop.write(&format!("\n  extra: *idle{services}"));
+    shop.says(
+        "V=2 IMAGE=db wharf up -d --atomic",
+        4,
+        &["not ready within 11s", "older image of shop/db", "--downgrade"],
+    );
+    shop.says("wharf rollout undo db --release=1", 1, &["its last one is"]);
+    shop.says("wharf rollout undo db --release --downgrade", 1, &["deletes", "shop/extra"]);
+    shop.says("wharf rollout undo db $(wharf rollout undo db --release 2>&1 | grep -o -e '--release=[0-9]*') --downgrade --wait", 0, &["shop/extra was new"]);
+    shop.write(services);
+    shop.ok("wharf diff -f . --prune");
+    assert_eq!(shop.ok("wharf get runs migrate --no-headers | wc -l"), "2\n");
+    hosts.end();
+}
+
+#[test]
+fn hosts_whose_replicas_do_not_reach_each_other_are_avoided_and_named() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    shop.write("\n  web: {<<: *idle, command: httpd -f -h /etc, ports: ['8080:80'], deploy: {mode: global}}");
+    shop.ok("wharf up -d");
+    // Pings still arrive.
+    let chain = "type filter hook postrouting priority 0; oifname wharf0 fib saddr type != local drop";
+    hosts.host(2).sh(&format!("nft 'table ip fault {{ chain fault {{ {chain}; }}; }}'"));
+    shop.wait_for("wharf status", "between host-2 (10.77.0.12) and host-1 (10.77.0.11); open UDP port 7480");
+    shop.ok("for try in 1 2 3 4; do curl -fsm 5 http://10.77.0.11:8080/hostname; done");
+    hosts.host(2).sh("nft delete table ip fault");
+    shop.wait_for("wharf status -n shop", "nothing needs attention");
+    hosts.end();
+}
