@@ -152,6 +152,7 @@ FAULTS = {
     "db-port-closed": Fault(On.DB, *firewall("postrouting", "tcp dport 5432 drop")),
     "proxy-port-closed": Fault(On.OTHER, *firewall("input", "tcp dport 443 drop")),
     "published-port-closed": Fault(On.OTHER, *firewall("prerouting", "tcp dport 8080 drop")),
+    "closed-from-outside": Fault(On.OTHER, *firewall("input", "iifname eth0 tcp dport 443 drop")),
     "rules-flushed": Fault(On.WEB, sh("nft flush ruleset"), steps()),
     # Sysctls
     "forwarding-off": Fault(On.DB, *sysctl("ip_forward", 0)),

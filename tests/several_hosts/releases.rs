@@ -27,14 +27,14 @@ fn a_release_with_errors_is_taken_back_as_a_whole_and_later_errors_are_a_problem
     shop.ok(&format!("V=1 wharf up -d; while sleep 1; do {PAGE} || true; done >../answers 2>&1 &"));
     shop.wait_for("sed -n 5p ../answers", "v1");
     let (bad, state) =
-        ("V=2 STATUS=500 WORKERS=2 wharf up -d", "wharf exec worker.1 -- env; wharf get services");
+        ("V=2 STATUS=500 WORKERS=2 wharf up -d", "wharf exec worker.1 -- sh -c set; wharf get services");
     shop.says(bad, 3, &["too many 5xx responses", "wharf rollout undo"]);
-    shop.says(&format!("{PAGE}; {state}"), 0, &["v1\n200", "V=2", "2/2"]);
+    shop.says(&format!("{PAGE}; {state}"), 0, &["v1\n200", "V='2'", "2/2"]);
     shop.says("wharf describe config page", 0, &["echo 200", "rolled back"]);
     // CI tries again, and then runs the printed command.
     shop.ok(&format!("$({bad} 2>&1 | sed -n 's/^to take back.*: //p') --wait; V=1 wharf diff -f ."));
     shop.says(&format!("{bad} --atomic"), 3, &["taking back"]);
-    shop.says(&format!("V=1 wharf diff -f .; {state}; {PAGE}"), 0, &["V=1", "v1\n200"]);
+    shop.says(&format!("V=1 wharf diff -f .; {state}; {PAGE}"), 0, &["V='1'", "v1\n200"]);
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 
     shop.ok("V=3 wharf up -d; wharf exec web -- sh -c 'echo 500 >/status'");
@@ -54,7 +54,7 @@ fn no_call_by_name_is_lost_although_the_program_starts_slowly_and_stops_at_once(
     let shop = Project::on(hosts.host(1));
     shop.write(&SITE.replace("environment: [V], ", ""));
     let calls = "while :; do wget -qO- --post-data x http://web:3000/cgi-bin/page || echo lost; done";
-    shop.ok(&format!("DELAY=2 wharf up -d; wharf exec worker -- sh -c '{calls}' >../calls 2>&1 &"));
+    shop.ok(&format!("DELAY=2 wharf up -d; wharf exec worker -- sh -c '{calls}' >../calls 2>../errors &"));
     for version in 2..=3 {
         shop.ok(&format!("V={version} BOOT=4 DELAY=2 wharf up -d"));
         shop.wait_for("cat ../calls", &format!("v{version}"));
@@ -83,8 +83,8 @@ volumes: {data: {}}";
         4,
         &["not ready within 11s", "older image of shop/db", "--downgrade"],
     );
-    shop.says("wharf rollout undo db --release=1", 1, &["its last one is"]);
-    shop.says("wharf rollout undo db --release --downgrade", 1, &["deletes", "shop/extra"]);
+    shop.says("wharf rollout undo db --release=1", 2, &["its last one is"]);
+    shop.says("wharf rollout undo db --release --downgrade", 2, &["deletes", "shop/extra"]);
     shop.says("wharf rollout undo db $(wharf rollout undo db --release 2>&1 | grep -o -e '--release=[0-9]*') --downgrade --wait", 0, &["shop/extra was new"]);
     shop.write(services);
     shop.ok("wharf diff -f . --prune");
@@ -96,7 +96,9 @@ volumes: {data: {}}";
 fn hosts_whose_replicas_do_not_reach_each_other_are_avoided_and_named() {
     let hosts = Hosts::start(2);
     let shop = Project::on(hosts.host(1));
-    shop.write("\n  web: {<<: *idle, command: httpd -f -h /etc, ports: ['8080:80'], deploy: {mode: global}}");
+    shop.write(
+        "\n  web: {<<: *idle, command: busybox httpd -f -h /etc, ports: ['8080:80'], deploy: {mode: global}}",
+    );
     shop.ok("wharf up -d");
     // Pings still arrive.
     let chain = "type filter hook postrouting priority 0; oifname wharf0 fib saddr type != local drop";

@@ -62,6 +62,9 @@ pub struct Symptoms {
     pub unreachable: Vec<NodeId>,
     /// The published TCP ports, and those of the proxy, at which the node's own connections fail.
     pub failing_ports: Vec<u16>,
+    /// The node whose ports this one tests from outside, and those of them that have ceased to answer.
+    pub neighbour: Option<NodeId>,
+    pub neighbour_ports: Vec<u16>,
     /// Whether the disk of the images or of the volumes has less than a twentieth of its space left.
     pub is_disk_filling: bool,
     /// The free inodes of one of these disks, if they are less than a twentieth.

@@ -1,6 +1,6 @@
 //! Counts of a service's slots, as shown to users.
 
-use model::{ServiceKey, Timestamp};
+use model::{ScriptState, ServiceKey, Timestamp};
 use store::{Observations, State};
 
 use crate::{draft::Draft, wanted::LeftOut};
@@ -17,6 +17,8 @@ pub struct Counts {
     pub available: u32,
     /// Slots with a replica of the target revision that is not stopping.
     pub up_to_date: u32,
+    /// Slots whose script has succeeded, and so needs no ready replica.
+    pub finished: u32,
 }
 
 pub fn counts(state: &State, observed: &Observations, service: &ServiceKey, now: Timestamp) -> Counts {
@@ -31,6 +33,7 @@ pub fn counts(state: &State, observed: &Observations, service: &ServiceKey, now:
     for slot in draft.wanted_slots().chain(lagging.map(|(slot, _)| *slot)) {
         let replicas = draft.slot(slot);
         counts.wanted += 1;
+        counts.finished += u32::from(draft.spent.get(&slot) == Some(&ScriptState::Succeeded));
         counts.ready += u32::from(replicas.iter().any(|replica| replica.is_ready() && !replica.has_ended()));
         counts.available += u32::from(replicas.iter().any(|replica| draft.is_available(replica)));
         let is_current = replicas.iter().any(|replica| draft.is_kept_at_target(replica));

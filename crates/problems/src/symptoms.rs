@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use manager::View;
 use model::{
-    Millis, Node, NodeId, Pressure, Problem, ProblemKind, Severity, Subject, Symptoms, Timestamp,
-    listing::first_few, reserved_ports, waiting::roughly,
+    Millis, Node, NodeId, Pressure, Problem, ProblemKind, ServiceSpec, Severity, Subject, Symptoms,
+    Timestamp, listing::first_few, reserved_ports, waiting::roughly,
 };
 
 use crate::{hosts::of_node, routes::failed_proxy};
@@ -30,6 +30,7 @@ pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
         problems.extend(
             pressures.into_iter().filter_map(|(what, it)| Some(overloaded(node, what, it.as_ref()?))),
         );
+        problems.extend(closed_from_outside(view, node, symptoms, now));
         let (failing, open): (Vec<_>, Vec<_>) = [listeners.http_port, listeners.https_port]
             .into_iter()
             .partition(|port| symptoms.failing_ports.contains(port));
@@ -52,16 +53,42 @@ pub(super) fn reports(view: &View) -> impl Iterator<Item = (&Node, &Symptoms)> {
     ready.filter_map(|node| Some((&**node, view.observed.symptoms(node.info.id)?)))
 }
 
+fn is_up(view: &View, node: NodeId, now: Timestamp) -> bool {
+    view.observed.is_ready(node) && view.observed.node(node).is_some_and(|it| now.since(it.since) >= STARTING)
+}
+
+/// Returns the problem of ports that answer their own node, but no longer the one that tests them.
+fn closed_from_outside(view: &View, tester: &Node, symptoms: &Symptoms, now: Timestamp) -> Option<Problem> {
+    let id = symptoms.neighbour.filter(|id| is_up(view, *id, now) && !symptoms.unreachable.contains(id))?;
+    let (node, own, tester) = (view.state.node(id)?, view.observed.symptoms(id)?, &tester.info.name);
+    let port = symptoms.neighbour_ports.iter().find(|port| !own.failing_ports.contains(port))?;
+    let reason = format!(
+        "{}:{port} no longer answers {tester}, so clients may not reach it either; check the firewalls, or \
+         restart the agent of {tester} if this is intended",
+        node.info.address
+    );
+    let uses_port = |spec: &ServiceSpec| {
+        spec.template.ports.iter().any(|it| it.publish == Some(*port))
+            || spec
+                .routes
+                .iter()
+                .any(|it| it.needed_ports(&view.state.routing().settings().listeners).contains(port))
+    };
+    let affected = view.state.services().filter(|it| uses_port(&it.spec)).map(|it| it.key.clone()).collect();
+    Some(Problem { affected, ..of_node(node, ProblemKind::NodeIsolated, Severity::Warning, reason) })
+}
+
 /// Each broken path is a problem of the end that has more of them, so that one host that is cut off is one problem.
 fn unreachable(view: &View, now: Timestamp) -> Vec<Problem> {
-    let is_up = |id: &&NodeId| {
-        view.observed.is_ready(**id)
-            && view.observed.node(**id).is_some_and(|it| now.since(it.since) >= STARTING)
-    };
     let mut others: BTreeMap<NodeId, BTreeMap<NodeId, &Node>> = BTreeMap::new();
     let mut complaints: BTreeMap<NodeId, usize> = BTreeMap::new();
     for (from, symptoms) in reports(view) {
-        for to in symptoms.unreachable.iter().filter(is_up).filter_map(|id| view.state.node(*id)) {
+        for to in symptoms
+            .unreachable
+            .iter()
+            .filter(|id| is_up(view, **id, now))
+            .filter_map(|id| view.state.node(*id))
+        {
             others.entry(from.info.id).or_default().insert(to.info.id, to);
             others.entry(to.info.id).or_default().insert(from.info.id, from);
             *complaints.entry(to.info.id).or_default() += 1;

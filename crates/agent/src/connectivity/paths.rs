@@ -1,5 +1,7 @@
-//! Tests the paths that traffic takes: to the replicas of each node, to the ports of this host, and from a replica to the
-//! resolver. Pings (`reachability`) end at the other host, and so do not show whether it forwards packets.
+//! Tests the paths that traffic takes: to the replicas of each node, to the ports of this host and of one other, and
+//! from a replica to the resolver.
+//!
+//! Pings (`reachability`) end at the other host, and so do not show whether it forwards packets.
 //!
 //! Programs notice nothing, because no test completes its TCP handshake. With 100 hosts, an agent sends 20 packets a second.
 
@@ -46,6 +48,8 @@ enum Path {
     Replicas(NodeId),
     OwnReplicas,
     Port(u16),
+    /// A port of the node with the next address. Rules for incoming packets do not apply to the tests of a host itself.
+    NeighbourPort(NodeId, u16),
     Resolver,
 }
 
@@ -63,6 +67,10 @@ pub(crate) async fn test_periodically(
         tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round)));
         let mut results = tests.join_all().await;
         results.extend(host.paths.lock().avoided.iter().map(|node| (Path::Peer(*node), Some(false))));
+        // A port that has never answered may be meant only for others, such as a load balancer.
+        results.retain(|(path, works)| {
+            !matches!(path, Path::NeighbourPort(..)) || *works == Some(true) || failures.contains_key(path)
+        });
         let count = |(path, works): (Path, Option<bool>)| {
             Some((path, if works? { 0 } else { failures.get(&path).unwrap_or(&0) + 1 }))
         };
@@ -89,14 +97,28 @@ fn start_tests(host: &Host, address: Ipv4Addr, config: &LoadBalancerConfig) -> J
         config.services.iter().flat_map(|(key, service)| service.revisions.keys().map(move |at| (key, *at)));
     test(Path::OwnReplicas, targets(config, ready.filter(|(_, at)| host.subnet.contains(*at))));
     // Behind NAT, a connection to the address of the node would test the router.
-    let is_own = |address: &IpAddr| address.is_ipv4() && UdpSocket::bind((*address, 0)).is_ok();
+    let own = |port, at: IpAddr| {
+        (at.is_ipv4() && UdpSocket::bind((at, 0)).is_ok())
+            .then_some((Path::Port(port), SocketAddr::new(at, port)))
+    };
+    let neighbour = config.directory.nodes().iter().min_by_key(|(_, it)| (it.address < address, it.address));
+    let next =
+        |port| neighbour.map(|(node, it)| (Path::NeighbourPort(*node, port), (it.address, port).into()));
     for port in config.ports.iter().filter(|port| port.protocol == Protocol::Tcp && !port.backends.is_empty())
     {
-        let at = Some(port.address.unwrap_or(address.into())).filter(is_own);
-        test(Path::Port(port.port), Vec::from_iter(at.map(|at| (at, port.port).into())));
+        let both = [
+            own(port.port, port.address.unwrap_or(address.into())),
+            next(port.port).filter(|_| port.address.is_none()),
+        ];
+        both.into_iter().flatten().for_each(|(path, target)| test(path, vec![target]));
     }
-    for port in host.proxy_ports().into_iter().filter(|_| is_own(&address.into())) {
-        tests.spawn(async move { (Path::Port(port), Some(knock((address, port).into()).await.is_ok())) });
+    let has_proxy = neighbour.is_some_and(|(node, _)| !config.directory.proxies().except.contains(node));
+    let of_proxies = host
+        .proxy_ports()
+        .into_iter()
+        .flat_map(|port| [own(port, address.into()), next(port).filter(|_| has_proxy)]);
+    for (path, target) in of_proxies.flatten() {
+        tests.spawn(async move { (path, Some(knock(target).await.is_ok())) });
     }
     tests
 }
@@ -158,6 +180,7 @@ fn ask_resolver(host: &Host, round: usize) -> Option<bool> {
 fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
     let (mut replicas_answer, mut unreachable, mut ports, mut broken) =
         (BTreeMap::new(), BTreeSet::new(), Vec::new(), Vec::new());
+    let mut of_neighbour = Vec::new();
     let advice = "check the host's firewall and routes, for example with `wharf doctor`";
     for (path, count) in failures {
         match *path {
@@ -169,6 +192,7 @@ fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
             }
             Path::Peer(node) => drop(unreachable.insert(node)),
             Path::Port(port) => ports.push(port),
+            Path::NeighbourPort(node, port) => of_neighbour.push((node, port)),
             Path::OwnReplicas => {
                 broken.push(format!("it does not reach its own replicas in {}; {advice}", host.subnet))
             }
@@ -181,6 +205,8 @@ fn publish(host: &Host, failures: &BTreeMap<Path, u32>) {
         }
     }
     let (mut paths, mut symptoms) = (host.paths.lock(), host.symptoms.lock());
+    symptoms.neighbour = of_neighbour.first().map(|(node, _)| *node);
+    symptoms.neighbour_ports = of_neighbour.into_iter().map(|(_, port)| port).collect();
     (paths.replicas_answer, paths.broken) = (replicas_answer, broken);
     (symptoms.unreachable, symptoms.failing_ports) = (Vec::from_iter(unreachable), ports);
 }

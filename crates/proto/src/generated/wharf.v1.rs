@@ -2455,6 +2455,11 @@ pub struct Symptoms {
     /// The time between the previous session of the agent and this one.
     #[prost(uint64, optional, tag = "9")]
     pub leaderless_for_ms: ::core::option::Option<u64>,
+    /// The node whose ports this one tests from outside, and those of them that have ceased to answer.
+    #[prost(fixed64, optional, tag = "10")]
+    pub neighbour: ::core::option::Option<u64>,
+    #[prost(uint32, repeated, tag = "11")]
+    pub neighbour_ports: ::prost::alloc::vec::Vec<u32>,
 }
 /// A resource of a host that has been nearly exhausted for a while.
 #[derive(Clone, PartialEq, ::prost::Message)]

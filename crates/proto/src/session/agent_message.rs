@@ -167,9 +167,14 @@ table::conversions! {
     Symptoms as v1::Symptoms {
         unreachable: with(
             |nodes| nodes.iter().map(|node| node.0).collect(),
-            |wire| wire.into_iter().map(model::NodeId).collect(),
+            |wire| wire.into_iter().map(NodeId).collect(),
         ),
         failing_ports: with(
+            |ports| ports.iter().copied().map(u32::from).collect(),
+            |wire| wire.into_iter().filter_map(|port| port.try_into().ok()).collect(),
+        ),
+        neighbour: optional_newtype(NodeId),
+        neighbour_ports: with(
             |ports| ports.iter().copied().map(u32::from).collect(),
             |wire| wire.into_iter().filter_map(|port| port.try_into().ok()).collect(),
         ),

@@ -242,6 +242,8 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                     symptoms: model::Symptoms {
                         unreachable: vec![model::NodeId(cpu)],
                         failing_ports: vec![cpu as u16],
+                        neighbour: Some(model::NodeId(memory)),
+                        neighbour_ports: vec![memory as u16],
                         is_disk_filling: cpu > memory,
                         free_inodes: Some(memory),
                         cpu_pressure: Some(model::Pressure { used_percent: 97, services: Vec::new() }),

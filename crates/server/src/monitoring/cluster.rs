@@ -81,7 +81,7 @@ fn describe_services(page: &mut Page, view: &View) {
             labels.zip(numbers.into_iter().map(f64::from)),
         );
     };
-    let wanted = counts.iter().map(|counts| counts.wanted).collect();
+    let wanted = counts.iter().map(|counts| counts.wanted - counts.finished).collect();
     replicas("wanted", "Desired replicas", wanted);
     let ready = counts.iter().map(|counts| counts.ready).collect();
     replicas("ready", "Replicas that are ready for requests", ready);

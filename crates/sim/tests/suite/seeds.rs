@@ -46,6 +46,14 @@ fn no_seed_violates_an_invariant() {
     panic!("{} of {done} seeds fail: {failed:?}\n{}", failed.len(), explain(*first));
 }
 
+/// These are beyond the default range. They have a failed move off a drained node, and a node that misses a removal.
+#[test]
+fn rare_seeds_violate_no_invariant() {
+    for seed in [1106, 1281, 1641] {
+        assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
+    }
+}
+
 #[test]
 fn every_kind_of_request_is_accepted_in_the_first_seeds() {
     let mut missing = REQUEST_KINDS.to_vec();
