@@ -156,9 +156,6 @@ impl World {
             }
             UserRequest::Configure(service) => apply(vec![values::declaration(&service, planned)]),
             UserRequest::Scale(service, replicas) => Request::Scale { service, replicas },
-            UserRequest::Undo(service) if planned.is_multiple_of(2) => {
-                Request::UndoRelease { service, number: None, downgrades: planned.is_multiple_of(4) }
-            }
             UserRequest::Undo(service) => Request::Undo { service, to: None },
             UserRequest::Restart(service) => Request::Restart { service },
             UserRequest::Promote { service, full } => self.promotion(service, full),

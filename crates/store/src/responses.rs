@@ -173,9 +173,12 @@ impl ResponseCounts {
             false if new.is_suspicious() => Finding::Incomparable,
             true | false => Finding::Inconspicuous,
         };
-        let is_suspect =
-            counts.test.evidence >= SUSPECT && new.failed >= 3 && new.rate() >= old.rate() + MIN_DIFFERENCE;
-        let last_at = counts.revisions.get(&service.rollout.to)?.last_at;
+        // The evidence stays while neither revision fails, so the errors must also be recent.
+        let Window { last_at, latest, .. } = *counts.revisions.get(&service.rollout.to)?;
+        let is_suspect = counts.test.evidence >= SUSPECT
+            && new.failed >= 3
+            && latest.rate() >= old.rate() + MIN_DIFFERENCE;
+
         let suspect_until = counts.test.streak.suspect_until().or(is_suspect.then(|| last_at + PATIENCE));
         Some(Comparison { old_revision, old, new, finding, suspect_until })
     }

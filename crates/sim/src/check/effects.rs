@@ -66,8 +66,8 @@ effects! {
     // Other checkers judge these: `history` by generations, `stages` by pauses, `availability` by the moved replicas.
     Write {
         Request::Apply { dry_run: true, .. } => true,
-        Request::Undo { .. } => true,
-        Request::UndoRelease { .. } => true,
+        // No plan sends the second, because `history` has no model of a request with several changes.
+        Request::Undo { .. } | Request::UndoRelease { .. } => true,
         Request::Promote { .. } => true,
         Request::Rebalance(_) => true,
     }
