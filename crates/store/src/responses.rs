@@ -53,7 +53,7 @@ const REPORT_DELAY: Millis = Millis::from_secs(2);
 
 /// A revision has steady traffic after this many reports with less than this pause between them.
 const STEADY_REPORTS: u8 = 3;
-const STEADY_PAUSE: Millis = Millis::from_secs(15);
+const STEADY_PAUSE: Millis = Millis::from_secs(60);
 
 /// A number of responses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
