@@ -157,6 +157,9 @@ impl World {
             UserRequest::Configure(service) => apply(vec![values::declaration(&service, planned)]),
             UserRequest::Scale(service, replicas) => Request::Scale { service, replicas },
             UserRequest::Undo(service) => Request::Undo { service, to: None },
+            UserRequest::UndoRelease(service) => {
+                Request::UndoRelease { service, number: None, downgrades: true }
+            }
             UserRequest::Restart(service) => Request::Restart { service },
             UserRequest::Promote { service, full } => self.promotion(service, full),
             UserRequest::Abort(service) => Request::Abort { service },
@@ -249,11 +252,11 @@ impl World {
             return self.no_response(pending);
         }
         match result {
-            // Neither response lists changes. The deletions of a clearing stay open in the histories.
+            // These responses have no entry for each service, so their operations stay open in the histories.
             Ok(_)
                 if matches!(
                     self.plan.requests[pending.planned].1,
-                    UserRequest::DryRun(..) | UserRequest::Clear
+                    UserRequest::DryRun(..) | UserRequest::Clear | UserRequest::UndoRelease(_)
                 ) =>
             {
                 self.check_effect(id)
@@ -428,6 +431,9 @@ fn operations(planned: usize, what: UserRequest) -> Vec<(ServiceKey, Action)> {
             vec![(service, Action::Retemplate { told: None })]
         }
         UserRequest::Delete(service) => vec![(service, Action::Delete)],
+        UserRequest::UndoRelease(_) => {
+            (1..=MAX_SERVICES).map(|number| (key(number), Action::TakeBack)).collect()
+        }
         UserRequest::Clear => (1..=MAX_SERVICES).map(|number| (key(number), Action::Delete)).collect(),
         // A new generation after any other request violates the history.
         _ => Vec::new(),

@@ -130,7 +130,10 @@ impl World {
     /// Returns the reason why a service does not use an acknowledged value of its config yet.
     pub(crate) fn unsettled_values(&self, view: &View, service: &Service) -> Option<String> {
         let key = &service.key;
-        let returns_to_earlier = |request: &UserRequest| matches!(request, UserRequest::Undo(of) | UserRequest::Restart(of) if of == key);
+        let returns_to_earlier = |request: &UserRequest| match request {
+            UserRequest::Undo(of) | UserRequest::Restart(of) => of == key,
+            other => matches!(other, UserRequest::UndoRelease(_)),
+        };
         if self.plan.requests.iter().any(|(_, request)| returns_to_earlier(request)) {
             return None;
         }

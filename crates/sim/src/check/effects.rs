@@ -9,7 +9,7 @@ use std::{
 
 use consensus::format::Position;
 use manager::{MemberRequest, NodeRequest, Request, RequestId, RunRequest, VolumeRequest};
-use model::{Declaration, ObjectKey, RolloutPhase, Scheduling, TransferPurpose, VolumeKey};
+use model::{Declaration, ObjectKey, RolloutPhase, Scheduling, Service, TransferPurpose, VolumeKey};
 use store::{OidcChange, PushChange, RoutingChange, State, TrustChange};
 
 use self::Sent::{Members, Write};
@@ -66,8 +66,7 @@ effects! {
     // Other checkers judge these: `history` by generations, `stages` by pauses, `availability` by the moved replicas.
     Write {
         Request::Apply { dry_run: true, .. } => true,
-        // No plan sends the second, because `history` has no model of a request with several changes.
-        Request::Undo { .. } | Request::UndoRelease { .. } => true,
+        Request::Undo { .. } => true,
         Request::Promote { .. } => true,
         Request::Rebalance(_) => true,
     }
@@ -77,6 +76,7 @@ effects! {
         Request::ClearNamespace { name, is_expired: false, .. } => state.is_clearing(name) || state.is_empty(name),
         Request::ClearNamespace { name, is_expired: true, .. } => state.preview(name).is_none(),
         Request::Scale { service, replicas } => state.service(service).is_some_and(|it| it.spec.replicas == *replicas),
+        Request::UndoRelease { service, .. } => state.service(service).is_some_and(|it| is_taken_back(state, it)),
         Request::Restart { service } => state.service(service).is_some_and(|it| it.spec.template.restart_nonce > 0),
         Request::Pause { service } =>
             state.service(service).is_some_and(|it| matches!(it.rollout.phase, RolloutPhase::Paused { .. })),
@@ -164,6 +164,17 @@ fn is<T: PartialEq>(stored: Option<&Arc<T>>, expected: &T) -> bool {
 /// Returns the purpose of the active transfer of a volume.
 fn transfer(state: &State, volume: &VolumeKey) -> Option<TransferPurpose> {
     state.volumes().transfer_of(volume).filter(|it| !it.has_failed()).map(|it| it.purpose)
+}
+
+fn is_taken_back(state: &State, service: &Service) -> bool {
+    let Some(release) = &service.last_release else { return false };
+    let Some(earlier) = release.from.and_then(|from| state.revision(&service.key, from)) else {
+        return false;
+    };
+    let has_settings = release.replaced.as_ref().is_none_or(|old| old.annotations == service.annotations);
+    service.revision == earlier.number && has_settings
+        || service.was_script(earlier)
+        || !service.spent_slots().is_empty()
 }
 
 fn is_stored(state: &State, declaration: &Declaration) -> bool {

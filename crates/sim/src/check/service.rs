@@ -21,9 +21,16 @@ pub(crate) enum ServiceState {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VisibleState {
     generation: u64,
-    /// The annotation that identifies the last apply.
-    note: String,
-    replicas: u32,
+    /// The annotation that identifies the last apply. Both are unknown between [`Action::TakeBack`] and the next read.
+    note: Option<String>,
+    replicas: Option<u32>,
+}
+
+impl VisibleState {
+    fn may_be(&self, other: &VisibleState) -> bool {
+        (self.note.is_none() || self.note == other.note)
+            && (self.replicas.is_none() || self.replicas == other.replicas)
+    }
 }
 
 /// The annotation that identifies an apply.
@@ -46,6 +53,8 @@ pub(crate) enum Action {
     Retemplate {
         told: Option<Response>,
     },
+    /// The undo of a release, which restores the template, the other settings, or both.
+    TakeBack,
     Delete,
     Read {
         saw: ServiceState,
@@ -98,7 +107,9 @@ impl Action {
             }
             Action::Scale { replicas, .. } => Action::Scale { replicas, told: answer },
             Action::Retemplate { .. } => Action::Retemplate { told: answer },
-            Action::Delete | Action::Read { .. } | Action::Missed | Action::Refused => self,
+            Action::TakeBack | Action::Delete | Action::Read { .. } | Action::Missed | Action::Refused => {
+                self
+            }
         }
     }
 }
@@ -120,7 +131,7 @@ impl SequentialModel<ServiceState> for Action {
                 same(told)
             }
             // Deleting a service twice changes nothing, unless it was applied again in between.
-            Action::Delete | Action::Refused => false,
+            Action::TakeBack | Action::Delete | Action::Refused => false,
         }
     }
 }
@@ -129,7 +140,7 @@ impl ServiceState {
     pub(super) fn of(service: &Service) -> ServiceState {
         let note = service.annotations.get(NOTE).map(|note| note_of(note)).unwrap_or_default();
         let (generation, replicas) = (service.generation.0, service.spec.replicas);
-        let seen = VisibleState { generation, note, replicas };
+        let seen = VisibleState { generation, note: Some(note), replicas: Some(replicas) };
         if service.deleting_since.is_some() {
             ServiceState::Leaving(seen)
         } else {
@@ -137,42 +148,58 @@ impl ServiceState {
         }
     }
 
+    fn may_be(&self, seen: &ServiceState) -> bool {
+        match (self, seen) {
+            (ServiceState::Present(own), ServiceState::Present(seen))
+            | (ServiceState::Leaving(own), ServiceState::Leaving(seen)) => {
+                own.generation == seen.generation && own.may_be(seen)
+            }
+            _ => self == seen,
+        }
+    }
+
     fn at_once(&self, action: &Action) -> Vec<ServiceState> {
         match (action, self) {
-            (Action::Read { saw }, now) => {
-                if saw == now {
-                    vec![now.clone()]
-                } else {
-                    Vec::new()
-                }
-            }
+            (Action::Read { saw }, now) => Vec::from_iter(now.may_be(saw).then(|| saw.clone())),
             (Action::Missed, ServiceState::Absent) => vec![ServiceState::Absent],
-            (Action::Missed, ServiceState::Present(_) | ServiceState::Leaving(_)) | (Action::Refused, _) => {
-                Vec::new()
-            }
+            (Action::Missed, ServiceState::Present(_) | ServiceState::Leaving(_))
+            | (Action::TakeBack, ServiceState::Absent | ServiceState::Leaving(_))
+            | (Action::Refused, _) => Vec::new(),
             (Action::Apply { note, replicas, told, .. }, ServiceState::Absent) => {
-                let seen = VisibleState { generation: 1, note: note.clone(), replicas: *replicas };
+                let seen =
+                    VisibleState { generation: 1, note: Some(note.clone()), replicas: Some(*replicas) };
                 fits(*told, Kind::Created, &seen).then_some(ServiceState::Present(seen)).into_iter().collect()
             }
             (Action::Apply { creates: true, .. }, ServiceState::Present(_)) => Vec::new(),
             (Action::Apply { note, replicas, told, .. }, ServiceState::Present(was)) => {
-                let next =
-                    VisibleState { generation: was.generation + 1, note: note.clone(), replicas: *replicas };
-                let may_be_same = was.note == *note && was.replicas == *replicas;
+                let next = VisibleState {
+                    generation: was.generation + 1,
+                    note: Some(note.clone()),
+                    replicas: Some(*replicas),
+                };
+                let may_be_same = was.may_be(&next);
                 changed_or_same(was, next, may_be_same, *told)
             }
             (Action::Scale { replicas, told }, ServiceState::Present(was)) => {
                 let next =
-                    VisibleState { generation: was.generation + 1, replicas: *replicas, ..was.clone() };
-                if was.replicas == *replicas {
+                    VisibleState { generation: was.generation + 1, replicas: Some(*replicas), ..was.clone() };
+                if was.replicas == next.replicas {
                     let same = fits(*told, Kind::Unchanged, was);
                     return same.then(|| ServiceState::Present(was.clone())).into_iter().collect();
                 }
-                changed_or_same(was, next, false, *told)
+                changed_or_same(was, next, was.replicas.is_none(), *told)
             }
             (Action::Retemplate { told }, ServiceState::Present(was)) => {
                 let next = VisibleState { generation: was.generation + 1, ..was.clone() };
                 changed_or_same(was, next, true, *told)
+            }
+            (Action::TakeBack, ServiceState::Present(was)) => {
+                let after = |changes| VisibleState {
+                    generation: was.generation + changes,
+                    note: None,
+                    replicas: None,
+                };
+                [1, 2].map(after).map(ServiceState::Present).into()
             }
             (Action::Delete, ServiceState::Present(was) | ServiceState::Leaving(was)) => {
                 vec![ServiceState::Leaving(was.clone())]

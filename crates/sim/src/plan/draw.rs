@@ -135,7 +135,8 @@ pub(super) fn draw_request(number: u64, behaviours: &[Behaviour], random: &mut R
         1..=5 => UserRequest::Apply(vec![(key(number), ServiceDraft::draw(number, behaviours, random))]),
         6 | 7 => UserRequest::Scale(key(number), random.between(0, 5) as u32),
         8 => UserRequest::Undo(key(number)),
-        9 | 10 => UserRequest::Restart(key(number)),
+        9 => UserRequest::UndoRelease(key(number)),
+        10 => UserRequest::Restart(key(number)),
         11 => UserRequest::Delete(key(number)),
         _ => UserRequest::Read,
     }

@@ -18,6 +18,7 @@ pub(crate) enum UserRequest {
     Clear,
     Scale(ServiceKey, u32),
     Undo(ServiceKey),
+    UndoRelease(ServiceKey),
     Restart(ServiceKey),
     Promote {
         service: ServiceKey,
@@ -111,6 +112,7 @@ impl UserRequest {
                 format!("apply {}", drafts.iter().map(one).collect::<Vec<_>>().join(", "))
             }
             UserRequest::Scale(key, replicas) => format!("scale {key} to {replicas}"),
+            UserRequest::UndoRelease(key) => format!("take back the release of {key}"),
             UserRequest::Undo(key) => format!("undo {key}"),
             UserRequest::Restart(key) => format!("restart {key}"),
             UserRequest::Promote { service, full } => {

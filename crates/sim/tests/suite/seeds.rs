@@ -57,7 +57,7 @@ fn rare_seeds_violate_no_invariant() {
 #[test]
 fn every_kind_of_request_is_accepted_in_the_first_seeds() {
     let mut missing = REQUEST_KINDS.to_vec();
-    for seed in 0..100 {
+    for seed in 0..300 {
         let accepted = run(seed, None, Detail::Hash).accepted;
         missing.retain(|kind| !accepted.contains(kind));
         if missing.is_empty() {
