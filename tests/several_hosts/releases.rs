@@ -37,14 +37,29 @@ fn a_release_with_errors_is_taken_back_as_a_whole_and_later_errors_are_a_problem
     shop.says(&format!("V=1 wharf diff -f .; {state}; {PAGE}"), 0, &["V='1'", "v1\n200"]);
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 
-    shop.ok("V=3 wharf up -d; wharf exec web -- sh -c 'echo 500 >/status'");
-    shop.wait_for("wharf status", "100% of the requests to shop/web");
-    shop.says("wharf status", 13, &["--release=", "` takes back"]);
-    shop.ok("wharf exec web -- rm /status");
+    shop.ok("V=3 wharf up -d");
+    // These answers outweigh the errors of the bad releases.
+    shop.wait_for("grep v3 ../answers | sed -n 12p", "v3");
+    shop.ok("wharf exec web -- sh -c 'echo 500 >/status'");
+    shop.wait_for("wharf status", "% of the requests to shop/web");
+    shop.says("wharf status", 13, &["undo shop/web --release=", "` takes back"]);
+    shop.ok("wharf exec web -- busybox rm /status");
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 
     shop.says("V=3 PORT=8080 wharf up -d --atomic", 3, &["no connections at port 8080"]);
     shop.wait_for(PAGE, "v3\n200");
+    hosts.end();
+}
+
+#[test]
+fn a_release_that_hangs_is_rolled_back_although_clients_give_up_early() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(SITE);
+    shop.ok(&format!("wharf up -d; while sleep 1; do {PAGE} -m 2 & done >../answers 2>&1 &"));
+    shop.wait_for("sed -n 5p ../answers", "v1");
+    shop.says("V=2 DELAY=99 wharf up -d", 3, &["too many 5xx responses"]);
+    shop.wait_for(&format!("{PAGE} -m 2"), "v1\n200");
     hosts.end();
 }
 

@@ -20,11 +20,8 @@ use crate::{
 
 /// The status under which nginx and others log a request whose client left before the response.
 const CLIENT_LEFT: u16 = 499;
-/// The silence of a replica after which a client that leaves counts as a failure. Few clients wait for the timeout of
-/// the route, so a release that hangs would otherwise never fail.
-const HANGING: Duration = Duration::from_secs(5);
-
-/// The wait after which a client that leaves counts as a time-out of its route. Earlier ones do not count at all.
+/// The wait after which a client that leaves counts as a failure. Earlier ones do not count at all. Few clients wait for
+/// the timeout of the route, so a release that hangs would otherwise never fail.
 const GAVE_UP: Duration = Duration::from_millis(1_500);
 
 pub(crate) struct Exchange {
@@ -152,7 +149,7 @@ impl Drop for Exchange {
         let now = Instant::now();
         if self.status.is_none() {
             let hangs = |(upload, start): &(Upload, Instant)| {
-                upload.has_ended() && now - upload.progress_since(*start) >= HANGING
+                upload.has_ended() && now - upload.progress_since(*start) >= GAVE_UP
             };
             self.verdict = self.attempt.as_ref().is_some_and(hangs).then_some(Verdict::Failed);
             self.answered(CLIENT_LEFT, now);

@@ -114,7 +114,7 @@ fn a_client_that_gives_up_on_a_hanging_replica_counts_against_the_revision() {
     let mut replica = setup.accept(1);
     replica.message();
     // The length of the silence is the subject.
-    std::thread::sleep(Duration::from_secs(5));
+    std::thread::sleep(Duration::from_secs(2));
     drop(client);
     setup.expect_responses(&[(1, 1, 1)]);
 }
