@@ -121,7 +121,7 @@ fn network_settings_are_restored_after_external_changes() {
 fn replicas_restart_after_their_namespaces_were_unmounted() {
     let cluster = started(1);
     let folder = run_dir(&cluster).join("netns").display().to_string();
-    sh(&format!("grep -o ' {folder}[^ ]*' /proc/self/mounts | xargs -n1 umount"));
+    sh(&format!("grep -o ' {folder}[^ ]*' /proc/self/mounts | xargs -n1 umount --lazy"));
     wait_for("the namespace to be mounted again", SOON, || {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
         if mounts.contains(&folder) { Ok(()) } else { Err("it is not") }

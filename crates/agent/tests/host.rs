@@ -404,7 +404,11 @@ fn loads_lists_and_removes_images(host: &TestHost) {
 }
 
 fn stop_on_exit_removes_everything(host: &TestHost) {
-    // The image has lost its name, and was removed with its last replica. Without it, a replica cannot be prepared.
+    // The image has lost its name, and is removed after its last replica. Without it, a replica cannot be prepared.
+    host_support::wait_for_value("the image is removed", || {
+        let listed = host.server.relay(Request::ListImages(v1::open::ListImages { all: true }), &[]);
+        matches!(&listed[..], [Frame::Images(list), _] if list.images.is_empty()).then_some(())
+    });
     host.server.dispatch_full(vec![host.sleeper(ReplicaId(200), Desired::Running)]);
     let failed = host.server.wait_for("it fails", ReplicaId(200), |seen| seen.phase == Phase::Failed);
     assert!(
