@@ -104,15 +104,19 @@ fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Opt
 /// Continues a reason with the last deploy or failure in the namespace before a time.
 fn preceding(view: &View, service: &Service, since: Timestamp) -> Option<String> {
     let events = view.state.events().rev().skip_while(|event| event.at > since);
-    events.take_while(|event| since.since(event.at) < LEAD).find_map(|event| {
+    let mut causes = events.take_while(|event| since.since(event.at) < LEAD).filter_map(|event| {
         let key = event.service.as_ref().filter(|key| key.namespace == service.key.namespace)?;
         let what = match view.state.service(key) {
             Some(other) => possible_cause(other, &event.kind)?,
             None if event.kind == EventKind::Deleted => format!("the deletion of {key}"),
             None => return None,
         };
-        Some(format!("; that began {} after {what}", roughly(since.since(event.at))))
-    })
+        Some((event.at, key, what))
+    });
+    let (at, key, last) = causes.next()?;
+    // The events of one apply have the same time.
+    let own = causes.take_while(|it| it.0 == at && *key != service.key).find(|it| *it.1 == service.key);
+    Some(format!("; that began {} after {}", roughly(since.since(at)), own.map_or(last, |it| it.2)))
 }
 
 fn possible_cause(service: &Service, event: &EventKind) -> Option<String> {

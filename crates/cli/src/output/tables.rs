@@ -236,6 +236,8 @@ fn author(author: Option<&model::Author>, width: Width) -> [String; 4] {
     let job = author.and_then(|author| author.job.as_ref());
     let [repository, commit, job] =
         job.map_or([""; 3], |job| [&job.repository, &job.commit, &job.job].map(String::as_str));
+    let stated = author.and_then(|author| author.commit.as_deref()).filter(|_| commit.is_empty());
+    let commit = stated.unwrap_or(commit);
     let commit = commit.get(..SHORT_COMMIT).filter(|_| width == Width::Normal).unwrap_or(commit);
     [name, repository, commit, job].map(text_or_dash)
 }

@@ -7,7 +7,7 @@ use client::{
     views,
 };
 use maud::{Markup, html};
-use model::{Bytes, NodeReadiness, Scheduling, Subject, Timestamp};
+use model::{Bytes, NodeReadiness, Problem, Scheduling, Subject, Timestamp};
 use proto::v1;
 
 use super::problems;
@@ -140,13 +140,14 @@ pub async fn show(visit: Visit) -> Result<Page, Error> {
     let mut answer = query::status(&mut visit.client(), StatusQuery::on_node(name)).await?;
     forget_reports_of_lost_nodes(&mut answer);
     let found = query::require_node(&answer, name).map_err(not_found)?;
-    let mut own = overview::problems(&mut visit.client(), None).await?.problems;
+    let problems = overview::problems(&mut visit.client(), None).await?.problems;
+    let mut own = problems.clone();
     own.retain(|problem| matches!(&problem.subject, Subject::Node(node) | Subject::Proxy(Some(node)) if node.as_str() == name));
     let all = answer.services.iter().flat_map(|of| of.all_replicas().map(move |replica| (of, replica)));
     // Older servers send the replicas of all nodes.
     let replicas: Vec<_> = all.filter(|(_, replica)| replica.node.as_deref() == Some(name)).collect();
     let (shown, pager) = widgets::pager(&visit, &replicas);
-    let rows = shown.iter().map(|(of, replica)| replica_row(of, replica, answer.now));
+    let rows = shown.iter().map(|(of, replica)| replica_row(of, replica, &problems, answer.now));
     let hidden = (found.replicas as usize).saturating_sub(replicas.len());
     let title = html! { (found.name()) " " (widgets::state(&display::node_state(found))) };
     let body = html! {
@@ -199,11 +200,14 @@ fn host(found: &NodeView, now: Timestamp) -> Markup {
     widgets::facts(facts)
 }
 
-fn replica_row(of: &ServiceView, found: &ReplicaView, now: Timestamp) -> [Markup; 5] {
+fn replica_row(of: &ServiceView, found: &ReplicaView, problems: &[Problem], now: Timestamp) -> [Markup; 5] {
     let ReplicaView { replica, observed, .. } = found;
+    let state = display::state(replica, observed.as_ref());
+    let problem =
+        problems.iter().find(|it| it.is_about(&replica.service) && Tone::of_state(state) == Tone::Good);
     [
         html! { a.name href=(urls::service(&of.service.key)) { (display::replica_label(replica)) } },
-        widgets::state(display::state(replica, observed.as_ref())),
+        problem.map_or_else(|| widgets::state(state), problems::badge),
         html! { (replica.revision) },
         widgets::or_dash(observed.as_ref().map(display::restarts)),
         widgets::age(replica.created_at, now),
