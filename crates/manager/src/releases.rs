@@ -97,7 +97,7 @@ impl<C: Codec> Manager<C> {
         let undo = Command::Undo {
             service: service.key.clone(),
             to: earlier.number,
-            skips_run: true,
+            skips_run: service.spec.is_job(),
             author: self.author(),
             at,
         };
