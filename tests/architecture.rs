@@ -47,7 +47,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
     ("supervision", &[]),
     ("metrics", &[]),
-    ("dial", &["backoff", "model", "trust"]),
+    ("dial", &["proto", "backoff", "model", "trust"]),
     ("client", &["backoff", "model", "manifest", "proto", "trust", "dial"]),
     ("dashboard", &["model", "manifest", "proto", "trust", "client"]),
     ("image_archive", &["reference", "tarball"]),

@@ -67,6 +67,7 @@ impl Agent {
                 agent_version: "bench".to_owned(),
                 subnet: None,
                 platform: String::new(),
+                facts: Default::default(),
             }),
             observed: self.observed.values().cloned().collect(),
             images: vec![v1::NodeImage {

@@ -172,6 +172,8 @@ async fn join_one(
         certificate_request: key.request()?.der().to_vec().into(),
         level: 0,
         node_name: None,
+        former_certificate: String::new(),
+        former_request: Default::default(),
     };
     let answer = JoinClient::new(dial(way(config), PATIENCE).await?).join(request).await?.into_inner();
     let trust = TrustBundle::from_pem(&answer.trust)?;

@@ -14,6 +14,7 @@ mod deploys;
 mod disk;
 mod faults;
 mod host_access;
+mod host_repairs;
 mod images;
 mod ipv6;
 mod jobs;
@@ -30,6 +31,7 @@ mod power;
 mod pushes;
 mod readme;
 mod releases;
+mod rented;
 mod rolling;
 mod route_visibility;
 mod routes;
@@ -37,6 +39,7 @@ mod secrets;
 mod shared_volumes;
 mod starting;
 mod volumes;
+mod wrong_clocks;
 
 use std::time::Duration;
 

@@ -30,6 +30,7 @@ pub mod process_cluster;
 pub mod project;
 pub mod registers;
 pub mod registry;
+pub mod rented;
 pub mod runbook;
 pub mod shop;
 pub mod vm;

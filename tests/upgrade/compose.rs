@@ -1,4 +1,4 @@
-//! The first deploy of a Compose project at feature level 22 keeps the files that it had under b0025df5.
+//! A Compose project of b0025df5 keeps its files and its clients through the upgrade to feature level 22.
 
 use std::{fs, path::Path};
 
@@ -41,5 +41,40 @@ fn project_keeps_its_files_even_if_its_first_deploy_fails() {
     assert_eq!(shop.ok(&format!("{EACH} 'cat /data/rows'; done")), "row\n".repeat(4));
     assert_eq!(shop.ok("wharf exec web -- sh -c 'cat /etc/web/a && echo >/etc/web/b'"), "new\n");
     shop.ok("wharf diff --exit-code -f .");
+    hosts.end();
+}
+
+#[test]
+fn no_request_fails_while_hosts_are_upgraded_one_by_one() {
+    let mut cluster = Cluster::prepare(&[]);
+    cluster.program = super::release("b0025df5");
+    let mut hosts = Hosts::start_prepared(cluster, 3);
+    let shop = Project::on(hosts.host(1));
+    shop.write("\n  web: {<<: *idle, command: busybox httpd -f -h /etc, ports: ['8080:80'], scale: 3, x-wharf: {dualStack: true}}");
+    shop.ok("wharf up -d; cp $(which wharf) /srv/old");
+    shop.wait_for("nft list map ip6 wharf services", "8080");
+    let urls = "'http://{10.77.0.11,10.77.0.12,10.77.0.13,\\[fd77::12\\]}:8080/hostname'";
+    shop.ok(&format!("while sleep 0.02; do curl -fsSm 5 {urls} || true; done >../answers 2>../errors &"));
+    // The first host also returns to the release once.
+    for (number, path) in
+        [(1, "/srv/wharf"), (1, "/srv/old"), (2, "/srv/wharf"), (3, "/srv/wharf"), (1, "/srv/wharf")]
+    {
+        if !hosts.host(number).path(path).exists() {
+            fs::copy(program(), hosts.host(number).path(path)).expect("a copy");
+        }
+        hosts.host_mut(number).set_program(Path::new(path));
+        for daemon in ["server", "agent"] {
+            hosts.host(number).stop(daemon);
+            hosts.host(number).start(daemon);
+            hosts.wait_until_up();
+        }
+        let shop = Project(hosts.host(1));
+        let next = shop.ok("echo $(($(wc -l <../answers) + 300))");
+        shop.wait_for(&format!("sed -n {}p ../answers", next.trim()), "web");
+        assert_eq!(shop.ok("cat ../errors"), "", "host {number} with {path}");
+    }
+    let shop = Project(hosts.host(1));
+    shop.wait_for("nft list ruleset | unshare --net nft -f - && echo loaded", "loaded");
+    shop.ok("wharf restart web --wait");
     hosts.end();
 }

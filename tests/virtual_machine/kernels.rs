@@ -31,6 +31,13 @@ fn same_service_works_on_linux_6_1() {
     host.end();
 }
 
+#[test]
+fn same_service_works_without_ipv6_in_the_kernel() {
+    let host = Host::boot_with(tests::vm::Machine::builder("four").kernel_argument("ipv6.disable=1"));
+    hello(&host);
+    host.end();
+}
+
 /// Checks that doctor reports exactly these missing features.
 fn doctor_finds_cgroup_v2_and_lacks(host: &Host, lacking: &[&str]) {
     let findings = findings(host, "");

@@ -15,3 +15,4 @@ mod machine;
 mod nfs;
 mod packaged;
 mod quotas;
+mod rented;

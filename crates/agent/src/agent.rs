@@ -32,7 +32,7 @@ use crate::{
     connectivity::{
         ipv6_ports,
         load_balancer::{self, LoadBalancerConfig},
-        packet_loss, paths, reachability, resolver,
+        own_addresses, packet_loss, paths, reachability, resolver,
     },
     error::Error,
     event::{EventSender, LoopEvent},
@@ -111,7 +111,7 @@ pub async fn run(
     let balancer = load_balancer::spawn(host.clone(), proxy.clone(), event_sender.clone());
     reachability::spawn(host.clone(), answered_hosts, balancer.subscribe(), event_sender.clone());
     packet_loss::spawn(host.clone(), balancer.subscribe());
-    tokio::spawn(paths::test_periodically(host.clone(), node.address, balancer.subscribe()));
+    tokio::spawn(paths::test_periodically(host.clone(), balancer.subscribe()));
     resolver::spawn(&host.names, subnet.gateway(), kept_sockets);
     ipv6_ports::spawn(balancer.subscribe());
     tokio::spawn(firewalls::keep_open(host.clone()));
@@ -123,6 +123,7 @@ pub async fn run(
         event_sender.clone(),
     ));
     let tls = endpoints.tls();
+    tokio::spawn(own_addresses::follow(host.clone(), tls.clone()));
     volumes::spawn(host.clone(), node.id, tls.clone(), balancer.subscribe(), event_sender.clone());
     if let Some(tls) = &tls {
         let has_encrypted = directory.nodes().values().any(|listing| listing.encryption.key().is_some());

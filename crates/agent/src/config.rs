@@ -35,8 +35,8 @@ pub struct Config {
     /// about 200 KiB of kernel memory.
     pub warm_sandboxes: usize,
     /// The address of this host for published ports and for the overlay network. With a loopback address, the host does
-    /// not join the overlay.
-    pub address: Ipv4Addr,
+    /// not join the overlay. With `None`, the agent finds all addresses of the host, and follows their changes.
+    pub address: Option<Ipv4Addr>,
     /// Processor time and memory that replicas may not use.
     pub reserved_cpu: MilliCpu,
     pub reserved_memory: Bytes,
@@ -92,6 +92,17 @@ impl Config {
     /// The file with the addresses of the servers, one `host:port` on each line.
     pub fn servers_path(data_dir: &Path) -> PathBuf {
         data_dir.join("servers")
+    }
+
+    /// Returns the lines of that file. Each has the addresses of one server, with commas between them.
+    pub(crate) fn servers(&self) -> Vec<String> {
+        // An agent that uses the socket of its server has no such file.
+        let text = std::fs::read_to_string(Config::servers_path(&self.data_dir)).unwrap_or_default();
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    pub(crate) fn peer_paths_path(&self) -> PathBuf {
+        self.data_dir.join("peer-paths.json")
     }
 
     pub(crate) fn identity_path(&self) -> PathBuf {

@@ -46,6 +46,7 @@ mod volumes;
 pub(crate) mod zone;
 
 use std::{
+    collections::BTreeMap,
     collections::{BTreeSet, HashMap},
     net::Ipv4Addr,
     path::PathBuf,
@@ -67,6 +68,10 @@ use tonic::transport::Channel;
 
 use crate::{
     config::Config,
+    connectivity::{
+        own_addresses::{self, OwnAddresses},
+        peer_paths::{self, PeerPaths},
+    },
     counters::Counters,
     state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
     tasks::blocking,
@@ -111,6 +116,11 @@ pub(crate) struct Host {
     pub(crate) clock: Clock,
     pub(crate) network: Arc<Network>,
     pub(crate) tunnel_keys: Arc<TunnelKeys>,
+    pub(crate) addresses: Arc<watch::Sender<OwnAddresses>>,
+    pub(crate) peer_paths: Arc<watch::Sender<PeerPaths>>,
+    /// The ends of the tunnels.
+    peers: Arc<Mutex<BTreeMap<NodeId, network::Peer>>>,
+    abilities: runtime::Abilities,
     firewalls: Arc<firewalls::Firewalls>,
     /// The names of the hosts that receive only small packets.
     packet_loss: Arc<Mutex<Vec<String>>>,
@@ -205,9 +215,11 @@ impl Host {
         let mut network = network::Config::new(&config.network, subnet, config.netns_dir());
         network.pool_size = config.warm_sandboxes;
         network.new_sandboxes = network::NewSandboxes::Closed;
-        let is_reached = !config.address.is_loopback();
-        network.overlay =
-            is_reached.then_some(network::Overlay { address: config.address, network: OVERLAY });
+        let address = own_addresses::main_address(&config);
+        // A node of a cluster may get its address after the start.
+        let is_reached = !address.is_loopback()
+            || config.address.is_none() && config.server == crate::ServerAddress::Joined;
+        network.overlay = is_reached.then_some(network::Overlay { address, network: OVERLAY });
         let network = Network::open(network).map_err(HostError::Network)?;
         let addresses = Addresses::new(subnet);
         let state = HostState {
@@ -224,6 +236,10 @@ impl Host {
         Ok(Host {
             volume_inventory: Arc::new(Inventory::open(config.volume_history_path(), node)),
             history: Arc::new(History::new(config.history_dir())),
+            addresses: Arc::new(watch::Sender::new(OwnAddresses { main: address, others: BTreeSet::new() })),
+            peer_paths: Arc::new(watch::Sender::new(peer_paths::read(&config))),
+            peers: Arc::default(),
+            abilities: runtime::abilities(&config.images_dir()),
             config,
             subnet,
             runtime,

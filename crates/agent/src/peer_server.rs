@@ -3,9 +3,10 @@
 //! Clients authenticate with the certificate of an agent of this cluster. Their node must also be in the directory,
 //! because the certificate of a removed node stays valid until it expires.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::Ipv4Addr, net::SocketAddr, sync::Arc, time::Duration};
 
-use model::HostRole;
+use dial::addresses::source_towards;
+use model::{HostRole, NodeId};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, mpsc, watch},
@@ -18,6 +19,7 @@ use trust::tls::peer_identity;
 
 use crate::{
     connectivity::load_balancer::LoadBalancerConfig,
+    connectivity::peer_paths,
     host::Host,
     images::copy,
     tasks::{spawn_contained, spawn_restarting},
@@ -32,17 +34,36 @@ const MAX_CONCURRENT_HANDSHAKES: usize = 64;
 /// The pause after a failure to bind the port or to accept a connection.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
+type Calls = mpsc::Sender<(NodeId, Ipv4Addr)>;
 type Connection = io::Result<TlsStream<TcpStream>>;
 
 /// Starts the server. It ends with the load balancer, whose configuration has the directory of nodes.
 pub(crate) fn spawn(host: &Host, tls: Arc<HostTls>, configs: watch::Receiver<LoadBalancerConfig>) {
-    let address = SocketAddr::new(host.config.address.into(), PEER_PORT);
+    // Behind NAT, no interface has the configured address.
+    let addresses = match host
+        .config
+        .address
+        .filter(|it| it.is_loopback() || source_towards((*it, PEER_PORT)) == Some(*it))
+    {
+        Some(only) => vec![only, host.subnet.gateway()],
+        None => vec![Ipv4Addr::UNSPECIFIED],
+    };
+    let (calls, callers) = mpsc::channel(MAX_CONCURRENT_HANDSHAKES);
+    tokio::spawn(peer_paths::choose(host.clone(), tls.clone(), configs.clone(), callers));
     let host = host.clone();
     spawn_restarting("this node does not serve images and volumes to other nodes", move || {
         let mut until = configs.clone();
         let ended = async move { while until.changed().await.is_ok() {} };
         let (sender, connections) = mpsc::channel(MAX_CONCURRENT_HANDSHAKES);
-        tokio::spawn(accept(address, Arc::clone(&tls), configs.clone(), sender));
+        for address in &addresses {
+            tokio::spawn(accept(
+                (*address, PEER_PORT).into(),
+                tls.clone(),
+                configs.clone(),
+                sender.clone(),
+                calls.clone(),
+            ));
+        }
         Server::builder()
             .max_connection_age(MAX_CONNECTION_AGE)
             .add_service(copy::serve::service(host.images.clone()))
@@ -56,6 +77,7 @@ async fn accept(
     tls: Arc<HostTls>,
     configs: watch::Receiver<LoadBalancerConfig>,
     connections: mpsc::Sender<Connection>,
+    calls: Calls,
 ) {
     let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
     let mut listener = None;
@@ -83,15 +105,18 @@ async fn accept(
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let (config, configs, connections) =
             (tls.from_agents.current(), configs.clone(), connections.clone());
+        let calls = calls.clone();
         spawn_contained(async move {
             let shaken = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(stream)).await;
             drop(permit);
             match shaken {
-                Ok(Ok(stream)) if is_cluster_node(&stream, &configs) => {
+                Ok(Ok(stream)) if admit(&stream, &configs, &calls) => {
                     drop(connections.send(Ok(stream)).await)
                 }
                 Ok(Ok(_)) => {
-                    tracing::info!("refused image copies to a host that is not a node of this cluster")
+                    tracing::info!(
+                        "refused a connection of a host that is not yet or no longer a node of this cluster"
+                    )
                 }
                 Ok(Err(error)) => tracing::info!(%error, "refused a connection for image copies"),
                 Err(_) => tracing::info!("a connection for image copies did not complete its handshake"),
@@ -100,8 +125,22 @@ async fn accept(
     }
 }
 
-fn is_cluster_node(stream: &TlsStream<TcpStream>, configs: &watch::Receiver<LoadBalancerConfig>) -> bool {
-    let identity = peer_identity(stream.get_ref().1).ok().flatten();
-    let agent = identity.filter(|identity| identity.role == HostRole::Agent);
-    agent.is_some_and(|agent| configs.borrow().directory.nodes().contains_key(&agent.node))
+/// Returns whether the client is a node of the cluster, and notes its address outside of the tunnel.
+fn admit(
+    stream: &TlsStream<TcpStream>,
+    configs: &watch::Receiver<LoadBalancerConfig>,
+    calls: &Calls,
+) -> bool {
+    let (socket, session) = stream.get_ref();
+    let agent = peer_identity(session).ok().flatten().filter(|identity| identity.role == HostRole::Agent);
+    let listed =
+        agent.and_then(|it| Some((it.node, configs.borrow().directory.nodes().get(&it.node)?.subnet)));
+    let Some((node, subnet)) = listed else { return false };
+    if let Ok(SocketAddr::V4(from)) = socket.peer_addr()
+        && subnet.is_some_and(|it| !it.contains(*from.ip()))
+    {
+        // If the queue is full, a node that depends on this calls again.
+        let _ = calls.try_send((node, *from.ip()));
+    }
+    true
 }

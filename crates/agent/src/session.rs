@@ -16,18 +16,18 @@ mod leaving;
 mod pending;
 mod renewal;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, net::Ipv4Addr, time::Duration};
 
 use agent_core::Event;
 use backoff::Backoff;
 use dial::{DialError, Timeouts, dial};
 use error_chain::chain;
 use model::{
-    DirectoryUpdate, FeatureLevel, HeartbeatReply, HostTrust, IdSource, NodeInfo, Observed, ProxyReport,
-    Timestamp, Usage, VolumeOrders,
+    DirectoryUpdate, FeatureLevel, HeartbeatReply, HostFacts, HostTrust, IdSource, NodeInfo, Observed,
+    ProxyReport, Timestamp, Usage, VolumeOrders,
 };
 use proto::{
-    CLUSTER_HEADER, LEADER_HEADER, PROTOCOL_VERSION,
+    CLUSTER_HEADER, PROTOCOL_VERSION,
     session::{AgentMessage, ContainerExit, Hello, Report},
     v1::{self, agents_client::AgentsClient, server_message::Message},
 };
@@ -116,6 +116,12 @@ enum SessionEnd {
     NoCluster,
     #[error(transparent)]
     ServerEndpoints(#[from] EndpointsError),
+    #[error(
+        "another server leads, and this agent has no certificate to reach it; restart the agent to get one"
+    )]
+    NotJoined,
+    #[error("the address of this host has changed")]
+    Moved,
     #[error("the agent ends")]
     AgentEnds,
 }
@@ -134,7 +140,10 @@ async fn call(
     }
     let mut client = AgentsClient::new(channel).max_decoding_message_size(proto::MAX_MESSAGE_BYTES);
     let answer = client.session(ReceiverStream::new(messages)).await.map_err(|status| {
-        if let Some(leader) = status.metadata().get(LEADER_HEADER).and_then(|address| address.to_str().ok()) {
+        if let Some(leader) = proto::named_leader(&status) {
+            if endpoints.tls().is_none() {
+                return SessionEnd::NotJoined;
+            }
             endpoints.set_leader(leader);
         }
         SessionEnd::Status(status)
@@ -209,12 +218,20 @@ impl Session {
         let mut retry = Backoff::new(RETRY_FIRST, RETRY_MAX);
         let mut lost_at = Instant::now();
         let mut logged_reasons = BTreeSet::new();
+        let mut failed_dials = 0;
         loop {
+            // A server whose address has changed may be on this host, or on that of a node that has called from there.
+            let hosts = || [vec![Ipv4Addr::LOCALHOST], self.host.moved_peers()].concat();
+            let is_search = self.endpoints.search(failed_dials, hosts);
             let started_at = Instant::now();
             let ended = match self.serve().await {
                 SessionEnd::AgentEnds => return,
                 ended => ended,
             };
+            failed_dials = if matches!(ended, SessionEnd::Dial(_)) { failed_dials + 1 } else { 0 };
+            if is_search && failed_dials > 0 {
+                continue;
+            }
             let first = RETRY_FIRST.max(self.scatter / SCATTER_SHARE);
             if started_at.elapsed() > RETRY_MAX {
                 retry = Backoff::new(first, RETRY_MAX);
@@ -272,6 +289,7 @@ impl Session {
         self.tunnel_key = tls.map(|tls| tls.tunnel_key.subscribe());
         let announced = self.tunnel_key.as_mut().map(|key| key.borrow_and_update().clone());
         let tunnel_key = announced.map(|key| self.host.tunnel_keys.announce(key));
+        (self.node.address, self.node.facts) = (self.host.address(), self.facts());
         let hello = Hello {
             protocol_version: PROTOCOL_VERSION,
             node: self.node.clone(),
@@ -318,6 +336,7 @@ impl Session {
         // During an election, a server may accept a hello and then end the session. Queued exits would be lost with it.
         self.has_leader = false;
         self.leaving.begin_session();
+        let (mut addresses, announced) = (self.host.addresses.subscribe(), self.node.address);
         loop {
             let message = tokio::select! {
                 message = inbound.message() => {
@@ -353,6 +372,7 @@ impl Session {
                     not_before = Instant::now() + REPORT_INTERVAL;
                     AgentMessage::Report(self.pending.take(self.host.clock.now()))
                 }
+                true = async { addresses.wait_for(|it| it.main != announced).await.is_ok() } => return SessionEnd::Moved,
                 key = next(&mut self.tunnel_key) => {
                     let tunnel_key = Some(self.host.tunnel_keys.announce(key));
                     AgentMessage::Report(Report { tunnel_key, ..Report::default() })
@@ -426,7 +446,9 @@ impl Session {
                 Ok(())
             }
             Some(Message::Servers(servers)) => {
-                if let Err(error) = self.endpoints.set_servers(servers.addresses) {
+                let addresses =
+                    if servers.candidates.is_empty() { servers.addresses } else { servers.candidates };
+                if let Err(error) = self.endpoints.set_servers(addresses) {
                     // The session continues. The addresses are only needed to find the servers after a restart.
                     tracing::warn!(error = chain(&error), "cannot store the addresses of the servers");
                 }
@@ -458,12 +480,18 @@ impl Session {
         self.events.send(LoopEvent::Core(event)).map_err(|_| SessionEnd::AgentEnds)
     }
 
+    fn facts(&self) -> HostFacts {
+        let certificate_end = self.endpoints.tls().map(|tls| tls.validity.borrow().not_after);
+        HostFacts { certificate_end, ..self.host.facts() }
+    }
+
     fn usage(&mut self) -> Option<Usage> {
         let used = self.meter.measure(&self.host.config.images_dir())?;
         let now = crate::state::clock::wall();
         let overdue_certificate = self.endpoints.tls().and_then(|tls| tls.validity.borrow().overdue_end(now));
         let mut health = model::NodeHealth { overdue_certificate, ..self.host.health() };
         (health.symptoms.clock, health.symptoms.leaderless_for) = (Some(now), self.leaderless_for.flatten());
+        health.symptoms.facts = Some(self.facts());
         Some(Usage { obstacle: self.host.network_problem(), health, ..used })
     }
 

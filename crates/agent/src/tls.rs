@@ -1,6 +1,6 @@
 //! The TLS configurations of this host. New connections use the latest one, without a restart.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use dial::{DialError, ServerEndpoint, Timeouts, dial};
 use model::{HostRole, NodeId};
@@ -10,6 +10,7 @@ use tonic::transport::Channel;
 use trust::{
     folder::StoredIdentity,
     identity::Identity,
+    identity::any_server_name,
     tls::{ConfigError, ReloadableConfig, agent_client_config, agent_server_config},
     tunnel_key::TunnelKeyPair,
     validity::Validity,
@@ -62,11 +63,24 @@ impl HostTls {
         Ok(())
     }
 
+    pub(crate) fn server_at(&self, address: String) -> ServerEndpoint {
+        ServerEndpoint::Tls {
+            address,
+            name: any_server_name(self.identity.cluster),
+            config: self.to_servers.current(),
+        }
+    }
+
+    /// See [`dial::addresses::exchange`].
+    pub(crate) async fn exchange_addresses(&self, servers: &[String]) -> BTreeSet<Ipv4Addr> {
+        dial::addresses::exchange(servers, |address| self.server_at(address)).await
+    }
+
     /// Connects to the agent of another node.
-    pub(crate) async fn dial(&self, node: NodeId, address: SocketAddr) -> Result<Channel, DialError> {
+    pub(crate) async fn dial(&self, node: NodeId, address: String) -> Result<Channel, DialError> {
         let name = Identity { cluster: self.identity.cluster, role: HostRole::Agent, node }.server_name();
         let config = self.to_agents.current();
-        dial(ServerEndpoint::Tls { address: address.to_string(), name, config }, PEER_TIMEOUTS).await
+        dial(ServerEndpoint::Tls { address, name, config }, PEER_TIMEOUTS).await
     }
 }
 

@@ -140,6 +140,7 @@ mod tests {
             replicas: (2..).zip(running).map(replica).collect(),
             callers: Some([caller].into()),
             encryption: Default::default(),
+            other_addresses: Default::default(),
         })
     }
 

@@ -41,7 +41,9 @@ impl Client {
         let members = self.cluster().get_cluster(v1::GetClusterRequest {}).await?.into_inner().members;
         let members = members.into_iter().filter_map(|status| status.member);
         let current = members.filter(|member| member.part() != v1::MemberPart::Removed);
-        self.channel.pool.learn(current.map(|member| member.address).collect());
+        self.channel.pool.learn(
+            current.flat_map(|member| [member.address].into_iter().chain(member.other_addresses)).collect(),
+        );
         Ok(())
     }
 }

@@ -114,8 +114,16 @@ mod tests {
     use super::*;
 
     /// The calls of servers and agents, and metrics: a report must name a silent node instead of waiting for it.
-    const UNLISTED: [&str; 7] =
-        ["Agents/", "Copies/", "VolumeCopies/", "Peers/", "Join/Renew", "Join/Announce", "Metrics/"];
+    const UNLISTED: [&str; 8] = [
+        "Agents/",
+        "Copies/",
+        "VolumeCopies/",
+        "Peers/",
+        "Join/Renew",
+        "Join/Announce",
+        "Join/ExchangeAddresses",
+        "Metrics/",
+    ];
 
     /// Returns a line such as `Control/Watch: server stream` for each method in a `.proto` file.
     fn declared(text: &str) -> Vec<String> {

@@ -3,10 +3,12 @@
 //! [`dial`] returns a tonic channel, which is used in the same way for both. For TLS, the configuration from the crate
 //! `trust` determines the certificate to present and the servers to trust.
 
+pub mod addresses;
 pub mod renewal;
 
 use std::{error::Error, fmt, net::Ipv6Addr, path::PathBuf, sync::Arc, time::Duration};
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::{TcpStream, UnixStream};
@@ -21,7 +23,8 @@ pub enum ServerEndpoint {
     /// The Unix socket of the server on this host.
     Socket(PathBuf),
     Tls {
-        /// Host and port, such as `10.0.0.1:7400`.
+        /// Host and port, such as `10.0.0.1:7400`. If there are several with commas between them, the first that answers
+        /// is used.
         address: String,
         /// The name that the server's certificate must have.
         name: ServerName<'static>,
@@ -95,7 +98,7 @@ pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, Di
             }
             ServerEndpoint::Tls { address, name, config } => {
                 let connect =
-                    service_fn(move |_: Uri| over_tls(address.clone(), name.clone(), config.clone()));
+                    service_fn(move |_: Uri| over_any(address.clone(), name.clone(), config.clone()));
                 endpoint.connect_with_connector(connect).await
             }
         }
@@ -109,6 +112,34 @@ pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, Di
         }),
         Err(_) => Err(failed(format!("no answer within {:?}", patience.connect).into())),
     }
+}
+
+/// Gives each address a head start over the next one, as in RFC 8305. Fails with the error of the first.
+async fn over_any(
+    addresses: String,
+    name: ServerName<'static>,
+    config: Arc<ClientConfig>,
+) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
+    const HEAD_START: Duration = Duration::from_millis(250);
+    let mut attempts = FuturesUnordered::new();
+    for (rank, address) in (0..).zip(addresses.split(',')) {
+        let connection = over_tls(address.to_owned(), name.clone(), config.clone());
+        attempts.push(async move {
+            if rank > 0 {
+                tokio::time::sleep(HEAD_START * rank).await;
+            }
+            (rank, connection.await)
+        });
+    }
+    let mut failure = std::io::ErrorKind::AddrNotAvailable.into();
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
+            (_, Ok(connection)) => return Ok(connection),
+            (0, Err(error)) => failure = error,
+            (_, Err(_)) => {}
+        }
+    }
+    Err(failure)
 }
 
 async fn over_tls(

@@ -8,6 +8,7 @@ use tokio::{sync::watch, time::Instant};
 
 /// The maximum time between two checks. Clocks can be changed and hosts suspended, so do not sleep until the renewal.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(600);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const RETRY: Backoff = Backoff::from_secs(2, 600);
 /// A change of the wall clock by more than this is a jump.
@@ -41,7 +42,15 @@ where
             }
         };
         let (before, began) = (now(), Instant::now());
+        // Certificates that were made with a clock that was ahead are replaced as soon as it is corrected.
+        let is_set_back = || now() + MIN_JUMP.into() < before;
+        let correction = async {
+            while !is_set_back() {
+                tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
+            }
+        };
         tokio::select! {
+            () = correction => continue,
             () = tokio::time::sleep(wait) => {}
             Ok(()) = news.changed() => {}
         }

@@ -373,6 +373,7 @@ impl<C: Codec> Manager<C> {
         DirectoryEntry {
             name: node.info.name.clone(),
             address: node.info.address,
+            other_addresses: node.info.facts.other_addresses.clone(),
             subnet,
             endpoints: is_known.then(|| endpoints.collect()),
             callers: self.has_reported(node.info.id).then(|| self.listed_callers(node, &listed)),

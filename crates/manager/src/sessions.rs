@@ -16,8 +16,8 @@ use std::{
 };
 
 use model::{
-    Desired, FeatureLevel, Millis, Node, NodeId, NodeInfo, Phase, ReplicaId, ServiceKey, Timestamp,
-    UnreachableReason, VolumeOrders,
+    Desired, FeatureLevel, HostFacts, Millis, Node, NodeId, NodeInfo, Phase, ReplicaId, ServiceKey,
+    Timestamp, UnreachableReason, VolumeOrders,
 };
 use store::{Command, NodeStatus};
 
@@ -136,7 +136,13 @@ impl<C: Codec> Manager<C> {
 
     /// Proposes the registration of a node if its host has changed, or if it has no subnet: one may be free now. Fails
     /// with the reason for the agent.
-    fn register_node(&mut self, now: Timestamp, info: NodeInfo) -> Result<(), String> {
+    fn register_node(&mut self, now: Timestamp, mut info: NodeInfo) -> Result<(), String> {
+        if self.proposed_state().level() < FeatureLevel::HOST_FACTS {
+            info.facts = Default::default();
+        }
+        if info.facts.other_addresses.len() > HostFacts::MAX_ADDRESSES {
+            return Err(format!("a node can have at most {} further addresses", HostFacts::MAX_ADDRESSES));
+        }
         admission::check_platform(self.proposed_state(), &info)?;
         self.admit(now, &info).map_err(|error| error.to_string())?;
         let is_registered = |known: &Arc<Node>| known.info == info && known.subnet.is_some();

@@ -22,6 +22,8 @@ pub struct DirectoryEntry {
     pub name: Name,
     /// The address at which other nodes reach this one.
     pub address: Ipv4Addr,
+    /// Further addresses that they may try.
+    pub other_addresses: BTreeSet<Ipv4Addr>,
     /// The subnet of the node's replicas. `None` if the node has none, or shares it with another node.
     pub subnet: Option<Subnet>,
     /// The ready replicas behind published ports. `None` if the leader does not know them yet: the last known ones stay
@@ -292,6 +294,7 @@ mod tests {
                 Some(_) => NodeEncryption::With(TunnelKey([address; 32])),
                 None => NodeEncryption::Unchanged,
             },
+            other_addresses: Default::default(),
         })
     }
 

@@ -135,6 +135,8 @@ impl FeatureLevel {
     pub const EVENT_SUBJECTS: FeatureLevel = FeatureLevel(22);
     /// `maxErrors` of routes, and the records of releases. Only servers need this level.
     pub const RELEASES: FeatureLevel = FeatureLevel(22);
+    /// [`crate::HostFacts`] of nodes, and further addresses of servers.
+    pub const HOST_FACTS: FeatureLevel = FeatureLevel(22);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -16,6 +16,7 @@ pub mod event;
 pub mod feature_level;
 mod grants;
 mod host_access;
+mod host_facts;
 mod host_folder;
 mod host_name;
 pub mod id;
@@ -81,6 +82,7 @@ pub use event::{Event, EventKind};
 pub use feature_level::FeatureLevel;
 pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
 pub use host_access::{Device, HostAccess};
+pub use host_facts::{HostFacts, HostFeature, is_public};
 pub use host_folder::{FolderSurvey, HostFolder};
 pub use host_name::{HostName, HostNameError};
 pub use id::{

@@ -10,9 +10,24 @@ pub struct Member {
     pub name: Name,
     /// The address, with port, at which other servers reach this one.
     pub address: String,
+    /// Addresses that the server has found out itself: its public one behind NAT, or a new one. The newest is first.
+    pub other_addresses: Vec<String>,
     pub part: MemberPart,
     /// When the member was given this part.
     pub since: Timestamp,
+}
+
+impl Member {
+    pub const MAX_OTHER_ADDRESSES: usize = 4;
+
+    pub fn addresses(&self) -> impl Iterator<Item = &String> {
+        [&self.address].into_iter().chain(&self.other_addresses)
+    }
+
+    /// Returns all addresses with commas between them, which is the form for connecting.
+    pub fn candidates(&self) -> String {
+        Vec::from_iter(self.addresses().map(String::as_str)).join(",")
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

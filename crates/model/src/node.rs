@@ -6,7 +6,8 @@
 use std::{collections::BTreeMap, fmt, net::Ipv4Addr};
 
 use crate::{
-    Bytes, CopyId, Digest, MilliCpu, Millis, Name, NodeId, Platform, ServiceKey, Subnet, Timestamp, Version,
+    Bytes, CopyId, Digest, HostFacts, MilliCpu, Millis, Name, NodeId, Platform, ServiceKey, Subnet,
+    Timestamp, Version,
 };
 
 /// The facts about a host that its agent sends when it opens a session.
@@ -27,6 +28,13 @@ pub struct NodeInfo {
     pub agent_version: String,
     /// `linux/amd64` for agents that do not report it.
     pub platform: Platform,
+    pub facts: HostFacts,
+}
+
+impl NodeInfo {
+    pub fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        [self.address].into_iter().chain(self.facts.other_addresses.iter().copied())
+    }
 }
 
 /// The resources of a host that are in use, also by other programs, and its network problems.
@@ -60,6 +68,8 @@ pub struct NodeHealth {
 pub struct Symptoms {
     /// The nodes whose replicas this one does not reach.
     pub unreachable: Vec<NodeId>,
+    /// The nodes to which this one sends unencrypted packets over a public network.
+    pub unencrypted: Vec<NodeId>,
     /// The published TCP ports, and those of the proxy, at which the node's own connections fail.
     pub failing_ports: Vec<u16>,
     /// The node whose ports this one tests from outside, and those of them that have ceased to answer.
@@ -77,6 +87,7 @@ pub struct Symptoms {
     pub clock: Option<Timestamp>,
     /// The time between the previous session of the agent and this one.
     pub leaderless_for: Option<Millis>,
+    pub facts: Option<HostFacts>,
 }
 
 /// A resource of a host that has been nearly exhausted for a while.
@@ -302,6 +313,7 @@ mod tests {
             subnet: None,
             agent_version: "0.1.0".to_owned(),
             platform: Platform::default(),
+            facts: Default::default(),
         };
         Node::new(info, Timestamp(0), Version(1))
     }

@@ -128,6 +128,9 @@ kinds! {
     /// The memory or the processors of a node are nearly exhausted.
     Overloaded = "overloaded", "Node overloaded";
     WrongClock = "wrong-clock", "Wrong clock";
+    /// The kernel of a node lacks a feature that ordinary replicas need.
+    NodeLimited = "node-limited", "Node limited";
+    Unencrypted = "unencrypted", "Traffic not encrypted";
     /// The data of a volume is missing, or it is unclear which copy has it.
     VolumeData = "volume-data", "Volume data in doubt";
     ProxyFailed = "proxy-failed", "Proxy failed";

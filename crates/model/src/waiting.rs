@@ -132,7 +132,7 @@ pub struct Unplaceable {
     pub refused: BTreeMap<String, u32>,
     /// The number of nodes that each further placement rule excludes, by its field and value: `onePer: node`.
     pub excluded: BTreeMap<String, u32>,
-    /// The number of nodes for whose platform an image does not exist, by [`crate::ReplicaTemplate::platform_obstacle`].
+    /// The number of nodes whose processor or kernel does not suit the revision, by the description of the obstacle.
     pub other_platform: BTreeMap<String, u32>,
 }
 

@@ -70,8 +70,11 @@ pub(crate) fn add_ipv6_neighbours(
     bridge: Bridge,
     sandboxes: &[Ipv4Addr],
 ) -> Result<(), Error> {
-    let neighbour =
-        |address: &Ipv4Addr| Entry { address: *address, ethernet: link::ethernet_address(*address) };
+    let neighbour = |address: &Ipv4Addr| Entry {
+        address: *address,
+        ethernet: link::ethernet_address(*address),
+        port: None,
+    };
     Ok(host.change(|batch| {
         pool::add_ipv6_neighbours(batch, versions, bridge.index, sandboxes.iter().map(neighbour))
     })?)

@@ -1,6 +1,6 @@
 //! The configuration of a network, and the names of kernel objects that follow from it.
 
-use std::{net::Ipv4Addr, path::PathBuf};
+use std::{collections::BTreeSet, net::Ipv4Addr, net::SocketAddrV4, path::PathBuf};
 
 use crate::{PublicKey, Subnet};
 
@@ -30,7 +30,7 @@ pub struct Config {
 /// The overlay that joins the sandboxes of several hosts into one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overlay {
-    /// This host's address in the network that the hosts share; other hosts send to it.
+    /// The address by which the other hosts know this one.
     pub address: Ipv4Addr,
     /// The VXLAN network identifier, 24 bits. It is the same on all hosts of a network, and different for another
     /// network on the same hosts.
@@ -47,13 +47,45 @@ impl Overlay {
 }
 
 /// Another host of the overlay.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
+    /// Its [`Overlay::address`].
     pub address: Ipv4Addr,
     /// The subnet of its sandboxes.
     pub subnet: Subnet,
     /// The key with which it encrypts. `None` if it cannot.
     pub key: Option<PublicKey>,
+    pub path: PeerPath,
+}
+
+/// The addresses of a peer as this host sees them. They differ from its own behind NAT, and with several networks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct PeerPath {
+    pub reach: Reach,
+    /// Further addresses from which the peer sends.
+    pub sources: BTreeSet<Ipv4Addr>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Reach {
+    /// [`Peer::address`] is tried.
+    #[default]
+    Unknown,
+    /// This host can connect to the peer at this address.
+    Direct(Ipv4Addr),
+    /// The peer is behind a router, which lets only answers in.
+    Answering(SocketAddrV4),
+}
+
+impl Peer {
+    /// Returns the destination of packets.
+    pub fn endpoint(&self) -> SocketAddrV4 {
+        match self.path.reach {
+            Reach::Unknown => SocketAddrV4::new(self.address, Overlay::PORT),
+            Reach::Direct(address) => SocketAddrV4::new(address, Overlay::PORT),
+            Reach::Answering(endpoint) => endpoint,
+        }
+    }
 }
 
 /// An error that explains why a configuration cannot be used.

@@ -137,7 +137,12 @@ fn veth(names: &Names) -> Result<String, String> {
 fn vxlan(names: &Names) -> Result<String, netlink::Error> {
     let mut socket = Socket::open(netlink::Protocol::Route)?;
     let mut batch = Batch::new();
-    let example = Tunnel { number: 1, local: EXAMPLE.gateway(), port: Overlay::PORT };
+    let example = Tunnel {
+        number: 1,
+        local: EXAMPLE.gateway(),
+        port: Overlay::PORT,
+        ethernet: vxlan::ethernet_address(EXAMPLE.gateway()),
+    };
     vxlan::add(&mut batch, &names.vxlan, names.tunnel_group, example, None);
     socket.execute(&mut batch)?;
     Ok("a tunnel to other hosts is made".to_string())
@@ -165,7 +170,13 @@ fn tables(names: &Names) -> Vec<Check> {
     let overlay = Overlay { address: EXAMPLE.gateway(), network: 1 };
     let tunnel_config = Some(TunnelConfig { overlay, peers: Some(VxlanPeers::default()) });
     let new_sandboxes = NewSandboxes::Closed;
-    let base_config = BaseConfig { subnet: EXAMPLE, former: Vec::new(), tunnel_config, new_sandboxes };
+    let base_config = BaseConfig {
+        subnet: EXAMPLE,
+        former: Vec::new(),
+        closed_links: Vec::new(),
+        tunnel_config,
+        new_sandboxes,
+    };
     let mut firewall =
         match Firewall::open(names, forwarding::versions_of_host(), base_config, BTreeMap::new()) {
             Ok(firewall) => firewall,
@@ -269,7 +280,7 @@ fn host_networks(replicas: Subnet) -> Vec<Check> {
         Check::of("addresses", "replicas and that network do not reach each other", free).optional(),
         Check::of(
             "mtu",
-            "connections between replicas on different hosts can hang, such as those of QUIC",
+            "if the node uses that link, its replicas have no IPv6, and QUIC does not work",
             wide,
         )
         .optional(),

@@ -7,13 +7,21 @@
 
 use std::{fs, io, path::Path};
 
-use crate::{error::Error, host::enable_sysctl, ip::IpVersion};
+use crate::{
+    error::Error,
+    host::enable_sysctl,
+    ip::IpVersion,
+    netlink::link::{LOOPBACK, Link},
+};
 
 const IPV4: &str = "/proc/sys/net/ipv4/ip_forward";
 const IPV6: &str = "/proc/sys/net/ipv6/conf/all/forwarding";
 const IPV6_LINKS: &str = "/proc/sys/net/ipv6/conf";
 /// Applies to links that do not exist yet, such as the bridge.
 const IPV6_DISABLED: &str = "/proc/sys/net/ipv6/conf/default/disable_ipv6";
+
+/// Source: RFC 8200, section 5.
+const IPV6_MIN_MTU: u32 = 1_280;
 
 const IPV4_ONLY: &[IpVersion] = &[IpVersion::V4];
 
@@ -23,14 +31,45 @@ pub(crate) fn versions_of_host() -> &'static [IpVersion] {
     if has_ipv6 { &[IpVersion::V4, IpVersion::V6] } else { IPV4_ONLY }
 }
 
+/// Whether links with this packet size have settings for IPv6. They have none after a boot with `ipv6.disable=1`.
+pub(crate) fn links_have_ipv6(mtu: Option<u32>) -> bool {
+    mtu.is_none_or(|mtu| mtu >= IPV6_MIN_MTU) && Path::new(IPV6_LINKS).exists()
+}
+
+/// Returns the links from which the host forwarded nothing before [`enable`], and so must forward only the packets of
+/// sandboxes. Links that appear later are left to their programs, such as Docker or a VPN.
+///
+/// Later processes find forwarding enabled, so files beside `state_dir` keep the names until the next boot.
+pub(crate) fn closed_links(state_dir: &Path, links: &[Link]) -> Result<Vec<(IpVersion, String)>, Error> {
+    let mut closed = Vec::new();
+    for (version, setting, family) in [(IpVersion::V4, IPV4, "ipv4"), (IpVersion::V6, IPV6, "ipv6")] {
+        let path = state_dir.with_extension(format!("closed-{family}"));
+        let is_off = |setting: &str| fs::read_to_string(setting).is_ok_and(|value| value.trim() == "0");
+        if is_off(setting) && !path.exists() {
+            let names = links
+                .iter()
+                .filter(|link| link.index != LOOPBACK && !link.is_ours())
+                .map(|link| link.name.as_str());
+            let names =
+                names.filter(|name| is_off(&format!("/proc/sys/net/{family}/conf/{name}/forwarding")));
+            fs::write(&path, Vec::from_iter(names).join("\n"))
+                .map_err(|source| Error::StateDir { path: path.clone(), source })?;
+        }
+        closed.extend(
+            fs::read_to_string(&path).unwrap_or_default().lines().map(|name| (version, name.to_owned())),
+        );
+    }
+    Ok(closed)
+}
+
 /// Whether an administrator has disabled IPv6. An unreadable setting does not count: the process may lack descriptors.
 pub(crate) fn is_ipv6_disabled() -> bool {
     fs::read_to_string(IPV6_DISABLED).is_ok_and(|disabled| disabled.trim() != "0")
 }
 
 /// Lets the host forward IPv6 packets if it has IPv6. Returns the versions that sandboxes can have.
-pub(crate) fn enable_versions() -> &'static [IpVersion] {
-    let versions = versions_of_host();
+pub(crate) fn enable_versions(mtu: Option<u32>) -> &'static [IpVersion] {
+    let versions = if links_have_ipv6(mtu) { versions_of_host() } else { IPV4_ONLY };
     if versions.contains(&IpVersion::V6)
         && let Err(error) = enable(IpVersion::V6)
     {

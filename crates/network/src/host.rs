@@ -19,7 +19,13 @@ use crate::{
 
 /// The shortest prefix of a route that counts as a network of its own. VPN clients add two routes to half of all
 /// addresses each, which together replace the default route.
-pub(crate) const MIN_ROUTE_PREFIX: u8 = 2;
+const MIN_ROUTE_PREFIX: u8 = 2;
+
+/// Whether our routes must not take addresses from this one. Providers route all of 10.0.0.0/8 to a private network
+/// that uses little of it.
+pub(crate) fn is_network(route: Subnet) -> bool {
+    route.prefix() >= 10
+}
 
 /// The bridge of the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +48,7 @@ pub(crate) fn repair_bridge(
     };
     assign_addresses(socket, bridge.index, config, versions, former)?;
     versions.iter().try_for_each(|version| forwarding::enable(*version))?;
-    // Lets connections from the host's 127.0.0.1 leave through the bridge, and through no other link.
-    enable_sysctl(format!("/proc/sys/net/ipv4/conf/{}/route_localnet", names.bridge).into())?;
+    enable_routing(&names.bridge)?;
     Ok(bridge)
 }
 
@@ -104,7 +109,7 @@ fn assign_addresses(
     if let Some(mtu) = config.mtu {
         link::set_mtu(&mut batch, bridge, mtu);
     }
-    link::disable_ipv6_link_local(&mut batch, bridge);
+    link::disable_ipv6_link_local(&mut batch, bridge, config.mtu);
     link::bring_up(&mut batch, bridge);
     Ok(socket.execute(&mut batch)?)
 }
@@ -122,10 +127,18 @@ pub(crate) fn own_links(socket: &mut Socket, names: &Names) -> Result<BTreeSet<u
 /// be unreachable.
 pub(crate) fn refuse_overlap(socket: &mut Socket, names: &Names, subnet: Subnet) -> Result<(), Error> {
     let ours = own_links(socket, names)?;
-    match overlaps(socket, subnet, |link| ours.contains(&link.index))?.into_iter().next() {
+    match overlaps(socket, subnet, |link| ours.contains(&link.index))?
+        .into_iter()
+        .find(|(other, _)| is_network(*other))
+    {
         None => Ok(()),
         Some((other, link)) => Err(Error::Overlap { subnet, other, link }),
     }
+}
+
+/// Whether the host reaches addresses of a subnet by a route of another program, except its default route.
+pub fn is_routed(subnet: Subnet) -> Result<bool, Error> {
+    Ok(!overlaps(&mut Socket::open(netlink::Protocol::Route)?, subnet, link::Link::is_ours)?.is_empty())
 }
 
 /// Returns the other networks that overlap the subnet, each with the link that leads there.
@@ -159,6 +172,12 @@ pub(crate) fn ignore_missing_device(result: Result<(), crate::netlink::Error>) -
         Err(error) if error.refusal() == Some(Errno::NODEV) => Ok(()),
         other => Ok(other?),
     }
+}
+
+/// Lets one of our links forward packets, also those of connections from the host's 127.0.0.1 to published ports.
+pub(crate) fn enable_routing(link: &str) -> Result<(), Error> {
+    let enable = |setting| enable_sysctl(format!("/proc/sys/net/ipv4/conf/{link}/{setting}").into());
+    enable("forwarding").and_then(|()| enable("route_localnet"))
 }
 
 pub(crate) fn enable_sysctl(path: PathBuf) -> Result<(), Error> {

@@ -52,7 +52,7 @@ pub use ::subnet::{
     ipv6_address,
 };
 pub use addresses::{AddressError, Addresses};
-pub use config::{Config, ConfigError, NewSandboxes, Overlay, Peer};
+pub use config::{Config, ConfigError, NewSandboxes, Overlay, Peer, PeerPath, Reach};
 pub use conntrack::lost::Abandon;
 pub use doctor::{Check, Status, doctor};
 pub use echo::Echo;
@@ -60,9 +60,11 @@ pub use encryption::{Encryption, PrivateKey, PublicKey};
 pub use enter::{call_in_namespace, run_in_namespace};
 pub use error::Error;
 pub use firewall::{BlockingChain, OpenError, RESOLVER_PORT, link_local::LinkLocal};
+pub use host::is_routed;
 pub use namespace::NamespaceError;
 pub use netlink::Error as NetlinkError;
 pub use network::{Ipv6, Network, Sandbox};
+pub use overlay::sender_port;
 pub use pin::pinned_sandboxes;
 pub use published::{Affinity, Published, VirtualService, loopback_stand_in};
 pub use sockets::{Listener, PendingRequest, listeners, pending_requests};

@@ -19,7 +19,7 @@ use std::{
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::{
-    Config, Encryption, Peer, Subnet, adopted,
+    Config, Encryption, Overlay, Peer, Subnet, adopted,
     challenge::Challenger,
     config::Names,
     conntrack::{Scope, lost::Connection},
@@ -56,6 +56,8 @@ pub struct Network {
     connected: Mutex<Option<Connected>>,
     /// The reasons why peers are excluded, for people.
     excluded: Mutex<Vec<String>>,
+    /// That of the configuration, with the present address.
+    overlay: Mutex<Option<Overlay>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,7 @@ enum Lifecycle {
 /// The input of [`Network::connect`].
 #[derive(PartialEq)]
 struct Connected {
+    overlay: Option<Overlay>,
     peers: Vec<Peer>,
     encryption: Option<Encryption>,
 }
@@ -120,10 +123,15 @@ impl Network {
         let base_config = BaseConfig {
             subnet: config.subnet,
             former: former.clone(),
+            closed_links: forwarding::closed_links(&config.state_dir, &netlink::link::list(&mut socket)?)?,
             tunnel_config,
             new_sandboxes: config.new_sandboxes,
         };
-        let firewall = Firewall::open(&names, forwarding::enable_versions(), base_config, allowed_ports)?;
+        if pins.is_empty() && host::find_bridge(&mut socket, &names)?.is_none() {
+            crate::firewall::remove_saved(&names)?;
+        }
+        let firewall =
+            Firewall::open(&names, forwarding::enable_versions(config.mtu), base_config, allowed_ports)?;
         let versions = firewall.versions();
         let bridge = host::repair_bridge(&mut socket, &config, &names, versions, &former)?;
         let sandboxes = || pins.values().map(|held| (&held.pin, held.namespace.as_fd()));
@@ -143,6 +151,7 @@ impl Network {
         Ok(Network {
             lifecycle: RwLock::new(Lifecycle::Open),
             pool: Pool::start(factory.clone(), config.pool_size)?,
+            overlay: Mutex::new(config.overlay),
             config,
             names,
             factory,

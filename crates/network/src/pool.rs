@@ -78,20 +78,19 @@ impl NamespaceFactory {
         Ok(std::mem::replace(&mut *self.bridge(), found) != found)
     }
 
-    /// Attaches a port to the present bridge after its bridge was deleted. A port that is missing was deleted with its
-    /// sandbox.
+    /// Attaches a port to the present bridge, and brings it up. A port that is missing was deleted with its sandbox.
     pub(crate) fn reattach_port(&self, port: &str, address: Ipv4Addr) -> Result<(), Error> {
         let mut host = self.host();
         let Ok(Some(index)) = link::await_carrier(&mut host, port) else { return Ok(()) };
         let mut batch = Batch::new();
-        link::set_bridge(&mut batch, port, self.bridge().index);
+        link::set_bridge(&mut batch, port, self.bridge().index, self.mtu);
         self.add_neighbour(&mut batch, index, address);
         Ok(host.execute(&mut batch)?)
     }
 
     /// Tells the bridge where a sandbox is, and the host its Ethernet address.
     fn add_neighbour(&self, batch: &mut Batch, port: u32, address: Ipv4Addr) {
-        let entry = Entry { address, ethernet: link::ethernet_address(address) };
+        let entry = Entry { address, ethernet: link::ethernet_address(address), port: None };
         link::add_static_fdb_entry(batch, port, entry.ethernet);
         add_ipv6_neighbours(batch, self.versions, self.bridge().index, [entry].into_iter());
     }
@@ -116,7 +115,7 @@ impl NamespaceFactory {
         self.host().execute(&mut outside)?;
         let mut inside = Batch::new();
         link::bring_up(&mut inside, link::LOOPBACK);
-        link::disable_ipv6_link_local(&mut inside, link::SANDBOX_LINK);
+        link::disable_ipv6_link_local(&mut inside, link::SANDBOX_LINK, self.mtu);
         link::bring_up(&mut inside, link::SANDBOX_LINK);
         namespace.inside.execute(&mut inside)?;
         link::await_carrier(&mut namespace.inside, link::SANDBOX_LINK_NAME)?;
@@ -152,7 +151,7 @@ pub(crate) fn configure(
     address: Ipv4Addr,
     subnet: Subnet,
 ) {
-    let gateway = Entry { address: subnet.gateway(), ethernet: bridge.ethernet };
+    let gateway = Entry { address: subnet.gateway(), ethernet: bridge.ethernet, port: None };
     add_ipv6_neighbours(inside, versions, link::SANDBOX_LINK, [gateway].into_iter());
     for version in versions.iter().copied() {
         let own = match version {

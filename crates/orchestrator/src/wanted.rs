@@ -92,11 +92,9 @@ fn of_global<'a>(
     let mut wanted = Wanted::default();
     let mut nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();
     nodes.sort_by_key(|node| (&node.info.name, node.info.id));
-    let template = state.revision(&service.key, target).map(|revision| &revision.template);
-    let has_images =
-        |node: &Node| template.is_none_or(|one| one.image_without(&node.info.platform).is_none());
+    let can_run = |node: &Node| state.host_obstacle(&node.info, &service.key, target).is_none();
     let is_allowed = |node: &Node| eligibility.allows(node.info.id, &node.effective_labels());
-    let runs_anywhere = nodes.iter().any(|node| has_images(node) && is_allowed(node));
+    let runs_anywhere = nodes.iter().any(|node| can_run(node) && is_allowed(node));
     let mut eligible: Vec<(Slot, &Node)> = Vec::new();
     for node in nodes {
         let (id, slot) = (node.info.id, known.get(&node.info.id).copied());
@@ -104,7 +102,7 @@ fn of_global<'a>(
         let has_replica = slot.is_some_and(|slot| kept.contains_key(&slot));
         if is_draining && !(has_replica && has_other_workloads(state, observed, id)) {
             wanted.leaving.extend(slot.map(|slot| (slot, StopReason::NodeDrained { node: id })));
-        } else if !is_allowed(node) || runs_anywhere && !has_images(node) {
+        } else if !is_allowed(node) || runs_anywhere && !can_run(node) {
             wanted.leaving.extend(slot.map(|slot| (slot, StopReason::Misplaced { node: id })));
         } else {
             eligible.extend(slot.or_else(|| unused.next()).map(|slot| (slot, node)));

@@ -4,8 +4,9 @@ use std::{collections::BTreeMap, path::Path};
 
 use manager::View;
 use model::{
-    Bytes, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem, ProblemKind, Replica,
-    Scheduling, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage, schedule::utc,
+    Bytes, HostFeature, Member, MemberId, MemberPart, Millis, Name, Node, NodeId, Problem, ProblemKind,
+    Replica, Scheduling, ServiceKey, Severity, Subject, Timestamp, UnreachableReason, Usage,
+    listing::first_few, schedule::utc,
 };
 
 use super::critical_if;
@@ -37,7 +38,7 @@ pub(super) fn have_reported(view: &View, now: Timestamp) -> bool {
     })
 }
 
-pub(super) fn lost_nodes(view: &View, now: Timestamp) -> LostNodes {
+pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNodes {
     let lost = |node: &Node| {
         let report = view.observed.node(node.info.id)?;
         let silence = report.unreachable_reason?;
@@ -47,11 +48,38 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp) -> LostNodes {
         }
         let is_drained = matches!(node.scheduling, Scheduling::Draining { .. })
             && view.state.replicas_on(node.info.id).next().is_none();
-        let reason = format!("{}: {silence}", if is_down { "down" } else { "unreachable" });
+        let cause =
+            node.info.facts.certificate_end.filter(|end| *end < wall).map_or(silence.to_string(), expired);
+        let reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
         let since = Some(node.down_since.map_or(report.since, |down| down.min(report.since)));
         Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, critical_if(!is_drained), reason) })
     };
     view.state.nodes().filter_map(|node| Some((node.info.id, lost(node)?))).collect()
+}
+
+fn expired(end: Timestamp) -> String {
+    format!(
+        "its certificate expired at {}; if the clocks are right, get a token with `wharf cluster token create --role \
+         agent`, and run `wharf join --again --token TOKEN SERVER:7400` on that host, which keeps the node",
+        utc(end)
+    )
+}
+
+/// Returns the problem of a server that works only over the connections that it opens itself.
+pub fn unreachable_server(member: &Member) -> Problem {
+    let reason = format!(
+        "the leader cannot connect to it at {}, so nodes may lose the cluster when it leads; open that port, or \
+         correct `advertise` in its host.json",
+        first_few(member.addresses(), 5)
+    );
+    let subject = Subject::Server(member.name.to_string());
+    Problem::new(
+        ProblemKind::ServerLost,
+        Severity::Warning,
+        subject,
+        reason,
+        "wharf cluster members".to_owned(),
+    )
 }
 
 pub(super) fn lost_servers(
@@ -97,6 +125,10 @@ pub(super) fn of_nodes(view: &View) -> Vec<Problem> {
             let problem = of_node(node, ProblemKind::NodeIsolated, Severity::Critical, reason);
             problems.push(Problem { affected: users(|_| true), ..problem });
         }
+        // Only the role `ci` needs user namespaces, and its services name their lack.
+        let lacking = node.info.facts.lacking.iter().find(|it| **it != HostFeature::UserNamespaces);
+        problems
+            .extend(lacking.map(|it| of_node(node, ProblemKind::NodeLimited, Severity::Warning, it.lack())));
         let Some(usage) = view.observed.node(node.info.id).and_then(|report| report.usage.as_ref()) else {
             continue;
         };

@@ -25,13 +25,15 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use manager::View;
 use model::{MemberId, Millis, Problem, ProblemKind, Severity, Subject, Timestamp};
 
-pub use hosts::{LOST_AFTER, ServerFacts, network_obstacle, no_leader, of_server};
+pub use hosts::{LOST_AFTER, ServerFacts, network_obstacle, no_leader, of_server, unreachable_server};
 
 /// The knowledge of the leader that is not in its view.
 #[derive(Debug, Default)]
 pub struct Facts {
     /// The cluster's time.
     pub now: Timestamp,
+    /// The time of day.
+    pub wall: Timestamp,
     /// For how long this leader has had no message of each other member.
     pub silences: BTreeMap<MemberId, Millis>,
     /// The problems that take I/O or cryptography to find: of proxies, certificates, and the disks of servers.
@@ -48,8 +50,8 @@ pub struct Findings {
 }
 
 pub fn find(view: &View, facts: Facts) -> Findings {
-    let Facts { now, silences, others } = facts;
-    let mut lost = hosts::lost_nodes(view, now);
+    let Facts { now, wall, silences, others } = facts;
+    let mut lost = hosts::lost_nodes(view, now, wall);
     let of_volumes = volumes::problems(view);
     let of_workloads = workloads::problems(view, &mut lost, &of_volumes, now);
     let all = lost

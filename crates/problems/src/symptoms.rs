@@ -1,6 +1,6 @@
 //! The problems that nodes find with their own tests: broken paths, overload, wrong clocks and a time without a leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use manager::View;
 use model::{
@@ -44,7 +44,12 @@ pub(super) fn problems(view: &View, now: Timestamp) -> Vec<Problem> {
             problems.extend((!problem.affected.is_empty()).then_some(Problem { reason, ..problem }));
         }
     }
-    problems.into_iter().chain(wrong_clocks(view)).chain(was_leaderless(view, now)).collect()
+    problems
+        .into_iter()
+        .chain(unencrypted(view, now))
+        .chain(wrong_clocks(view))
+        .chain(was_leaderless(view, now))
+        .collect()
 }
 
 /// Iterates over the connected nodes.
@@ -101,7 +106,7 @@ fn unreachable(view: &View, now: Timestamp) -> Vec<Problem> {
         let ends = Vec::from_iter(ends.map(|other| format!("{} ({})", other.info.name, other.info.address)));
         let reason = format!(
             "packets of replicas do not pass between {} ({}) and {}; open UDP port {} between them, also at the provider, \
-             and check that the hosts forward packets and answer pings",
+             and behind NAT also the TCP port on one side; check that the hosts forward packets and answer pings",
             node.info.name,
             node.info.address,
             first_few(&ends, 5),
@@ -115,6 +120,21 @@ fn unreachable(view: &View, now: Timestamp) -> Vec<Problem> {
         })
     };
     others.iter().filter_map(problem).collect()
+}
+
+/// One problem for the cluster, because each path has two ends.
+fn unencrypted(view: &View, now: Timestamp) -> Option<Problem> {
+    let paths = reports(view).flat_map(|(from, it)| it.unencrypted.iter().map(|to| [from.info.id, *to]));
+    let ends =
+        BTreeSet::from_iter(paths.filter(|ends| ends.iter().all(|id| is_up(view, *id, now))).flatten());
+    let names = BTreeSet::from_iter(ends.into_iter().map(|id| view.state.node_name(id)));
+    let reason = format!(
+        "packets of replicas cross a public network unencrypted between {}; give each node that shows \"encryption \
+         none\" a kernel with WireGuard, or connect the hosts by a VPN",
+        first_few(&names, 5)
+    );
+    let command = format!("wharf describe node {}", names.first()?);
+    Some(Problem::new(ProblemKind::Unencrypted, Severity::Warning, Subject::Cluster, reason, command))
 }
 
 fn overloaded(node: &Node, what: &str, Pressure { used_percent, services }: &Pressure) -> Problem {

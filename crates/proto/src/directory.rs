@@ -62,6 +62,7 @@ fn listing((node, listing): (&NodeId, &Arc<DirectoryEntry>)) -> wire::Listing {
         node: node.0,
         name: listing.name.to_string(),
         address_ipv4: listing.address.into(),
+        other_addresses_ipv4: listing.other_addresses.iter().map(|it| it.to_bits()).collect(),
         subnet: listing.subnet.map(Into::into),
         endpoints: endpoints.map(|all| {
             let (endpoints, endpoints_with_options) =
@@ -181,6 +182,7 @@ impl TryFrom<wire::Listing> for (NodeId, Arc<DirectoryEntry>) {
         let listing = DirectoryEntry {
             name: field::parsed(&wire.name, "name")?,
             address: Ipv4Addr::from(wire.address_ipv4),
+            other_addresses: wire.other_addresses_ipv4.into_iter().map(Ipv4Addr::from).collect(),
             subnet: field::optional(wire.subnet, "subnet")?,
             endpoints: is_known.then(|| endpoints.into_iter().collect()),
             replicas: replicas.into_iter().collect(),
@@ -300,6 +302,7 @@ mod tests {
             replicas: Default::default(),
             callers: None,
             encryption: NodeEncryption::None,
+            other_addresses: Default::default(),
         });
         assert_eq!(listing((&NodeId(1), &node)).endpoints.unwrap().endpoints, []);
     }

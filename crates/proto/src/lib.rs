@@ -65,7 +65,7 @@ pub use error::{DecodeError, Problem};
 pub use network_policy::{allow_from_from_wire, allow_from_to_wire};
 pub use objects::{NamedObject, ObjectResult};
 pub use route::{domains_from_wire, domains_to_wire};
-pub use session::{CLUSTER_HEADER, LEADER_HEADER, PROTOCOL_VERSION};
+pub use session::{CLUSTER_HEADER, LEADER_CANDIDATES_HEADER, LEADER_HEADER, PROTOCOL_VERSION, named_leader};
 pub use values::{values_from_wire, values_to_wire};
 
 /// The largest gRPC message in bytes. The largest ones are the assignments of a big node and an apply of many services.

@@ -9,6 +9,7 @@ table::conversions! {
         id: newtype(MemberId),
         name: parsed,
         address: same,
+        other_addresses: same,
         part: value(v1::MemberPart),
         since as since_unix_ms: newtype(Timestamp),
     }

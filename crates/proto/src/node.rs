@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::{
-    Bytes, MilliCpu, Millis, Node, NodeId, NodeInfo, NodeReadiness, ReplicaRange, Scheduling, Settings,
-    Timestamp, Version,
+    Bytes, HostFacts, HostFeature, MilliCpu, Millis, Node, NodeId, NodeInfo, NodeReadiness, ReplicaRange,
+    Scheduling, Settings, Timestamp, Version,
 };
 use store::NodeChange;
 
@@ -12,6 +12,10 @@ use crate::{
     field, table,
     v1::{self, node_change},
 };
+
+table::enums! {
+    HostFeature { Containers, MemoryLimits, CpuLimits, ProcessLimits, UserNamespaces }
+}
 
 table::conversions! {
     NodeInfo as v1::NodeInfo {
@@ -27,6 +31,18 @@ table::conversions! {
             |wire| if wire.is_empty() { model::Platform::default() } else { field::parsed(&wire, "platform")? },
         ),
         subnet: with(|subnet| subnet.map(Into::into), |wire| field::optional(wire, "subnet")?),
+        facts: with(
+            |facts| (*facts != HostFacts::default()).then(|| facts.into()),
+            |wire| field::optional(wire, "facts")?.unwrap_or_default(),
+        ),
+    }
+    HostFacts as v1::HostFacts {
+        other_addresses as other_addresses_ipv4: each(ipv4),
+        certificate_end as certificate_end_unix_ms: optional_newtype(Timestamp),
+        lacking: with(
+            |all| all.iter().map(|one| v1::HostFeature::from(*one).into()).collect(),
+            |wire| wire.into_iter().flat_map(|one| field::value::<v1::HostFeature, HostFeature>(one, "lacking")).collect(),
+        ),
     }
     Node as v1::Node {
         info: required,

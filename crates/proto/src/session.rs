@@ -26,6 +26,16 @@ pub const CLUSTER_HEADER: &str = "wharf-cluster";
 /// The header with the leader's address (host and port), in refusals by servers that are not the leader.
 pub const LEADER_HEADER: &str = "wharf-leader";
 
+/// The same with all addresses of the leader: [`model::Member::candidates`].
+pub const LEADER_CANDIDATES_HEADER: &str = "wharf-leader-candidates";
+
+/// Returns the addresses of the leader that a refusal names.
+pub fn named_leader(status: &tonic::Status) -> Option<&str> {
+    [LEADER_CANDIDATES_HEADER, LEADER_HEADER]
+        .into_iter()
+        .find_map(|name| status.metadata().get(name)?.to_str().ok())
+}
+
 /// Encodes templates that several replicas share only once, because nodes often run many replicas of one revision.
 impl From<&[Assignment]> for v1::AssignmentSet {
     fn from(assignments: &[Assignment]) -> Self {

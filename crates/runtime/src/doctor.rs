@@ -73,13 +73,38 @@ pub fn doctor(dir: &Path) -> Vec<Check> {
         "images cannot be stacked; load the overlay module",
     ));
     checks.extend(newer_calls(dir));
-    let cost = "containers get no user namespace: root in them is root of the host, though with few rights; \
+    let cost = "containers get no user namespace: root in them is root of the host, though with few rights, and the \
+                role ci cannot deploy to this node; \
                 Linux 5.19 and a filesystem that maps owners, such as ext4, xfs or btrfs";
     checks.push(Check::useful("user namespace for images", user_namespaces(dir), cost));
     let cost = "the default profile cannot be enforced; use a kernel with CONFIG_SECCOMP_FILTER";
     checks.push(Check::needed("seccomp", seccomp(), cost));
     checks.push(Check::needed("pidfd", pidfd(), "processes cannot be followed safely; Linux 5.3 or later"));
     checks
+}
+
+/// The abilities of a host on which the placement of containers depends.
+#[derive(Clone, Copy, Debug)]
+pub struct Abilities {
+    pub containers: bool,
+    pub memory_limits: bool,
+    pub cpu_limits: bool,
+    pub process_limits: bool,
+}
+
+/// Runs the checks that start no process. Only a proof counts against an ability, so a full disk takes none away.
+pub fn abilities(dir: &Path) -> Abilities {
+    let layout = Layout::detect().ok();
+    let has = |controller| layout.as_ref().is_none_or(|layout| layout.has(controller));
+    let failure = overlay(dir).err().and_then(|error| error.downcast::<crate::failure::Failure>().ok());
+    let containers =
+        !failure.is_some_and(|it| it.proves_lack_of_support()) && seccomp().is_ok() && pidfd().is_ok();
+    Abilities {
+        containers,
+        memory_limits: has("memory"),
+        cpu_limits: has("cpu"),
+        process_limits: has("pids"),
+    }
 }
 
 fn root() -> io::Result<String> {
@@ -115,7 +140,11 @@ fn cgroups() -> Vec<Check> {
     };
     let mut checks = vec![Check { name: "cgroups", status, detail: detail.to_owned(), cost }];
     let controllers = [
-        ("memory controller", "memory", "memory cannot be limited, and OOM kills cannot be detected"),
+        (
+            "memory controller",
+            "memory",
+            "memory cannot be limited, and OOM kills cannot be detected; boot with cgroup_enable=memory",
+        ),
         ("pids controller", "pids", "fork bombs cannot be contained"),
         ("cpu controller", "cpu", "processor time cannot be limited"),
     ];

@@ -63,7 +63,7 @@ mod stop;
 mod sys;
 
 pub use cgroup::{LimitCounts, LimitMeter, Pressure, Statistics, Usage, UsageMeter};
-pub use doctor::{Check, CheckStatus, doctor};
+pub use doctor::{Abilities, Check, CheckStatus, abilities, doctor};
 pub use failure::{Failure, Step};
 pub use freeze::{Freeze, FreezeError};
 pub use id::{ContainerId, InvalidId};

@@ -9,7 +9,7 @@ use store::{NodeReport, Observations, State, image_copy_address, image_sources_f
 /// The reason why a node cannot take a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ineligible {
-    /// An image of the revision does not exist for the node: [`model::ReplicaTemplate::platform_obstacle`].
+    /// The processor or the kernel of the node does not suit the revision: [`State::host_obstacle`].
     OtherPlatform { obstacle: String },
     /// The node lacks an image of the revision, and cannot copy it from another node.
     NoImage,
@@ -51,7 +51,7 @@ pub(crate) fn ineligible(
     let refused =
         refused.map(|(node, refusal)| (node, Ineligible::Refused { reason: refusal.reason.clone() }));
     let of_other_platform = state.nodes().filter_map(|node| {
-        let obstacle = template?.platform_obstacle(&node.info.platform)?;
+        let obstacle = state.host_obstacle(&node.info, service, revision)?;
         Some((node.info.id, Ineligible::OtherPlatform { obstacle }))
     });
     // Each reason replaces those before it, which it most likely caused.

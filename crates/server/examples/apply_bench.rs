@@ -166,6 +166,7 @@ async fn open_session(channel: &Channel) -> Result<impl Sized + use<>, Failure> 
         subnet: None,
         agent_version: "bench".to_owned(),
         platform: model::Platform::default(),
+        facts: Default::default(),
     };
     let images = vec![model::NodeImage::named("hello:latest", format!("sha256:{:064x}", 1).parse()?)];
     let hello = Hello {

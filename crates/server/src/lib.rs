@@ -229,8 +229,14 @@ fn start_lasting_tasks(leader: &Leader, member: Option<&LocalMember>) -> JoinSet
     if let Some(member) = member {
         let renewal = cluster::certificate_renewal::keep_valid(member.certificate_renewal(), event_loop());
         tasks.spawn(renewal.map(|()| "the certificate of this server"));
-        let web = web::certificate::keep_valid(member.web.clone(), member.config.web_names(), event_loop());
+        let web = web::certificate::keep_valid(
+            member.web.clone(),
+            model::MemberId(member.id()),
+            member.config.clone(),
+            event_loop(),
+        );
         tasks.spawn(web.map(|()| "the certificate for HTTP clients"));
+        tasks.spawn(member.announcer().find_addresses(event_loop()).map(|()| "the search for addresses"));
         tasks.spawn(member.announcer().run(event_loop()).map(|()| "announcements"));
     }
     tasks

@@ -95,6 +95,7 @@ impl Node {
             subnet: Some(host.subnet()),
             agent_version: "simulated".to_owned(),
             platform: model::Platform::default(),
+            facts: Default::default(),
         };
         Node {
             info,

@@ -53,6 +53,7 @@ impl World {
                     name,
                     address,
                     level: self.servers[server].level,
+                    other_addresses: Default::default(),
                 }
             }
             MembershipRequest::Join => {

@@ -85,7 +85,14 @@ impl World {
 
         let (id, now) = (MemberId(server as u64 + 1), self.cx.now);
         let (name, address) = name_and_address(server);
-        let itself = Member { id, name, address, part: MemberPart::Voter, since: now };
+        let itself = Member {
+            id,
+            name,
+            address,
+            part: MemberPart::Voter,
+            since: now,
+            other_addresses: Default::default(),
+        };
         let other_clock = HostClock::draw(&mut self.cx.random);
         // Scheduled times can only repeat if the new host has about the time of the last leader.
         let wall =
@@ -102,10 +109,12 @@ impl World {
         self.cx.after_between(0, 5_000, SimEvent::ServerStarts { server });
     }
 
-    /// Whether a restored cluster does not know a replica. It cannot wait for its end, nor count its resources.
+    /// Whether a restored cluster does not know a replica or its node. It cannot wait for its end, nor count its
+    /// resources.
     pub(crate) fn is_lost_in_restore(&self, replica: ReplicaId) -> bool {
         let state = self.logs.state_at(self.agreement.newest());
-        self.backups.was_restored() && state.is_none_or(|state| state.replica(replica).is_none())
+        self.backups.was_restored()
+            && state.is_none_or(|state| state.replica(replica).is_none_or(|it| it.node.is_none()))
     }
 
     fn restart_checkers(&mut self, state: &State) {

@@ -144,7 +144,8 @@ impl State {
     }
 
     fn is_own_registry(&self, registry: &str) -> bool {
-        registry == CLUSTER_REGISTRY || self.members().any(|member| member.address == registry)
+        registry == CLUSTER_REGISTRY
+            || self.members().any(|member| member.addresses().any(|address| address == registry))
     }
 
     fn find_pushed(&self, path: &str) -> Option<Arc<PushedImage>> {

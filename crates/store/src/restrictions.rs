@@ -15,8 +15,8 @@ use std::{
 };
 
 use model::{
-    AccessRole, Device, FolderGrant, Grants, Mount, Name, ReplicaTemplate, RestrictedNamespace, Restriction,
-    RevisionNumber, RoleBinding, Scope, ServiceKey,
+    AccessRole, Device, FolderGrant, Grants, HostFeature, Mount, Name, NodeInfo, ReplicaTemplate,
+    RestrictedNamespace, Restriction, RevisionNumber, RoleBinding, Scope, ServiceKey,
 };
 
 use crate::{Changes, Command, Outcome, Rejected, State};
@@ -66,6 +66,21 @@ impl State {
             folders: template.map(|one| self.folders_around(&service.namespace, one)).unwrap_or_default(),
             is_of_ci: self.first_revision_of_ci(service).is_some_and(|first| first <= revision),
         })
+    }
+
+    /// Explains why a node can never run a revision, and what to do. The text continues "the node is".
+    pub fn host_obstacle(
+        &self,
+        node: &NodeInfo,
+        service: &ServiceKey,
+        revision: RevisionNumber,
+    ) -> Option<String> {
+        let template = &self.revision(service, revision)?.template;
+        let is_needed =
+            |it: &&HostFeature| it.is_needed_by(template, self.restriction(service, revision).as_ref());
+        template
+            .platform_obstacle(&node.platform)
+            .or_else(|| Some(node.facts.lacking.iter().find(is_needed)?.lack()))
     }
 
     /// Returns the present and former grants that contain paths of a template. The writable ones of all namespaces

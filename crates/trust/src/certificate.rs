@@ -155,6 +155,11 @@ impl NodeCertificate {
         self.public_key == key.public()
     }
 
+    /// Whether the holder of this certificate's key has signed a request.
+    pub fn has_signed(&self, request: &crate::key::CertificateRequest) -> bool {
+        self.public_key == request.public_key()
+    }
+
     /// The chain to present in a handshake: the node's certificate, then that of its CA.
     pub fn chain(&self) -> Vec<CertificateDer<'static>> {
         vec![self.der.clone(), self.authority.der.clone()]

@@ -174,6 +174,18 @@ impl IdentityFolder {
         Ok(credentials)
     }
 
+    /// Installs a certificate for another key than [`IdentityFolder::next_key`], which may be the present one.
+    pub fn install_with(
+        &self,
+        key: &NodeKey,
+        trust: &TrustBundle,
+        certificate: NodeCertificate,
+    ) -> Result<Credentials, FolderError> {
+        self.store_bundle(trust)?;
+        self.replace(NEXT_KEY, &key.to_pem(), Readers::Owner)?;
+        self.install(certificate)
+    }
+
     /// Adopts a trust bundle that was received over an authenticated connection.
     ///
     /// Refuses a bundle without the CA of this host's certificate: the host needs a new certificate first.

@@ -78,7 +78,7 @@ impl Credentials {
         self.certificate.identity()
     }
 
-    pub(crate) fn key(&self) -> &NodeKey {
+    pub fn key(&self) -> &NodeKey {
         &self.key
     }
 

@@ -10,9 +10,10 @@ use super::{Architecture, cpio::Initramfs};
 
 /// The kernel modules that wharf and the virtual hardware need. The kernel loads most of them automatically, as on any
 /// Debian host.
-const MODULES: [&str; 20] = [
+const MODULES: [&str; 21] = [
     "kernel/net/netfilter/",
     "kernel/net/bridge/",
+    "kernel/net/sched/sch_netem.ko",
     "kernel/net/ipv4/netfilter/",
     "kernel/net/ipv6/netfilter/",
     "kernel/fs/overlayfs/",

@@ -54,6 +54,7 @@ pub(crate) fn spawn(
         let mut repaired_at: Option<Instant> = None;
         let mut connected: Option<Arc<Directory>> = None;
         let mut stored: Option<Arc<Directory>> = None;
+        let (mut own, mut paths) = (host.addresses.subscribe(), host.peer_paths.subscribe());
         while received.is_ok() {
             loop {
                 let LoadBalancerConfig { serial, ports, services, directory, policies } =
@@ -104,7 +105,11 @@ pub(crate) fn spawn(
                 repaired_at = None;
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            received = timeout(REPAIR_INTERVAL, configs.changed()).await.unwrap_or(Ok(()));
+            tokio::select! {
+                changed = timeout(REPAIR_INTERVAL, configs.changed()) => received = changed.unwrap_or(Ok(())),
+                Ok(()) = own.changed() => connected = None,
+                Ok(()) = paths.changed() => connected = None,
+            }
         }
     });
     sender

@@ -53,16 +53,12 @@ enum Path {
     Resolver,
 }
 
-/// Runs until the load balancer ends. `address` is that of this node.
-pub(crate) async fn test_periodically(
-    host: Host,
-    address: Ipv4Addr,
-    configs: watch::Receiver<LoadBalancerConfig>,
-) {
+/// Runs until the load balancer ends.
+pub(crate) async fn test_periodically(host: Host, configs: watch::Receiver<LoadBalancerConfig>) {
     let mut failures: BTreeMap<Path, u32> = BTreeMap::new();
     for round in (0..).take_while(|_| configs.has_changed().is_ok()) {
         sleep(PAUSE).await;
-        let mut tests = start_tests(&host, address, &configs.borrow());
+        let mut tests = start_tests(&host, host.address(), &configs.borrow());
         let asker = host.clone();
         tests.spawn_blocking(move || (Path::Resolver, ask_resolver(&asker, round)));
         let mut results = tests.join_all().await;

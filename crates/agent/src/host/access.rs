@@ -1,7 +1,7 @@
 //! Gives replicas the parts of this host that their manifests ask for: its network and PID namespaces, its devices, or
 //! all privileges.
 
-use model::{Assignment, ContainerSpec, Name, ReplicaTemplate};
+use model::{Assignment, ContainerSpec, Name};
 use oci_spec::runtime::{Capabilities, LinuxNamespaceType, Spec};
 
 use super::{Host, HostError, devices, error::Failure, granted_folders};
@@ -61,20 +61,6 @@ impl Host {
         }
         Ok(spec)
     }
-}
-
-/// Returns the field of a replica that would have no effect in a user namespace: its root has no rights on the
-/// processes, ports and devices of the host.
-pub(super) fn need_of_host_users(template: &ReplicaTemplate) -> Option<String> {
-    let of_container = |container: &ContainerSpec| {
-        let host = &container.host;
-        let fields =
-            [(host.privileged, "privileged"), (host.pid, "hostPid"), (!host.devices.is_empty(), "devices")];
-        let (_, field) = fields.into_iter().find(|(is_set, _)| *is_set)?;
-        Some(format!("container {} has `{field}`", container.name))
-    };
-    let network = || template.host_network.then(|| "it has `hostNetwork`".to_owned());
-    template.containers().find_map(of_container).or_else(network)
 }
 
 /// Returns the capabilities of the agent. It cannot grant others, which root lacks if the host is itself a container.

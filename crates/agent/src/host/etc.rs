@@ -28,7 +28,7 @@ impl Host {
         let name = super::host_network::with_host_name(assignment).hostname();
         // With `hostNetwork`, the sandbox only forwards queries, so that the resolver sees the replica's address.
         let (address, resolver) = match assignment.template.host_network {
-            true => (self.config.address, address),
+            true => (self.address(), address),
             false => (address, self.subnet.gateway()),
         };
         let files = EtcFiles {

@@ -70,7 +70,7 @@ impl Host {
     /// Returns the addresses at which probes look for the program of a replica with this address.
     pub(crate) fn probed_addresses(&self, replica: ReplicaId, address: Ipv4Addr) -> Vec<Ipv4Addr> {
         match self.sandbox(replica).is_some_and(|sandbox| sandbox.template.host_network) {
-            true => vec![Ipv4Addr::LOCALHOST, self.config.address],
+            true => vec![Ipv4Addr::LOCALHOST, self.address()],
             false => vec![address],
         }
     }

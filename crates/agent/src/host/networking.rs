@@ -1,11 +1,13 @@
 //! Applies the directory and the load balancer to the network of this host.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
+use std::{collections::BTreeMap, net::Ipv4Addr, net::SocketAddr};
 
 use agent_core::{Published, ServiceEndpoints};
 use error_chain::chain;
-use model::{Directory, DirectoryEntry, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity};
-use network::VirtualService;
+use model::{
+    Directory, DirectoryEntry, NodeId, ObservedIpv6, ReplicaId, ServiceKey, SessionAffinity, is_public,
+};
+use network::{Peer, PeerPath, Reach, VirtualService};
 
 use super::Host;
 use crate::state::directory_file;
@@ -26,20 +28,58 @@ impl Host {
     /// Connects the overlay network with the nodes of the directory. Without an overlay, published ports still lead to
     /// the replicas of this host.
     pub(crate) fn connect(&self, directory: &Directory) -> Result<(), network::Error> {
-        let peer = |listing: &Arc<DirectoryEntry>| {
-            let subnet = listing.subnet?;
+        let mut peers = BTreeMap::new();
+        for (node, listing) in directory.nodes().iter().filter(|(_, it)| !it.address.is_loopback()) {
+            let Some(subnet) = listing.subnet else { continue };
             let key = listing.encryption.key().map(|key| network::PublicKey::new(key.0));
-            Some(network::Peer { address: listing.address, subnet, key })
-                .filter(|peer| !peer.address.is_loopback())
-        };
-        let peers: Vec<_> = directory.nodes().values().filter_map(peer).collect();
-        match self.network.connect(&peers, self.tunnel_keys.encryption().as_ref()) {
+            peers.insert(
+                *node,
+                Peer { address: listing.address, subnet, key, path: self.path_to(*node, listing) },
+            );
+        }
+        let encryption = self.tunnel_keys.encryption();
+        let is_exposed =
+            |peer: &Peer| (encryption.is_none() || peer.key.is_none()) && is_public(*peer.endpoint().ip());
+        self.symptoms.lock().unencrypted =
+            peers.iter().filter(|(_, peer)| is_exposed(peer)).map(|(node, _)| *node).collect();
+        self.peers.lock().clone_from(&peers);
+        self.network.set_address(self.address());
+        match self.network.connect(&Vec::from_iter(peers.into_values()), encryption.as_ref()) {
             Err(error @ network::Error::NoOverlay) => {
                 tracing::error!(error = chain(&error), "cannot reach replicas on other hosts; see --address");
                 Ok(())
             }
             other => other,
         }
+    }
+
+    pub(crate) fn path_to(&self, node: NodeId, listing: &DirectoryEntry) -> PeerPath {
+        let paths = self.peer_paths.borrow();
+        paths
+            .get(&node.0)
+            .filter(|(listed, _)| *listed == listing.address)
+            .map(|(_, path)| path.clone())
+            .unwrap_or_default()
+    }
+
+    /// Returns the addresses of another node's agent, for [`crate::tls::HostTls::dial`]. Its gateway leads through the tunnel.
+    pub(crate) fn agent_addresses(&self, node: NodeId, listed: SocketAddr) -> String {
+        let Some(peer) = self.peers.lock().get(&node).cloned() else { return listed.to_string() };
+        let (gateway, port) = (peer.subnet.gateway(), listed.port());
+        match peer.path.reach {
+            Reach::Unknown => format!("{listed},{gateway}:{port}"),
+            Reach::Direct(address) => format!("{address}:{port}"),
+            Reach::Answering(_) => format!("{gateway}:{port}"),
+        }
+    }
+
+    /// Returns the addresses at which other nodes have answered in place of those in the directory.
+    pub(crate) fn moved_peers(&self) -> Vec<Ipv4Addr> {
+        self.peers
+            .lock()
+            .values()
+            .filter_map(|peer| Some(*peer.endpoint().ip()).filter(|it| *it != peer.address))
+            .collect()
     }
 
     /// Returns how others reach a replica over IPv6.

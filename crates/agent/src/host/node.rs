@@ -1,8 +1,8 @@
 //! The resources and properties of this host that the node reports.
 
-use std::fs;
+use std::{fs, net::Ipv4Addr};
 
-use model::{Bytes, MilliCpu, NodeId, NodeInfo, Subnet};
+use model::{Bytes, HostFacts, HostFeature, MilliCpu, NodeId, NodeInfo, Subnet};
 
 use super::HostError;
 use crate::config::Config;
@@ -19,11 +19,32 @@ pub(crate) fn node_info(config: &Config, id: NodeId, subnet: Option<Subnet>) -> 
         labels: config.labels.clone(),
         cpu: MilliCpu((cores * 1_000).saturating_sub(config.reserved_cpu.0)),
         memory: Bytes(memory.0.saturating_sub(config.reserved_memory.0)),
-        address: config.address,
+        address: crate::connectivity::own_addresses::main_address(config),
+        facts: HostFacts::default(),
         subnet,
         agent_version: config.version.clone(),
         platform: image::host_platform(),
     })
+}
+
+impl super::Host {
+    pub(crate) fn address(&self) -> Ipv4Addr {
+        self.addresses.borrow().main
+    }
+
+    /// Returns the facts except the certificate.
+    pub(crate) fn facts(&self) -> HostFacts {
+        let runtime::Abilities { containers, memory_limits, cpu_limits, process_limits } = self.abilities;
+        let features = [
+            (HostFeature::Containers, containers),
+            (HostFeature::MemoryLimits, memory_limits),
+            (HostFeature::CpuLimits, cpu_limits),
+            (HostFeature::ProcessLimits, process_limits),
+            (HostFeature::UserNamespaces, !self.users.lacks_support()),
+        ];
+        let lacking = features.into_iter().filter(|(_, has)| !has).map(|(feature, _)| feature).collect();
+        HostFacts { other_addresses: self.addresses.borrow().others.clone(), certificate_end: None, lacking }
+    }
 }
 
 /// Parses the total memory, which the file states in KiB. Source: proc_meminfo(5).

@@ -14,7 +14,7 @@ use model::reserved_ports;
 use network::{Listener, Protocol};
 
 use super::Host;
-use crate::{config::Config, listening};
+use crate::listening;
 
 #[derive(Debug, Default)]
 pub(super) struct ServerPorts {
@@ -50,10 +50,10 @@ impl Host {
     }
 
     fn lists_server_with(&self, port: u16) -> bool {
-        // An agent that uses the socket of its server has no such file.
-        let servers =
-            std::fs::read_to_string(Config::servers_path(&self.config.data_dir)).unwrap_or_default();
-        servers.lines().any(|address| reserved_ports::of_address(address.trim()) == Some(port))
+        self.config
+            .servers()
+            .iter()
+            .any(|server| server.split(',').any(|it| reserved_ports::of_address(it) == Some(port)))
     }
 }
 

@@ -47,10 +47,8 @@ impl UserMapping {
 
     /// Returns why the replica has the ids of the host, unless a field of its template makes that necessary.
     pub(super) fn unasked_host_users(&self, template: &ReplicaTemplate) -> Option<String> {
-        let is_asked = super::access::need_of_host_users(template).is_some()
-            || template.containers().any(|container| ineffective_capability(container).is_some());
         match self {
-            _ if is_asked => None,
+            _ if template.asks_for_host_users() => None,
             UserMapping::Range(_) => None,
             UserMapping::Same(_) if template.containers().any(ContainerSpec::has_nfs) => None,
             UserMapping::Same(reason) | UserMapping::Fallback(reason) => Some(reason.clone()),
@@ -109,6 +107,11 @@ impl MappingPolicy {
         policy
     }
 
+    /// Whether a trial has proved that the host has no user namespaces for containers.
+    pub(super) fn lacks_support(&self) -> bool {
+        matches!(self.support.get(), Some(Support::Lacking(_)))
+    }
+
     fn new(first_id: Option<u32>, data_dir: PathBuf) -> MappingPolicy {
         MappingPolicy { first_id, data_dir, support: OnceLock::new() }
     }
@@ -148,11 +151,13 @@ impl MappingPolicy {
         (subnet, address): (Subnet, Ipv4Addr),
     ) -> Result<UserMapping, StartError> {
         let Some(first) = self.first_id else { return Ok(UserMapping::Host) };
-        if let Some(reason) = super::access::need_of_host_users(&assignment.template) {
+        if let Some(reason) = assignment.template.need_of_host_users() {
             return Ok(UserMapping::Fallback(reason));
         }
         if let Support::Lacking(reason) = self.support(&attempt)? {
-            return Ok(UserMapping::Fallback(reason));
+            return Ok(UserMapping::Fallback(format!(
+                "{reason}; user namespaces need Linux 5.19 and ext4, XFS or Btrfs"
+            )));
         }
         let Some(first) = id_range(first, subnet, address) else {
             let reason = format!("subnet {subnet} has more addresses than there are id ranges");

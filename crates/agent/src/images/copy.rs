@@ -20,7 +20,7 @@ use std::{
 use agent_core::{ActionError, Fault};
 use bytes::Bytes;
 use error_chain::chain;
-use image::{Keep, Origin, Store};
+use image::{Keep, Origin};
 use model::{Digest, NodeId};
 use parking_lot::Mutex;
 use proto::v1::{self, agents_client::AgentsClient, copies_client::CopiesClient};
@@ -104,7 +104,7 @@ impl Copier {
         let started_at = Instant::now();
         loop {
             match search.next(image, started_at.elapsed()) {
-                Step::Ask(source) => match copy_from(&source, tls, &host.images, image, extent).await? {
+                Step::Ask(source) => match copy_from(&source, tls, host, image, extent).await? {
                     Ok(()) => {
                         tracing::info!(%image, from = %source.node, "copied an image from another node");
                         return Ok(true);
@@ -150,15 +150,15 @@ async fn find_sources(host: &Host, image: &Digest) -> Result<Vec<ImageSource>, S
 async fn copy_from(
     source: &ImageSource,
     tls: &Arc<HostTls>,
-    store: &Store,
+    host: &Host,
     image: &Digest,
     extent: Extent,
 ) -> Result<Result<(), Refusal>, ActionError> {
-    let channel = match tls.dial(source.node, source.address).await {
+    let channel = match tls.dial(source.node, host.agent_addresses(source.node, source.address)).await {
         Ok(channel) => channel,
         Err(error) => return Ok(Err(Refusal { kind: RefusalKind::Unreachable, reason: chain(&error) })),
     };
-    let (store, image) = (store.clone(), image.clone());
+    let (store, image) = (host.images.clone(), image.clone());
     let copy = move || {
         let parts =
             RemoteParts { channel, runtime: Handle::current(), kind: Mutex::new(RefusalKind::Unusable) };

@@ -6,18 +6,18 @@
 
 use std::{
     fs, io,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use dial::ServerEndpoint;
-use model::{HostRole, HostTrust, NodeId};
-use rustls::pki_types::ServerName;
+use model::{HostRole, HostTrust, NodeId, reserved_ports};
 use tokio::sync::watch;
 use trust::{
     bundle::{TrustBundle, TrustTextError},
     folder::{FolderError, IdentityFolder},
-    identity::{Identity, any_server_name},
+    identity::Identity,
     tls::ConfigError,
 };
 
@@ -55,7 +55,7 @@ pub(crate) enum ServerEndpoints {
 pub(crate) struct JoinedEndpoints {
     data_dir: PathBuf,
     tls: Arc<HostTls>,
-    name: ServerName<'static>,
+
     servers: Servers,
     /// The number of attempts. Selects the next server.
     turn: usize,
@@ -63,6 +63,8 @@ pub(crate) struct JoinedEndpoints {
     leader: Option<String>,
     /// The last named leader to which a connection was attempted.
     tried_leader: Option<String>,
+    /// The server of the last attempt.
+    in_use: String,
     /// The newest trust bundle from a leader. Empty before the first one.
     offered: watch::Sender<String>,
     /// The trust state that this host has stored.
@@ -144,6 +146,30 @@ impl ServerEndpoints {
         }
     }
 
+    /// Makes the next attempt use the server of the last one.
+    pub(super) fn repeat(&mut self) {
+        if let ServerEndpoints::Joined(joined) = self {
+            joined.leader = Some(joined.in_use.clone());
+        }
+    }
+
+    /// Makes the next attempt look for a server on these hosts, if each known one has just been unreachable.
+    pub(super) fn search(&mut self, failed_attempts: usize, hosts: impl FnOnce() -> Vec<Ipv4Addr>) -> bool {
+        let ServerEndpoints::Joined(JoinedEndpoints { servers, leader, .. }) = self else { return false };
+        let is_due = (failed_attempts + 1).is_multiple_of(servers.addresses.len() + 1);
+        let port = reserved_ports::of_address(&servers.addresses[0]).filter(|_| is_due && leader.is_none());
+        let Some(port) = port else { return false };
+        *leader = Some(Vec::from_iter(hosts().iter().map(|host| format!("{host}:{port}"))).join(","));
+        true
+    }
+
+    /// Tells the servers at which addresses this host calls them, so that they can name a leader that it reaches.
+    pub(super) async fn exchange_addresses(&self) {
+        if let ServerEndpoints::Joined(joined) = self {
+            joined.tls.exchange_addresses(&joined.servers.addresses).await;
+        }
+    }
+
     /// Whether a follower has named a leader that was not tried yet. During an election, followers still name the lost
     /// leader.
     pub(super) fn has_untried_leader(&self) -> bool {
@@ -158,7 +184,7 @@ impl ServerEndpoints {
     /// Handles the addresses of all servers that the leader has sent.
     pub(super) fn set_servers(&mut self, addresses: Vec<String>) -> Result<(), EndpointsError> {
         match self {
-            ServerEndpoints::Joined(joined) if !addresses.is_empty() => joined.servers.replace(addresses),
+            ServerEndpoints::Joined(joined) if !addresses.is_empty() => joined.set_servers(addresses),
             ServerEndpoints::Joined(_) | ServerEndpoints::Socket(..) => Ok(()),
         }
     }
@@ -176,11 +202,12 @@ impl JoinedEndpoints {
         Ok(JoinedEndpoints {
             data_dir: data_dir.to_owned(),
             tls: Arc::new(HostTls::new(&stored)?),
-            name: any_server_name(identity.cluster),
+
             servers: Servers::read(Config::servers_path(data_dir))?,
             turn: 0,
             leader: None,
             tried_leader: None,
+            in_use: String::new(),
             offered: watch::Sender::default(),
             belief: watch::Sender::new(stored.belief()),
         })
@@ -190,11 +217,25 @@ impl JoinedEndpoints {
         let in_turn = self.servers.in_turn(self.turn);
         self.turn += 1;
         let leader = self.leader.take();
+        let is_repeated = leader.is_some() && leader == self.tried_leader;
         if leader.is_some() {
             self.tried_leader.clone_from(&leader);
         }
-        let address = leader.unwrap_or(in_turn);
-        ServerEndpoint::Tls { address, name: self.name.clone(), config: self.tls.to_servers.current() }
+        self.in_use = leader.unwrap_or(in_turn);
+        // The former address of a server may belong to another one now.
+        let mut addresses = Vec::from_iter(self.in_use.split(','));
+        let first = if is_repeated { self.turn % addresses.len() } else { 0 };
+        addresses.rotate_left(first);
+        self.tls.server_at(addresses.join(","))
+    }
+
+    /// Keeps the address in use if the cluster does not know it, as that of a router in front of a server.
+    fn set_servers(&mut self, mut servers: Vec<String>) -> Result<(), EndpointsError> {
+        let is_known = |address| servers.iter().any(|server| server.split(',').any(|it| it == address));
+        if self.servers.addresses.contains(&self.in_use) && !self.in_use.split(',').any(is_known) {
+            servers.push(self.in_use.clone());
+        }
+        self.servers.replace(servers)
     }
 }
 

@@ -22,8 +22,12 @@ pub(crate) async fn introduce(
     let (mut retry, mut logged_reason) = (Backoff::new(RETRY_FIRST, RETRY_MAX), String::new());
     loop {
         match request_subnet(endpoints, identity, node).await {
-            Ok(subnet) => return subnet,
+            Ok(subnet) => {
+                endpoints.repeat();
+                return subnet;
+            }
             Err(ended) => {
+                endpoints.exchange_addresses().await;
                 let reason = chain(&ended);
                 if reason != logged_reason {
                     tracing::warn!(error = reason, "this node has no subnet yet, so no replica can run here");

@@ -5,7 +5,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use dial::{DialError, ServerEndpoint, dial};
+use dial::{DialError, dial};
 use model::{HostTrust, Timestamp};
 use proto::v1::{self, join_client::JoinClient};
 use tokio::sync::watch;
@@ -13,7 +13,6 @@ use trust::{
     bundle::{TrustBundle, TrustTextError},
     certificate::{CertificateError, NodeCertificate},
     folder::{FolderError, IdentityFolder, StoredIdentity},
-    identity::any_server_name,
     key::RequestError,
     tls::ConfigError,
 };
@@ -73,6 +72,15 @@ impl CertificateRenewal {
     async fn step(&self, turn: usize) -> Result<Timestamp, RenewError> {
         let folder = IdentityFolder::open(&Config::trust_dir(&self.data_dir))?;
         let mut stored = folder.load()?.ok_or(RenewError::NoCertificate)?;
+        // `wharf join --again` replaces an expired certificate, with which no server can be asked.
+        let validity = stored.credentials.certificate().validity();
+        if validity != *self.tls.validity.borrow() {
+            self.changed(&stored)?;
+        }
+        let now = clock::wall();
+        if validity.not_after < now {
+            return Ok(now);
+        }
         let offered = self.offered.borrow().clone();
         if !offered.is_empty() {
             let offered = TrustBundle::from_pem(&offered)?;
@@ -99,14 +107,10 @@ impl CertificateRenewal {
         turn: usize,
     ) -> Result<StoredIdentity, RenewError> {
         let servers = Servers::read(Config::servers_path(&self.data_dir))?;
-        let name = any_server_name(stored.credentials.identity().cluster);
-        let endpoint = ServerEndpoint::Tls {
-            address: servers.in_turn(turn),
-            name,
-            config: self.tls.to_servers.current(),
-        };
+        let endpoint = self.tls.server_at(servers.in_turn(turn));
         let request = folder.next_key()?.request()?;
-        let request = v1::RenewRequest { certificate_request: request.der().to_vec().into() };
+        let request =
+            v1::RenewRequest { certificate_request: request.der().to_vec().into(), local_node: None };
         let answer = JoinClient::new(dial(endpoint, DIAL_TIMEOUTS).await?).renew(request).await?.into_inner();
         let (bundle, certificate) =
             (TrustBundle::from_pem(&answer.trust)?, NodeCertificate::from_pem(&answer.certificate)?);

@@ -53,6 +53,11 @@ pub fn known_subnet(data: &Path) -> Option<Subnet> {
     read(&fs::read_to_string(data.join(FILE)).ok()?)?.subnet
 }
 
+/// Returns the node of the agent with this data folder, and its cluster once it has had a session.
+pub fn known_node(data: &Path) -> Option<(NodeId, Option<ClusterId>)> {
+    read(&fs::read_to_string(data.join(FILE)).ok()?).map(|record| (record.node, record.cluster))
+}
+
 impl Identity {
     /// Reads the identity. Creates it with the id from `node` if the file does not exist.
     pub(crate) fn open<E: From<IdentityError>>(

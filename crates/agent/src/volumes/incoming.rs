@@ -188,7 +188,7 @@ impl Copy {
             local = host.open_source(volume, order.from.id, writers)?;
             &local.0
         } else {
-            remote = RemoteVolume::connect(&self.peers, order, self.order.clone())?;
+            remote = RemoteVolume::connect(host, &self.peers, order, self.order.clone())?;
             &remote
         };
         let watch = |activity| {

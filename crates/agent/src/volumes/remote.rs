@@ -2,6 +2,7 @@
 
 use std::{future::Future, net::SocketAddr, time::Duration};
 
+use crate::host::Host;
 use model::IncomingCopy;
 use proto::v1::{self, volume_copies_client::VolumeCopiesClient};
 use tokio::{runtime::Handle, sync::watch, time::timeout};
@@ -48,6 +49,7 @@ impl Waiter {
 impl RemoteVolume {
     /// Connects for one pass. All calls fail when `orders` changes.
     pub(super) fn connect(
+        host: &Host,
         peers: &Peers,
         order: &IncomingCopy,
         orders: watch::Receiver<IncomingCopy>,
@@ -57,7 +59,7 @@ impl RemoteVolume {
         let directory = peers.configs.borrow().directory.clone();
         let entry = directory.nodes().get(&node).ok_or_else(unknown)?;
         let tls = peers.tls.as_ref().ok_or_else(unknown)?;
-        let address = SocketAddr::new(entry.address.into(), PEER_PORT);
+        let address = host.agent_addresses(node, SocketAddr::new(entry.address.into(), PEER_PORT));
         let limit = if order.is_final { LAST_MESSAGE_TIMEOUT } else { MESSAGE_TIMEOUT };
         let waiter = Waiter { runtime: Handle::current(), orders, limit };
         let channel = waiter.wait(tls.dial(node, address))?.map_err(Error::source)?;

@@ -82,7 +82,7 @@ impl TestHost {
             subnet: Some(self.subnet),
             user_namespaces: Some(agent::Config::FIRST_HOST_ID),
             warm_sandboxes: 4,
-            address: [127, 0, 0, 1].into(),
+            address: Some([127, 0, 0, 1].into()),
             reserved_cpu: MilliCpu(0),
             reserved_memory: Bytes(64 << 20),
             registries: Default::default(),

@@ -195,7 +195,7 @@ pub struct Join {
     /// Data folder, also given as --data to `wharf server` or `wharf agent`
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Join as a new node with the data folder of a removed one. Its volumes and images are kept
+    /// Replace the expired certificate of a node. A removed node joins as a new one, with its volumes and images
     #[arg(long)]
     pub again: bool,
     #[command(flatten)]

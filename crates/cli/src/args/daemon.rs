@@ -120,7 +120,7 @@ pub struct Agent {
     /// Subnet of the replicas on this node, instead of the one assigned by the cluster
     #[arg(long, value_name = "CIDR")]
     pub subnet: Option<model::Subnet>,
-    /// Address at which other nodes reach this one (default: the address of the route to the servers)
+    /// Address at which other nodes reach this one (default: they try all its addresses, private ones first)
     #[arg(long, value_name = "IP")]
     pub address: Option<Ipv4Addr>,
     /// Name prefix of the bridge, firewall table and control groups

@@ -152,6 +152,7 @@ pub fn node() -> NodeView {
         subnet: "10.64.2.0/23".parse().ok(),
         agent_version: "0.1.0".to_owned(),
         platform: model::Platform::default(),
+        facts: Default::default(),
     };
     NodeView {
         labels: info.labels.clone(),

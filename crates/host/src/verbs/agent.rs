@@ -1,15 +1,10 @@
 //! `wharf agent`: runs the node agent until it is told to stop.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, UdpSocket},
-    path::Path,
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
 use agent::{Config, KeptSockets, ServerAddress};
 use cli::{Code, Failure, OrFail as _, args};
 use model::{Bytes, MilliCpu};
-use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::server::{end_with_parent, stop_signal};
@@ -39,6 +34,8 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     if args.supervised {
         end_with_parent()?;
     }
+    // Containers with a user namespace must be able to enter the folders that the agent creates for them.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     // First, because both need a process without threads, and the second forks it.
     let kept_sockets = KeptSockets::take();
     let containers =
@@ -53,12 +50,16 @@ pub fn run(args: args::Agent) -> Result<ExitCode, Failure> {
     let _lock = take_lock(&args.prefix)?;
     import_demo_images(&args)?;
     let (stop_now, stop_on_exit) = (args.stop_now, args.stop_on_exit);
-    let config = config(args)?;
+
     let mut tokio = tokio::runtime::Builder::new_multi_thread();
     // The end of a thread suggests that a burst of work is over.
     tokio.thread_keep_alive(IDLE_THREAD_LIFE).on_thread_stop(allocator::release_freed);
     let tokio = tokio.worker_threads(2).max_blocking_threads(BLOCKING_THREADS).enable_all().build();
     let tokio = tokio.or_fail("the agent cannot start")?;
+    if !args.supervised && !stop_now && !Config::trust_dir(&args.data).exists() {
+        tokio.block_on(super::join::local::join(&args.server, &args.data))?;
+    }
+    let config = config(args)?;
     let stop = async move {
         match (stop_now, stop_on_exit) {
             (false, _) => shutdown().await,
@@ -126,7 +127,7 @@ fn config(args: args::Agent) -> Result<Config, Failure> {
         subnet: args.subnet,
         user_namespaces: args.user_namespaces.then_some(Config::FIRST_HOST_ID),
         warm_sandboxes: WARM_SANDBOXES,
-        address: args.address.unwrap_or_else(|| source_address_for_servers(&args.data, &args.prefix)),
+        address: args.address,
         reserved_cpu: RESERVED_CPU,
         reserved_memory: RESERVED_MEMORY,
         registries: registries(args.registries)?,
@@ -167,41 +168,4 @@ fn registries(args: args::Registries) -> Result<agent::Registries, Failure> {
     };
     let helpers = args.helpers.iter().map(helper).collect::<Result<_, _>>()?;
     Ok(agent::Registries { allowed, client, helpers })
-}
-
-/// Returns the address that this host uses to reach a server, because other hosts probably reach it there too. Loopback
-/// addresses are skipped: they only mean that the server runs on this host.
-fn source_address_for_servers(data: &Path, prefix: &str) -> Ipv4Addr {
-    let servers = std::fs::read_to_string(Config::servers_path(data)).unwrap_or_default();
-    let mut towards = servers.lines().filter_map(|server| source_address_for(server.trim()));
-    towards.find(|address| !address.is_loopback()).unwrap_or_else(|| host_address(prefix))
-}
-
-fn source_address_for(destination: &str) -> Option<Ipv4Addr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(destination).ok()?;
-    match socket.local_addr().ok()?.ip() {
-        IpAddr::V4(address) => Some(address),
-        IpAddr::V6(_) => None,
-    }
-}
-
-/// Returns the address that this host uses to reach other networks. Connecting a UDP socket looks up the route without
-/// sending a packet. The destination is reserved for documentation (RFC 5737).
-pub(super) fn host_address(prefix: &str) -> Ipv4Addr {
-    let towards = source_address_for("192.0.2.1:9").filter(|address| !address.is_loopback());
-    towards.or_else(|| first_address(prefix)).unwrap_or(Ipv4Addr::LOCALHOST)
-}
-
-/// Returns the address of the first network interface, for hosts without a default route. The interfaces of containers
-/// and virtual machines are created after those of the hardware. The agent's own interfaces, whose names start with
-/// `prefix`, do not count: a tunnel over its own bridge would lower the MTU at every start.
-fn first_address(prefix: &str) -> Option<Ipv4Addr> {
-    let is_meant = |address: &Ipv4Addr| !address.is_loopback() && !address.is_link_local();
-    let address = |found: InterfaceAddress| Some(found.address?.as_sockaddr_in()?.ip());
-    getifaddrs()
-        .ok()?
-        .filter(|found| !found.interface_name.starts_with(prefix))
-        .filter_map(address)
-        .find(is_meant)
 }

@@ -1,26 +1,29 @@
 //! `wharf cluster init` and `wharf join`: make this host a member or a node of a cluster.
 
 mod again;
+pub(super) mod local;
 
 use std::{
     collections::BTreeMap,
+    net::ToSocketAddrs,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
+use agent::host_address;
 use cli::{Code, Failure, OrFail as _, args, host_name, report_wait, say};
-use model::{FeatureLevel, HostRole, MemberId, Millis, Name, ReplicaRange};
+use model::{FeatureLevel, HostRole, MemberId, Millis, Name, ReplicaRange, Subnet};
 use proto::v1;
 use server::cluster::bootstrap;
 use trust::{
-    bundle::TrustBundle, certificate::NodeCertificate, folder::IdentityFolder, token::join::JoinTokenText,
+    bundle::TrustBundle, certificate::NodeCertificate, folder::IdentityFolder, key::NodeKey,
+    token::join::JoinTokenText,
 };
 
 use self::again::Replacement;
 use crate::{
     membership::{Membership, trust_dir},
     node_name, services,
-    verbs::agent::host_address,
 };
 
 const PORT: u16 = model::reserved_ports::SERVERS;
@@ -42,6 +45,7 @@ pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failu
             Failure::new(format!("--replica-range {range} contains the address of this host, {host}"));
         return Err(failure.help("choose a range that your network does not use"));
     }
+    let replica_range = replica_range.or_else(unrouted_range);
     // The certificate is written last: the cluster exists once it is there, and the command can be repeated until then.
     membership.write(&data)?;
     let identity =
@@ -75,6 +79,19 @@ pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failu
     Ok(Code::Done)
 }
 
+/// Returns another range for replicas if a network of this host has the first addresses of the default one.
+fn unrouted_range() -> Option<ReplicaRange> {
+    let usual = ReplicaRange::default().range();
+    let is_free = |subnet: &Subnet| !network::is_routed(*subnet).unwrap_or(false);
+    if is_free(&Subnet::containing(usual.network(), 16)?) {
+        return None;
+    }
+    let range =
+        ["172.24.0.0/14", "10.192.0.0/14", "198.18.0.0/15"].into_iter().flat_map(str::parse).find(is_free)?;
+    say(format_args!("this host has a route into {usual}, so replicas get their addresses from {range}"));
+    ReplicaRange::new(range).ok()
+}
+
 /// Joins the cluster as an agent, so that the host of the first server runs containers too.
 async fn join_itself(global: &args::Global, listen: SocketAddr) -> Result<(), Failure> {
     let token = create_token(&global.socket, HostRole::Agent).await?;
@@ -106,7 +123,7 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
     let token = JoinTokenText::parse(&token).or_fail("this host cannot join")?;
     let data = data.unwrap_or_else(|| default_data(token.role));
     let replacement = again.then(|| Replacement::begin(&data, token.role)).transpose()?;
-    let trust = replacement.as_ref().map_or_else(|| trust_dir(&data), Replacement::trust_dir);
+    let trust = replacement.as_ref().map_or_else(|| trust_dir(&data), |it| it.staging.path());
     let folder = IdentityFolder::open(&trust).or_cannot("use", &data)?;
     if let Some(stored) = folder.load().or_cannot("use", &data)? {
         let identity = stored.credentials.identity();
@@ -114,50 +131,40 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
         return Err(failure.help(match identity.role {
             HostRole::Server => "to join as a new server, stop it and use an empty folder",
             HostRole::Agent => {
-                "if the node was removed, stop the agent and add --again, which keeps its volumes"
+                "if its certificate has expired, add --again; if the node was removed, stop the agent and add --again, \
+                 which keeps its volumes"
             }
         }));
     }
     let node = (token.role == HostRole::Agent)
         .then(|| node_name::choose(&data, address.name.as_deref()))
         .transpose()?;
+    if node.is_some() {
+        require_ipv4(&addresses)?;
+    }
     let key = folder.next_key().or_cannot("use", &data)?;
-    let request = key.request().or_fail("cannot create a certificate request")?;
+    let former = replacement.as_ref().and_then(|it| Some(&it.former.as_ref()?.credentials));
     let request = v1::JoinRequest {
         token: token.reveal().to_string(),
         role: v1::HostRole::from(token.role).into(),
-        certificate_request: request.der().to_vec().into(),
+        certificate_request: certificate_request(&key)?.into(),
+        former_certificate: former.map(|it| it.certificate().to_pem()).unwrap_or_default(),
+        former_request: former
+            .map(|it| certificate_request(it.key()))
+            .transpose()?
+            .unwrap_or_default()
+            .into(),
         level: FeatureLevel::NEWEST.0,
         node_name: node.as_ref().map(Name::to_string),
     };
     let answer = request_certificate(&token, &addresses, request).await?;
-    let damaged = |error: String| Failure::new("the answer of the server is invalid").because(error);
-    let bundle = TrustBundle::from_pem(&answer.trust).map_err(|error| damaged(error.to_string()))?;
-    let certificate =
-        NodeCertificate::from_pem(&answer.certificate).map_err(|error| damaged(error.to_string()))?;
-    let name = match node {
-        None => {
-            let contacts = answer.servers.iter();
-            let contacts = contacts.map(|server| (MemberId(server.id).to_string(), server.address.clone()));
-            let membership = membership(address, false, contacts.collect())?;
-            membership.write(&data)?;
-            membership.name
-        }
-        Some(name) => {
-            let known: Vec<String> = answer.servers.into_iter().map(|server| server.address).collect();
-            let known = if known.is_empty() { addresses } else { known };
-            let path = agent::Config::servers_path(&data);
-            agent::write_servers(&path, &known).or_cannot("write", &path)?;
-            if address.name.is_some() {
-                node_name::store(&data, &name)?;
-            }
-            name.to_string()
-        }
-    };
+    let (bundle, certificate) = read_answer(&answer.trust, &answer.certificate)?;
+    let name = store_addresses(&data, node, address, addresses, answer.servers)?;
     // The certificate is written last: the host has joined once it is there.
-    folder.store_bundle(&bundle).or_cannot("use", &data)?;
-    folder.install(certificate).or_cannot("use", &data)?;
-    replacement.map(Replacement::finish).transpose()?;
+    match replacement {
+        Some(replacement) => replacement.finish(&bundle, certificate)?,
+        None => drop(folder.install_with(&key, &bundle, certificate).or_cannot("use", &data)?),
+    }
     let (role, cluster) = (token.role.as_str(), token.token.cluster);
     say(format_args!("{name} joined cluster {cluster} as {role}"));
     if is_supervised(token.role, &data).await {
@@ -166,6 +173,60 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
         say(format_args!("start the {role} with: wharf {role}{}", data_flag(&data, token.role)));
     }
     Ok(Code::Done)
+}
+
+/// Refuses a host that reaches the servers only over IPv6, and has no IPv4 address for the tunnels.
+fn require_ipv4(servers: &[String]) -> Result<(), Failure> {
+    let mut resolved = servers.iter().flat_map(|it| it.to_socket_addrs()).flatten();
+    if host_address(args::Agent::PREFIX).is_loopback()
+        && resolved.any(|it| it.is_ipv6() && !it.ip().is_loopback())
+    {
+        let failure = Failure::new("this host cannot be a node")
+            .because("it has no IPv4 address, and nodes send to each other over IPv4");
+        return Err(
+            failure.help("give it an address in a private network or a VPN that the other nodes share")
+        );
+    }
+    Ok(())
+}
+
+fn certificate_request(key: &NodeKey) -> Result<Vec<u8>, Failure> {
+    Ok(key.request().or_fail("cannot create a certificate request")?.der().to_vec())
+}
+
+fn read_answer(trust: &str, certificate: &str) -> Result<(TrustBundle, NodeCertificate), Failure> {
+    let invalid = "the answer of the server is invalid";
+    Ok((
+        TrustBundle::from_pem(trust).or_fail(invalid)?,
+        NodeCertificate::from_pem(certificate).or_fail(invalid)?,
+    ))
+}
+
+/// Stores how to reach the servers, and returns the name of the node, or else of the server.
+fn store_addresses(
+    data: &Path,
+    node: Option<Name>,
+    own: args::ServerAddress,
+    mut given: Vec<String>,
+    servers: Vec<v1::join_response::Server>,
+) -> Result<String, Failure> {
+    // Servers behind NAT may not know the addresses at which this host has reached them.
+    let is_local = |address: &str| address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
+    given.retain(|address| servers.iter().all(|server| server.address != *address && !is_local(address)));
+    let Some(name) = node else {
+        let contacts = servers
+            .into_iter()
+            .map(|it| (MemberId(it.id).to_string(), [&[it.address], &given[..]].concat().join(",")));
+        let membership = membership(own, false, contacts.collect())?;
+        return membership.write(data).map(|()| membership.name);
+    };
+    given.extend(servers.into_iter().map(|server| server.address));
+    let path = agent::Config::servers_path(data);
+    agent::write_servers(&path, &given).or_cannot("write", &path)?;
+    if own.name.is_some() {
+        node_name::store(data, &name)?;
+    }
+    Ok(name.to_string())
 }
 
 /// Sends the join request to the first server that answers.

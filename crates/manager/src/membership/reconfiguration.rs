@@ -30,7 +30,8 @@ impl Membership {
             return;
         }
         let part = known.map_or(MemberPart::Voter, |known| known.part);
-        let member = Member { id, name, address, part, since: cluster.now };
+        let other_addresses = known.map(|known| known.other_addresses.clone()).unwrap_or_default();
+        let member = Member { id, name, address, other_addresses, part, since: cluster.now };
         self.outputs.push(Output::Propose(Command::PutMember { member }));
     }
 

@@ -14,7 +14,7 @@ pub enum MemberRequest {
     Add { id: MemberId, name: Name, address: String, part: MemberPart, level: FeatureLevel },
     /// Sent by a server itself, identified by its certificate: its address, and the feature level of its build. A new
     /// server becomes a voter.
-    Announce { id: MemberId, name: Name, address: String, level: FeatureLevel },
+    Announce { id: MemberId, name: Name, address: String, other_addresses: Vec<String>, level: FeatureLevel },
     /// Promotes, demotes or removes a member.
     SetPart { member: MemberId, part: MemberPart },
     /// Transfers leadership, to the voter with the longest log unless `to` names one. Answered once this server no
@@ -34,11 +34,18 @@ impl Membership {
         let members = match request {
             MemberRequest::Add { id, name, address, part, level } => {
                 cluster.check_build(&name, level)?;
-                vec![cluster.check_added(Member { id, name, address, part, since: cluster.now })?]
+                vec![cluster.check_added(Member {
+                    id,
+                    name,
+                    address,
+                    part,
+                    since: cluster.now,
+                    other_addresses: Default::default(),
+                })?]
             }
-            MemberRequest::Announce { id, name, address, level } => {
+            MemberRequest::Announce { id, name, address, other_addresses, level } => {
                 cluster.check_build(&name, level)?;
-                self.announce(cluster, id, name, address)?
+                self.announce(cluster, id, name, address, other_addresses)?
             }
             // The request is repeated if its answer was lost. A committed removal is final under every leader.
             MemberRequest::SetPart { member, part: MemberPart::Removed } if cluster.has_removed(member) => {
@@ -67,7 +74,10 @@ impl Membership {
         id: MemberId,
         name: Name,
         address: String,
+        mut other_addresses: Vec<String>,
     ) -> Result<Vec<Member>, MemberError> {
+        let is_supported = cluster.proposed.level() >= FeatureLevel::HOST_FACTS;
+        other_addresses.truncate(if is_supported { Member::MAX_OTHER_ADDRESSES } else { 0 });
         let predecessor = self.predecessor(cluster, id, &address);
         if let Some(lost) = &predecessor {
             self.check_quorum_without(cluster, lost)?;
@@ -76,7 +86,7 @@ impl Membership {
             Some(_) => cluster.current_member(id).map(|known| (known.part, known.since))?,
             None => (MemberPart::Voter, cluster.now),
         };
-        let member = Member { id, name, address, part, since };
+        let member = Member { id, name, address, other_addresses, part, since };
         cluster.check_unique(&member, predecessor.as_ref())?;
         let removed = predecessor.map(|lost| {
             tracing::info!(lost = %lost.name, member = %lost.id, address = %lost.address, "a new server replaces a lost one");

@@ -4,7 +4,7 @@
 //! a node gets a lease only after it has received its current assignments. Otherwise a node that was given up, and
 //! whose agent has restarted since, would start replicas again that were replaced elsewhere.
 
-use model::{Timestamp, Usage};
+use model::{HostFacts, NodeId, NodeInfo, Timestamp, Usage};
 
 use crate::{Codec, Effect, Manager, SessionId};
 
@@ -20,6 +20,9 @@ impl<C: Codec> Manager<C> {
         open.last_message_at = now;
         let node = open.node;
         if let Some(mut usage) = usage {
+            if let Some(facts) = usage.health.symptoms.facts.take() {
+                self.store_facts(now, node, facts);
+            }
             // The time itself would publish a new view for each heartbeat.
             if let Some(clock) = usage.health.symptoms.clock.take() {
                 let ahead_s = (clock.0 / 1_000) as i64 - (self.clock.wall().0 / 1_000) as i64;
@@ -28,6 +31,15 @@ impl<C: Codec> Manager<C> {
             self.observed.change_if(|observed| observed.set_usage(node, usage));
         }
         self.reads.add_heartbeat(session, number);
+    }
+
+    fn store_facts(&mut self, now: Timestamp, node: NodeId, facts: HostFacts) {
+        let Some(known) = self.proposed_state().node(node).filter(|it| it.info.facts != facts) else {
+            return;
+        };
+        if let Err(reason) = self.register_node(now, NodeInfo { facts, ..known.info.clone() }) {
+            tracing::debug!(%node, reason, "new facts of a node are not stored; its next heartbeat has them again");
+        }
     }
 
     /// Accepts heartbeats after a quorum has confirmed that this server still led when they arrived.

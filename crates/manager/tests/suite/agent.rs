@@ -97,6 +97,7 @@ impl Agent {
             subnet: self.subnet,
             agent_version: "0.1.0".to_owned(),
             platform: self.platform.clone(),
+            facts: Default::default(),
         }
     }
 

@@ -136,6 +136,7 @@ impl LargeCluster {
             subnet: None,
             agent_version: "0.1.0".to_owned(),
             platform: model::Platform::default(),
+            facts: Default::default(),
         };
         let observed = self.runs.get(&node).cloned().unwrap_or_default();
         let images = vec![NodeImage::named("hello:latest", digest())];

@@ -220,7 +220,13 @@ impl Script {
             ["announce", number, id, address] => {
                 let id = MemberId(id.parse().unwrap());
                 let (name, address) = (server_name(id), (*address).to_owned());
-                let request = MemberRequest::Announce { id, name, address, level: self.cluster.level_of(id) };
+                let request = MemberRequest::Announce {
+                    id,
+                    name,
+                    address,
+                    level: self.cluster.level_of(id),
+                    other_addresses: Default::default(),
+                };
                 Event::Members { id: RequestId(numbered(number)), request }
             }
             ["forge", kind, term, from, to] => {

@@ -76,6 +76,7 @@ mod tests {
         let run = || {
             let names = Config::new("affinity", Subnet::DOCUMENTATION, "/nonexistent").names().unwrap();
             let base_config = BaseConfig {
+                closed_links: Vec::new(),
                 subnet: Subnet::DOCUMENTATION,
                 former: Vec::new(),
                 tunnel_config: None,

@@ -38,8 +38,8 @@ pub(super) struct ChainWriter<'a, 'b> {
     pub(super) table: &'a mut Table<'b>,
     pub(super) version: IpVersion,
     pub(super) chain: &'a str,
-    /// The published ports, if there are several.
-    pub(super) range: Option<Ports>,
+    /// `None` for a virtual address.
+    pub(super) ports: Option<Ports>,
     pub(super) set_ids: &'a mut RangeFrom<u32>,
 }
 
@@ -100,7 +100,12 @@ impl ChainWriter<'_, '_> {
         ordered: &[Backend],
         choose: impl FnOnce(Rule, u32, u32) -> Rule,
     ) -> usize {
-        let shifted = self.range.zip(ordered[0].port).filter(|(range, target)| range.first != *target);
+        let matching = self.ports.iter().fold(matching, |rule, ports| rule.protocol(ports.protocol));
+        let shifted = self
+            .ports
+            .filter(|ports| ports.is_range())
+            .zip(ordered[0].port)
+            .filter(|(range, target)| range.first != *target);
         let Some((range, target)) = shifted else {
             let (id, keeps_port) = self.backend_map(ordered);
             let chosen = choose(matching, ordered.len() as u32, id);
@@ -108,7 +113,7 @@ impl ChainWriter<'_, '_> {
             self.table.rule(self.chain, rule);
             return ordered.len();
         };
-        let mapped = matching.protocol(range.protocol).map_port(SET, self.port_map(range, target));
+        let mapped = matching.map_port(SET, self.port_map(range, target));
         let chosen = choose(mapped, ordered.len() as u32, self.backend_map(ordered).0);
         self.table.rule(self.chain, chosen.dnat_to_address_and_mapped_port());
         ordered.len() + range.numbers().len()
@@ -127,7 +132,8 @@ impl ChainWriter<'_, '_> {
 
     /// Writes the map from numbers to backends. Returns its id, and whether it has only addresses.
     fn backend_map(&mut self, ordered: &[Backend]) -> (u32, bool) {
-        let keeps_port = self.range.is_some() || ordered.iter().all(|backend| backend.port.is_none());
+        let keeps_port =
+            self.ports.is_some_and(Ports::is_range) || ordered.iter().all(|backend| backend.port.is_none());
         let (address_type, address_length) = address(self.version);
         let data = match keeps_port {
             true => (address_type, address_length),

@@ -56,6 +56,8 @@ pub(crate) struct BaseConfig {
     pub(crate) subnet: Subnet,
     /// Earlier subnets that still have sandboxes.
     pub(crate) former: Vec<Subnet>,
+    /// See [`crate::forwarding::closed_links`].
+    pub(crate) closed_links: Vec<(IpVersion, String)>,
     /// `None` on a host without an overlay.
     pub(crate) tunnel_config: Option<TunnelConfig>,
     pub(crate) new_sandboxes: NewSandboxes,
@@ -78,7 +80,7 @@ pub(super) fn static_rules<'a>(
     let mut table = Table::new(&names.table, Family::Ipv4);
     table.create();
     sets(&mut table);
-    hairpins::add(&mut table, sandboxes);
+    hairpins::add(&mut table, IpVersion::V4, sandboxes);
     if let Some(tunnel_config) = &base_config.tunnel_config {
         tunnel::set(&mut table, tunnel_config);
     }
@@ -93,8 +95,8 @@ pub(super) fn static_rules<'a>(
 fn sets(table: &mut Table<'_>) {
     ports::maps(table, IpVersion::V4, SERVICES_IDS);
     ports::sets(table, REFUSED_IDS);
-    virtual_addresses::sets(table, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
-    hairpins::set(table, HAIRPINS_ID);
+    virtual_addresses::sets(table, IpVersion::V4, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
+    hairpins::set(table, IpVersion::V4, HAIRPINS_ID);
 }
 
 fn before_routing(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
@@ -165,6 +167,12 @@ pub(super) fn forwarding(table: &mut Table<'_>, names: &Names, version: IpVersio
     }
     // Packets that were not translated address a replica directly and bypass the published ports.
     table.rule("pass", inwards().destination_translated(Want::IsNot).drop());
+    for (_, link) in base_config.closed_links.iter().filter(|(of, _)| *of == version) {
+        // With br_netfilter, frames that stay on a bridge pass this chain too.
+        let routed = Rule::of(version).in_link(Want::Is, link).out_link(Want::IsNot, link);
+        table.rule("pass", routed.clone().connection_state(state::INVALID).drop());
+        table.rule("pass", routed.connection_state(state::NEW).destination_translated(Want::IsNot).drop());
+    }
 }
 
 fn after_routing(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {

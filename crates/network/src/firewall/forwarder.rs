@@ -11,7 +11,7 @@ use super::{
     ports::service_set,
     rule::{Rule, Want, service_key},
     table::{Family, Hook, PREROUTING, Table},
-    transaction::commit_in_own_namespace,
+    transaction::commit_unconditionally,
 };
 use crate::{Protocol, Subnet, netlink::Error};
 
@@ -31,5 +31,5 @@ pub(crate) fn write(gateway: Ipv4Addr, ports: &BTreeSet<(Protocol, u16)>) -> Res
     table.rule("incoming", Rule::new().service_in(PORTS).dnat_to(gateway));
     create_leave(&mut table);
     table.rule("leave", Rule::new().destination(Want::Is, Subnet::of_one(gateway)).masquerade());
-    commit_in_own_namespace(table.batch)
+    commit_unconditionally(table.batch)
 }

@@ -10,24 +10,33 @@ use std::net::Ipv4Addr;
 
 use super::{
     rule::{Rule, Want},
-    table::{SetKind, SetShape, Table},
-    uapi::datatype::{IPV4_ADDR, pair},
+    table::{SetShape, Table},
+    uapi::datatype::pair,
 };
 use crate::{config::Names, ip::IpVersion};
 
-const HAIRPINS: &str = "hairpins";
-
-pub(super) fn set(table: &mut Table<'_>, id: u32) {
-    let key_type = pair(IPV4_ADDR, IPV4_ADDR);
-    table.set(&SetShape { name: HAIRPINS, key_type, key_length: 8, data: None, id, kind: SetKind::Named });
+fn name(version: IpVersion) -> &'static str {
+    match version {
+        IpVersion::V4 => "hairpins",
+        IpVersion::V6 => "hairpins6",
+    }
 }
 
-pub(super) fn add(table: &mut Table<'_>, sandboxes: impl Iterator<Item = Ipv4Addr>) {
-    table.add_keys(HAIRPINS, sandboxes.map(|address| [address.octets(), address.octets()].concat()));
+pub(super) fn set(table: &mut Table<'_>, version: IpVersion, id: u32) {
+    let one = SetShape::addresses(version, name(version), id);
+    table.set(&SetShape {
+        key_type: pair(one.key_type, one.key_type),
+        key_length: 2 * one.key_length,
+        ..one
+    });
+}
+
+pub(super) fn add(table: &mut Table<'_>, version: IpVersion, sandboxes: impl Iterator<Item = Ipv4Addr>) {
+    table.add_keys(name(version), sandboxes.map(|address| version.octets(address).repeat(2)));
 }
 
 /// Adds the rule to `leave`.
 pub(super) fn masquerade(table: &mut Table<'_>, names: &Names, version: IpVersion) {
     let inwards = Rule::of(version).out_link(Want::Is, &names.bridge);
-    table.rule("leave", inwards.source_and_destination_in(HAIRPINS).masquerade());
+    table.rule("leave", inwards.source_and_destination_in(name(version)).masquerade());
 }

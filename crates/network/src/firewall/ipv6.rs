@@ -22,19 +22,27 @@ const LOST_CONNECTIONS_ID: u32 = 3;
 const VIRTUAL_SERVICES_ID: u32 = 4;
 const VIRTUAL_ADDRESSES_ID: u32 = 5;
 
-/// Returns the table with new static chains. Services are not changed. `sandboxes` are the addresses of all sandboxes
-/// of this host.
-pub(super) fn static_rules<'a>(
-    names: &'a Names,
-    base_config: &BaseConfig,
-    sandboxes: impl Iterator<Item = Ipv4Addr>,
-) -> Table<'a> {
+/// Returns the table with its sets. `sandboxes` are the addresses of all sandboxes of this host.
+pub(super) fn sets(names: &Names, sandboxes: impl Iterator<Item = Ipv4Addr>) -> Table<'_> {
     let mut table = Table::new(&names.table, Family::Ipv6);
     table.create();
     ports::maps(&mut table, V6, SERVICES_IDS);
-    virtual_addresses::sets(&mut table, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
-    hairpins::set(&mut table, HAIRPINS_ID);
-    hairpins::add(&mut table, sandboxes);
+    virtual_addresses::sets(&mut table, V6, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
+    hairpins::set(&mut table, V6, HAIRPINS_ID);
+    hairpins::add(&mut table, V6, sandboxes);
+    table
+}
+
+/// Deletes the map of agents below feature level 22, which has IPv4 addresses as keys and keeps their chains in use.
+pub(super) fn delete_former_map(names: &Names) -> Table<'_> {
+    let mut table = Table::new(&names.table, Family::Ipv6);
+    table.delete_set(virtual_addresses::virtual_services(IpVersion::V4));
+    table
+}
+
+/// Returns new static chains. Services are not changed.
+pub(super) fn static_rules<'a>(names: &'a Names, base_config: &BaseConfig) -> Table<'a> {
+    let mut table = Table::new(&names.table, Family::Ipv6);
     lost_connections::create_chains(&mut table, V6, LOST_CONNECTIONS_ID);
 
     table.base_chain("sanity", Hook { chain_type: "filter", number: PREROUTING, priority: RAW });

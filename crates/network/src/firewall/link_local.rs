@@ -10,7 +10,7 @@ use super::{
     base::FILTER,
     rule::{Rule, Want},
     table::{Hook, OUTPUT, Table},
-    transaction::commit_in_own_namespace,
+    transaction::commit_unconditionally,
 };
 use crate::{AddressRange, Protocol, ip::IpVersion, netlink::Error};
 
@@ -36,7 +36,7 @@ pub(crate) fn write(versions: &[IpVersion], access: LinkLocal) -> Result<(), Err
             LinkLocal::Refused => refuse(&mut table, version),
         }
     }
-    commit_in_own_namespace(table.batch)
+    commit_unconditionally(table.batch)
 }
 
 fn refuse(table: &mut Table<'_>, version: IpVersion) {

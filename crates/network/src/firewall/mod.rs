@@ -71,6 +71,8 @@ pub(crate) struct Firewall {
     applied: Option<Applied>,
     retired: Retired,
     publications: usize,
+    /// The number in the names of the newest chains of services.
+    serial: u32,
     policies: AppliedPolicies,
     /// The bridge ports of sandboxes and their addresses.
     allowed_ports: BTreeMap<String, Ipv4Addr>,
@@ -80,6 +82,35 @@ pub(crate) struct Firewall {
     supports_affinity: Option<bool>,
     /// The ports of the proxy that this process has added to firewalld.
     pub(crate) firewalld_ports: BTreeSet<u16>,
+}
+
+/// Deletes the tables that a saved rule set has brought back at a boot. They lead to replicas that no longer exist.
+pub(crate) fn remove_saved(names: &Names) -> Result<(), Error> {
+    remove_tables(names, transaction::commit_unconditionally)
+}
+
+fn remove_tables(names: &Names, mut commit: impl FnMut(Batch) -> Result<(), Error>) -> Result<(), Error> {
+    let tables = [
+        (&names.table, Family::Ipv4),
+        (&names.policy_table, Family::Ipv4),
+        (&names.table, Family::Ipv6),
+        (&names.policy_table, Family::Ipv6),
+        (&names.table, Family::Bridge),
+    ];
+    for (name, family) in tables {
+        let mut table = Table::new(name, family);
+        table.delete();
+        match commit(table.batch) {
+            Err(error) if is_unsupported(&error) => {}
+            other => ignore_not_found(other)?,
+        }
+    }
+    Ok(())
+}
+
+/// Whether the kernel refuses to change an existing table, set or chain into the wanted one.
+fn is_conflict(error: &Error) -> bool {
+    matches!(error.refusal(), Some(Errno::EXIST | Errno::OPNOTSUPP | Errno::INVAL))
 }
 
 impl Firewall {
@@ -103,6 +134,7 @@ impl Firewall {
             applied: None,
             retired: Retired::default(),
             publications: 0,
+            serial: 0,
             policies: AppliedPolicies::default(),
             allowed_ports,
             has_antispoofing: true,
@@ -112,12 +144,20 @@ impl Firewall {
         firewall.generation = generation(&mut firewall.socket)?;
         let static_rules = firewall.static_rules(names);
         match firewall.commit(static_rules.batch) {
-            Err(error) if error.refusal() == Some(Errno::EXIST) => firewall.replace_outdated()?,
+            Err(error) if is_conflict(&error) => firewall.replace_outdated()?,
             other => other?,
         }
         firewall.write_policy_rules(IpVersion::V4)?;
         if versions.contains(&IpVersion::V6) {
-            match firewall.commit(firewall.ipv6_rules(names).batch) {
+            let mut table = firewall.ipv6_sets(names);
+            // Existing rules may use other sets, so they stay until the first publication has filled ours.
+            if !chains::list(&mut firewall.socket, Family::Ipv6)?
+                .iter()
+                .any(|chain| chain.table == names.table)
+            {
+                table.batch.append(ipv6::static_rules(names, &firewall.base_config).batch);
+            }
+            match firewall.commit(table.batch) {
                 Err(error) if is_unsupported(&error) || error.refusal() == Some(Errno::NOENT) => {
                     tracing::warn!(%error, "replicas have no IPv6 addresses: this kernel cannot filter them");
                 }
@@ -145,13 +185,13 @@ impl Firewall {
         let sandboxes = self.allowed_ports.values().copied();
         let mut table = base::static_rules(names, &self.base_config, sandboxes);
         if self.has_ipv6() {
-            table.batch.append(self.ipv6_rules(names).batch);
+            table.batch.append(self.ipv6_sets(names).batch);
         }
         table
     }
 
-    fn ipv6_rules<'a>(&self, names: &'a Names) -> Table<'a> {
-        ipv6::static_rules(names, &self.base_config, self.allowed_ports.values().copied())
+    fn ipv6_sets<'a>(&self, names: &'a Names) -> Table<'a> {
+        ipv6::sets(names, self.allowed_ports.values().copied())
     }
 
     /// Collects the messages for the tables of each version of IP.
@@ -161,12 +201,15 @@ impl Firewall {
         batch
     }
 
-    /// Replaces a table that an older version wrote with different set types, including its services.
+    /// Replaces tables that an older version or another program has made incompatible, including their services.
     fn replace_outdated(&mut self) -> Result<(), Error> {
         tracing::warn!(table = self.names.table, "the firewall table has another layout and is replaced");
-        let mut table = Table::new(&self.names.table, Family::Ipv4);
-        table.delete();
-        let mut batch = table.batch;
+        let mut batch = self.of_versions(|version| {
+            let mut table = Table::new(&self.names.table, version.into());
+            table.create();
+            table.delete();
+            table
+        });
         batch.append(self.static_rules(&self.names).batch);
         self.commit(batch)
     }
@@ -216,7 +259,7 @@ impl Firewall {
         self.allowed_ports.insert(port.to_string(), address);
         let mut batch = self.of_versions(|version| {
             let mut table = Table::new(&self.names.table, version.into());
-            hairpins::add(&mut table, [address].into_iter());
+            hairpins::add(&mut table, version, [address].into_iter());
             table
         });
         if self.base_config.new_sandboxes == NewSandboxes::Closed {
@@ -249,22 +292,7 @@ impl Firewall {
 
     /// Deletes all tables; succeeds if they do not exist.
     pub(crate) fn remove(&mut self) -> Result<(), Error> {
-        let names = self.names.clone();
-        let tables = [
-            (&names.table, Family::Ipv4),
-            (&names.policy_table, Family::Ipv4),
-            (&names.table, Family::Ipv6),
-            (&names.policy_table, Family::Ipv6),
-            (&names.table, Family::Bridge),
-        ];
-        for (name, family) in tables {
-            let mut table = Table::new(name, family);
-            table.delete();
-            match self.commit(table.batch) {
-                Err(error) if is_unsupported(&error) => {}
-                other => ignore_not_found(other)?,
-            }
-        }
+        remove_tables(&self.names.clone(), |batch| self.commit(batch))?;
         self.applied = None;
         self.policies = AppliedPolicies::default();
         self.retired = Retired::default();

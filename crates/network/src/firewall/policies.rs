@@ -64,7 +64,7 @@ pub(super) fn static_rules(names: &Names, version: IpVersion) -> Table<'_> {
     table.create();
     for (name, id) in STATIC_SETS.into_iter().zip(1..) {
         let data = (name == GUARDED).then_some((VERDICT, 0));
-        table.set(&SetShape { data, ..SetShape::addresses(name, id) });
+        table.set(&SetShape { data, ..SetShape::addresses(version, name, id) });
     }
     table.chain(REFUSED);
     table.flush_chain(REFUSED);
@@ -140,7 +140,7 @@ pub(super) fn changes<'a>(
     let (old_sets, new_sets) = (sets(old, old_undecided), sets(new, new_undecided));
     let added = new_sets.keys().filter(|name| !old_sets.contains_key(*name));
     for (name, id) in added.zip(STATIC_SETS.len() as u32 + 1..) {
-        table.set(&SetShape::addresses(name, id));
+        table.set(&SetShape::addresses(version, name, id));
     }
     for (name, policy) in &new.policies {
         if old.policies.get(name).is_none_or(|old| old.rules != policy.rules) {
@@ -148,12 +148,12 @@ pub(super) fn changes<'a>(
         }
     }
     for (name, elements) in &old_sets {
-        let gone = missing(elements, new_sets.get(name));
+        let gone = missing(version, elements, new_sets.get(name));
         let elements: Vec<_> = gone.iter().map(|(key, _)| Element { key, value: Value::None }).collect();
         table.delete_elements(name, &elements);
     }
     for (name, elements) in &new_sets {
-        let added = missing(elements, old_sets.get(name));
+        let added = missing(version, elements, old_sets.get(name));
         let element =
             added.iter().map(|(key, chain)| Element { key, value: chain.map_or(Value::None, Value::GoTo) });
         let elements: Vec<_> = element.collect();
@@ -170,17 +170,21 @@ pub(super) fn changes<'a>(
 
 pub(super) fn add_undecided<'a>(names: &'a Names, version: IpVersion, sandbox: Ipv4Addr) -> Table<'a> {
     let mut table = Table::new(&names.policy_table, version.into());
-    table.add_keys(UNDECIDED, [sandbox.octets()]);
+    table.add_keys(UNDECIDED, [version.octets(sandbox)]);
     table
 }
 
 /// Returns the keys and values that the other set does not have.
-fn missing<'a>(elements: &'a Elements, other: Option<&Elements>) -> Vec<([u8; 4], Option<&'a str>)> {
+fn missing<'a>(
+    version: IpVersion,
+    elements: &'a Elements,
+    other: Option<&Elements>,
+) -> Vec<(Vec<u8>, Option<&'a str>)> {
     let is_there = |address: &Ipv4Addr, chain: &Option<String>| {
         other.and_then(|other| other.get(address)) == Some(chain)
     };
     let missing = elements.iter().filter(|(address, chain)| !is_there(address, chain));
-    missing.map(|(address, chain)| (address.octets(), chain.as_deref())).collect()
+    missing.map(|(address, chain)| (version.octets(*address), chain.as_deref())).collect()
 }
 
 /// Replaces the rules of a policy. Packets see either the old or the new ones, because rules refer to named sets only.

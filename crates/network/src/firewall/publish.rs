@@ -3,10 +3,11 @@
 use std::time::Instant;
 
 use super::{
-    Firewall, chains,
-    services::{self, Applied, Balanced, Retired, Service, Services},
+    Firewall, chains, ipv6, is_conflict,
+    services::{self, Applied, Balanced, Service, Services},
     table::{Family, Table},
     transaction::generation,
+    transaction::ignore_not_found,
 };
 use crate::netlink::Error;
 
@@ -51,6 +52,7 @@ impl Firewall {
         let changed = services::changed(&applied.services, &services);
         if changed.is_empty() {
             self.applied = Some(applied);
+            self.delete_retired();
             return Ok(Publication::Nothing);
         }
         let reduced = services::reduced(&applied.services, &services);
@@ -72,9 +74,9 @@ impl Firewall {
     ) -> Result<(), Error> {
         let (names, now) = (self.names.clone(), Instant::now());
         let mut first = Table::new(&names.table, Family::Ipv4);
+        self.serial = self.serial.wrapping_add(1);
         let resting = self.retired.write_deletions(&mut first, now);
-        let (creations, made) =
-            services::write_chains(first, changed, new, self.generation, self.publications);
+        let (creations, made) = services::write_chains(first, changed, new, self.serial, self.publications);
         let mut second = Table::new(&names.table, Family::Ipv4);
         services::write_switch(&mut second, changed, &applied, new, &made);
         self.commit_all(creations)?;
@@ -93,26 +95,48 @@ impl Firewall {
     /// Writes all rules and services without relying on the previous state.
     fn publish_all(&mut self, services: Services, opened: Vec<Service>) -> Result<Publication, Error> {
         self.applied = None;
+        self.check_generation()?;
         self.generation = generation(&mut self.socket)?;
+        // A change from now on needs another repair.
+        self.foreign_change = false;
         let names = self.names.clone();
+        match self.commit(self.static_rules(&names).batch) {
+            Err(error) if is_conflict(&error) => self.replace_outdated()?,
+            other => other?,
+        }
         let mut found = chains::of_services(&mut self.socket, &names.table)?;
+        // A saved rule set can have chains with any number.
+        let serials = found.iter().filter_map(|chain| chain.name.rsplit('.').next()?.parse().ok());
+        self.serial = serials.fold(self.serial, u32::max).wrapping_add(1);
         // The maps of a version that this host no longer has still refer to their chains.
         found.retain(|chain| chain.versions.iter().all(|version| self.versions.contains(version)));
         let all: Vec<_> = services.keys().copied().collect();
-        let first = self.static_rules(&names);
+        let table = || Table::new(&names.table, Family::Ipv4);
         let (creations, chains) =
-            services::write_chains(first, &all, &services, self.generation, self.publications);
-        let mut second = Table::new(&names.table, Family::Ipv4);
-        services::write_switch_from_unknown(&mut second, self.versions, &services, &chains);
+            services::write_chains(table(), &all, &services, self.serial, self.publications);
+        let mut switch = table();
+        services::write_switch_from_unknown(&mut switch, self.versions, &services, &chains);
         self.commit_all(creations)?;
-        self.commit(second.batch)?;
+        self.commit(switch.batch)?;
+        if self.has_ipv6() {
+            self.commit(ipv6::static_rules(&names, &self.base_config).batch)?;
+            ignore_not_found(self.commit(ipv6::delete_former_map(&names).batch))?;
+        }
         self.repair_policies()?;
         self.write_antispoofing()?;
-        self.retired = Retired::default();
-        self.retired.add(Instant::now(), found);
+        self.retired.replace(Instant::now(), found);
+        self.delete_retired();
         self.applied = Some(Applied { services, chains });
         self.publications += 1;
-        self.foreign_change = false;
         Ok(Publication::Rewritten { opened })
+    }
+
+    /// A refusal means that another program has changed the table, and the repair then finds these chains again.
+    fn delete_retired(&mut self) {
+        let mut table = Table::new(&self.names.table, Family::Ipv4);
+        self.retired = self.retired.write_deletions(&mut table, Instant::now());
+        if let Err(error) = self.commit(table.batch) {
+            tracing::debug!(%error, "unused chains were not deleted");
+        }
     }
 }

@@ -4,6 +4,9 @@
 //! expression. A rule ends with a verdict. Packet contents and nft marks are compared in network byte order, and
 //! numbers of the kernel (groups, states) in the byte order of the machine.
 //!
+//! nft(8) must be able to read back what it prints for a rule, or a saved rule set does not load at all. So lookups use
+//! whole fields of headers, and the translation of a port follows a test of the protocol.
+//!
 //! This file encodes the basic expressions. The matchers are in `addresses` and `packets`, the rest in `actions`.
 
 mod actions;

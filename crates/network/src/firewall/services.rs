@@ -24,7 +24,7 @@ use super::{
     base::FIRST_FREE_SET_ID,
     ports::{BOUND_REFUSED, BOUND_SERVICES, Ports, REFUSED, SERVICES},
     table::{Element, Family, Table, Value},
-    virtual_addresses::{VIRTUAL_ADDRESSES, VIRTUAL_SERVICES},
+    virtual_addresses::{virtual_addresses, virtual_services},
 };
 use crate::{Affinity, Share, ip::IpVersion, ipv6_address};
 
@@ -37,11 +37,11 @@ pub(crate) enum Service {
 }
 
 impl Service {
-    /// Returns the name of the service's chain, made unique by the firewall's generation.
-    fn chain(self, generation: u32) -> String {
+    /// Returns the name of the service's chain, made unique by the number of its publication.
+    fn chain(self, serial: u32) -> String {
         match self {
-            Service::Ports(ports) => format!("{ports}.{generation}"),
-            Service::Address(_, address) => format!("virtual-{address}.{generation}"),
+            Service::Ports(ports) => format!("{ports}.{serial}"),
+            Service::Address(_, address) => format!("virtual-{address}.{serial}"),
         }
     }
 
@@ -63,9 +63,9 @@ impl Service {
         }
     }
 
-    fn range(self) -> Option<Ports> {
+    fn ports(self) -> Option<Ports> {
         match self {
-            Service::Ports(ports) => Some(ports).filter(|ports| ports.is_range()),
+            Service::Ports(ports) => Some(ports),
             Service::Address(..) => None,
         }
     }
@@ -78,9 +78,11 @@ impl Service {
                 (ports.keys(), map, (chain.is_none() && !self.is_ipv6_only()).then_some((IpVersion::V4, set)))
             }
             // Without translation, packets to a virtual address have no destination, whether it has backends or not.
-            Service::Address(version, address) => {
-                (vec![address.octets().to_vec()], VIRTUAL_SERVICES, Some((version, VIRTUAL_ADDRESSES)))
-            }
+            Service::Address(version, address) => (
+                vec![version.octets(address)],
+                virtual_services(version),
+                Some((version, virtual_addresses(version))),
+            ),
         };
         let in_maps = chain
             .into_iter()
@@ -129,12 +131,12 @@ const SETS: [SetName; 10] = [
     (IpVersion::V4, REFUSED),
     (IpVersion::V4, BOUND_SERVICES),
     (IpVersion::V4, BOUND_REFUSED),
-    (IpVersion::V4, VIRTUAL_SERVICES),
-    (IpVersion::V4, VIRTUAL_ADDRESSES),
+    (IpVersion::V4, virtual_services(IpVersion::V4)),
+    (IpVersion::V4, virtual_addresses(IpVersion::V4)),
     (IpVersion::V6, SERVICES),
     (IpVersion::V6, BOUND_SERVICES),
-    (IpVersion::V6, VIRTUAL_SERVICES),
-    (IpVersion::V6, VIRTUAL_ADDRESSES),
+    (IpVersion::V6, virtual_services(IpVersion::V6)),
+    (IpVersion::V6, virtual_addresses(IpVersion::V6)),
 ];
 
 /// A backend of a service.
@@ -209,6 +211,13 @@ impl Retired {
         self.0.extend(chains.into_iter().map(|chain| (now, chain)));
     }
 
+    /// Makes these chains the retired ones. Those that were retired before keep their time.
+    pub(super) fn replace(&mut self, now: Instant, chains: Vec<Chain>) {
+        let known: BTreeMap<_, _> = self.0.drain(..).map(|(since, chain)| (chain.name, since)).collect();
+        self.0
+            .extend(chains.into_iter().map(|chain| (known.get(&chain.name).copied().unwrap_or(now), chain)));
+    }
+
     /// Writes the deletion of the chains that are old enough, and returns the others.
     pub(super) fn write_deletions(&self, table: &mut Table<'_>, now: Instant) -> Retired {
         let (rested, resting): (Vec<_>, Vec<_>) = self
@@ -236,7 +245,7 @@ pub(super) fn write_chains<'a>(
     first: Table<'a>,
     changed: &[Service],
     new: &Services,
-    generation: u32,
+    serial: u32,
     turn: usize,
 ) -> (Vec<Table<'a>>, BTreeMap<Service, Chain>) {
     let name = first.name;
@@ -251,14 +260,14 @@ pub(super) fn write_chains<'a>(
             tables.push(std::mem::replace(&mut table, Table::new(name, Family::Ipv4)));
             elements = 0;
         }
-        let chain = Chain { name: service.chain(generation), versions: service.versions(balanced) };
+        let chain = Chain { name: service.chain(serial), versions: service.versions(balanced) };
         for version in chain.versions.iter().copied() {
             table.of(version).chain(&chain.name);
             let writer = ChainWriter {
                 table: &mut table,
                 version,
                 chain: &chain.name,
-                range: service.range(),
+                ports: service.ports(),
                 set_ids: &mut set_ids,
             };
             elements += writer.write(balanced, turn);
@@ -358,7 +367,7 @@ mod tests {
         };
         assert_eq!(sets(PORT, Some(&chain)), [SERVICES]);
         assert_eq!(sets(PORT, None), [REFUSED]);
-        assert_eq!(sets(ADDRESS, Some(&chain)), [VIRTUAL_SERVICES, VIRTUAL_ADDRESSES]);
-        assert_eq!(sets(ADDRESS, None), [VIRTUAL_ADDRESSES]);
+        assert_eq!(sets(ADDRESS, Some(&chain)), ["virtual_services", "virtual_addresses"]);
+        assert_eq!(sets(ADDRESS, None), ["virtual_addresses"]);
     }
 }

@@ -6,11 +6,7 @@ use std::{fmt, time::Duration};
 
 use super::{
     rule::{Rule, go_to},
-    uapi::{
-        attr,
-        datatype::{INTEGER, IPV4_ADDR},
-        msg,
-    },
+    uapi::{attr, datatype::INTEGER, msg},
 };
 use crate::{
     ip::IpVersion,
@@ -100,9 +96,10 @@ pub(super) enum SetKind {
 }
 
 impl<'a> SetShape<'a> {
-    /// A named set of IPv4 addresses.
-    pub(super) fn addresses(name: &'a str, id: u32) -> SetShape<'a> {
-        SetShape { name, key_type: IPV4_ADDR, key_length: 4, data: None, id, kind: SetKind::Named }
+    /// A named set of addresses.
+    pub(super) fn addresses(version: IpVersion, name: &'a str, id: u32) -> SetShape<'a> {
+        let (key_type, key_length) = super::uapi::datatype::address(version);
+        SetShape { name, key_type, key_length, data: None, id, kind: SetKind::Named }
     }
 }
 
@@ -145,8 +142,9 @@ impl<'a> Table<'a> {
         });
     }
 
+    /// Creates the table, or wakes a dormant one.
     pub(super) fn create(&mut self) {
-        self.add("create the firewall table", msg::NEWTABLE, flag::CREATE, |_| {});
+        self.add("create the firewall table", msg::NEWTABLE, flag::CREATE, |m| m.be32(attr::TABLE_FLAGS, 0));
     }
 
     pub(super) fn delete(&mut self) {
@@ -155,9 +153,11 @@ impl<'a> Table<'a> {
 
     /// Creates a chain that is attached to a hook, or empties an existing one.
     pub(super) fn base_chain(&mut self, name: &str, hook: Hook) {
+        const ACCEPT: u32 = 1;
         self.add("create a base chain of the firewall", msg::NEWCHAIN, flag::CREATE, |m| {
             m.text(attr::CHAIN_NAME, name);
             m.text(attr::CHAIN_TYPE, hook.chain_type);
+            m.be32(attr::CHAIN_POLICY, ACCEPT);
             m.nest(attr::CHAIN_HOOK, |h| {
                 h.be32(attr::HOOK_HOOKNUM, hook.number);
                 h.bytes(attr::HOOK_PRIORITY, &hook.priority.to_be_bytes());

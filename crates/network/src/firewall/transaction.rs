@@ -50,8 +50,10 @@ impl Firewall {
                 }
                 Err(error) => return Err(error),
                 Ok(()) => {
-                    // The kernel skips zero when the counter wraps around.
-                    self.generation = self.generation.checked_add(1).unwrap_or(1);
+                    // A transaction without effect gets no number. The kernel skips zero when the counter wraps around.
+                    if generation(&mut self.socket)? != self.generation {
+                        self.generation = self.generation.checked_add(1).unwrap_or(1);
+                    }
                     return Ok(());
                 }
             }
@@ -60,15 +62,14 @@ impl Firewall {
     }
 }
 
-/// Commits messages in the network namespace of the calling thread, whose tables no other program changes.
-pub(super) fn commit_in_own_namespace(mut messages: Batch) -> Result<(), Error> {
+/// Commits messages in the network namespace of the calling thread, whatever other programs have changed.
+pub(super) fn commit_unconditionally(mut messages: Batch) -> Result<(), Error> {
     messages.acknowledge();
     let mut socket = Socket::open(crate::netlink::Protocol::Netfilter)?;
-    let generation = generation(&mut socket)?;
-    socket.execute(&mut transaction(messages, generation))
+    socket.execute(&mut transaction(messages, 0))
 }
 
-/// Encloses messages in a transaction, which the kernel refuses unless it has this generation.
+/// Encloses messages in a transaction, which the kernel refuses unless it has this generation. 0 matches all.
 fn transaction(messages: Batch, generation: u32) -> Batch {
     let mut batch = Batch::new();
     // `struct nfgenmsg`: no family, version 0, the subsystem in network byte order.

@@ -12,7 +12,7 @@ use super::{
     rule::{Rule, Want, state},
     table::{Hook, INPUT, SetShape, Table},
 };
-use crate::{Overlay, Subnet, config::Names, ip::IpVersion};
+use crate::{Overlay, Protocol, Subnet, config::Names, ip::IpVersion};
 
 /// The addresses of the peers that do not encrypt.
 const PEERS: &str = "peers";
@@ -44,7 +44,7 @@ fn wrapped(overlay: &Overlay) -> Rule {
 
 pub(super) fn set(table: &mut Table<'_>, tunnel_config: &TunnelConfig) {
     for (name, id) in [(PEERS, PEERS_ID), (MOVED_PEERS, MOVED_PEERS_ID)] {
-        table.set(&SetShape::addresses(name, id));
+        table.set(&SetShape::addresses(IpVersion::V4, name, id));
     }
     if let Some(peers) = &tunnel_config.peers {
         set_peers(table, peers);
@@ -63,10 +63,13 @@ pub(super) fn set_peers(table: &mut Table<'_>, peers: &VxlanPeers) {
 /// Adds rules about outer packets to `sanity`, which comes before translation and connection tracking.
 pub(super) fn filter_wrapped(table: &mut Table<'_>, names: &Names, tunnel_config: &TunnelConfig) {
     let overlay = &tunnel_config.overlay;
+    // The kernel also sends from this port, so a router with NAT can lead answers to it.
+    let second = || Rule::new().vxlan(Overlay::VXLAN_PORT_BESIDE_WIREGUARD, overlay.network);
+    table
+        .rule("sanity", second().destination_is_local().source_in(PEERS).set_destination_port(Overlay::PORT));
+    table.rule("sanity", second().drop());
     table.rule("sanity", wrapped(overlay).in_link(Want::Is, &names.bridge).drop());
     table.rule("sanity", wrapped(overlay).destination_is_local().source_not_in(PEERS).drop());
-    let direct = Rule::new().vxlan(Overlay::VXLAN_PORT_BESIDE_WIREGUARD, overlay.network);
-    table.rule("sanity", direct.drop());
 }
 
 /// Adds rules about inner packets to `sanity`.
@@ -82,11 +85,13 @@ pub(super) fn reserve_port(table: &mut Table<'_>, tunnel_config: &TunnelConfig) 
 }
 
 /// Adds rules to `refuse`: this host may connect to sandboxes of other hosts, but they may not connect to it. Other
-/// hosts may send echo requests (`echo.rs`).
+/// hosts may send echo requests (`echo.rs`), and reach the overlay's TCP port, which a router in front of this host
+/// may hide.
 pub(super) fn refuse(table: &mut Table<'_>, names: &Names, version: IpVersion) {
     let unwrapped = || Rule::of(version).in_link_group(Want::Is, names.tunnel_group);
     table.rule("refuse", unwrapped().connection_state(state::ESTABLISHED | state::RELATED).accept());
     table.rule("refuse", unwrapped().icmp_echo_request().accept());
+    table.rule("refuse", unwrapped().protocol(Protocol::Tcp).destination_port(Overlay::PORT).accept());
     table.rule("refuse", unwrapped().drop());
 }
 

@@ -21,6 +21,7 @@ pub(super) mod msg {
 pub(super) mod attr {
     pub(crate) const LIST_ELEM: u16 = 1;
     pub(crate) const TABLE_NAME: u16 = 1;
+    pub(crate) const TABLE_FLAGS: u16 = 2;
 
     pub(crate) const CHAIN_TABLE: u16 = 1;
     pub(crate) const CHAIN_NAME: u16 = 3;
@@ -128,6 +129,7 @@ pub(super) mod datatype {
 
     pub(crate) const INTEGER: u32 = 4;
     pub(crate) const IPV4_ADDR: u32 = 7;
+    pub(crate) const ETHER_ADDR: u32 = 9;
     pub(crate) const IPV6_ADDR: u32 = 8;
     pub(crate) const INET_PROTO: u32 = 12;
     pub(crate) const INET_SERVICE: u32 = 13;

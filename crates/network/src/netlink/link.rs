@@ -79,6 +79,8 @@ pub(crate) struct Link {
     /// The tunnel parameters of a VXLAN interface.
     pub(crate) tunnel: Option<Tunnel>,
     pub(crate) ethernet: Vec<u8>,
+    /// The bridge of which the link is a port, while it is up.
+    pub(crate) active_bridge: Option<u32>,
     group: u32,
 }
 
@@ -86,6 +88,11 @@ impl Link {
     /// Whether this crate created the link as a bridge, in any process and for any subnet.
     pub(crate) fn is_our_bridge(&self) -> bool {
         self.kind.as_deref() == Some("bridge") && self.ethernet.starts_with(&ETHERNET_PREFIX)
+    }
+
+    /// Whether this crate created the link, for any network.
+    pub(crate) fn is_ours(&self) -> bool {
+        self.is_our_bridge() || self.is_our_tunnel() || config::is_our_group(self.group)
     }
 
     /// Whether this crate created the link as a tunnel.
@@ -117,12 +124,17 @@ pub(crate) fn list(socket: &mut Socket) -> Result<Vec<Link>, Error> {
 
 fn parse(body: &[u8]) -> Option<Link> {
     let attributes = body.get(16..)?;
+    let is_up = u32::from_ne_bytes(read_u32(body.get(8..)?)?) & uapi::UP != 0;
     Some(Link {
         index: u32::from_ne_bytes(read_u32(body.get(4..)?)?),
         name: read_text(find(attributes, &[uapi::IFNAME])?),
         kind: find(attributes, &[uapi::LINKINFO, uapi::INFO_KIND]).map(read_text),
         mtu: find(attributes, &[uapi::MTU]).and_then(read_u32).map(u32::from_ne_bytes),
         tunnel: vxlan::parse(attributes),
+        active_bridge: find(attributes, &[uapi::MASTER])
+            .and_then(read_u32)
+            .map(u32::from_ne_bytes)
+            .filter(|_| is_up),
         group: find(attributes, &[uapi::GROUP]).and_then(read_u32).map_or(0, u32::from_ne_bytes),
         ethernet: find(attributes, &[uapi::ADDRESS]).unwrap_or_default().to_vec(),
     })
@@ -151,9 +163,9 @@ pub(crate) fn bring_up(batch: &mut Batch, index: u32) {
 
 /// Disables the automatic IPv6 link-local address of a link that is still down. Nothing needs one, because the
 /// neighbours of sandboxes are configured and not discovered.
-pub(crate) fn disable_ipv6_link_local(batch: &mut Batch, index: u32) {
+pub(crate) fn disable_ipv6_link_local(batch: &mut Batch, index: u32, mtu: Option<u32>) {
     let step = "disable automatic IPv6 addresses of the link";
-    batch.add(step, uapi::NEWLINK, 0, &header(index, 0, 0), no_link_local);
+    batch.add(step, uapi::NEWLINK, 0, &header(index, 0, 0), |link| no_link_local(link, mtu));
 }
 
 /// Sets the largest packet size in bytes.
@@ -176,7 +188,10 @@ pub(crate) fn set_ethernet_address(batch: &mut Batch, index: u32, ethernet: [u8;
     });
 }
 
-fn no_link_local(link: &mut Attributes<'_>) {
+fn no_link_local(link: &mut Attributes<'_>, mtu: Option<u32>) {
+    if !crate::forwarding::links_have_ipv6(mtu) {
+        return;
+    }
     link.nest(uapi::AF_SPEC, |families| {
         families.nest(uapi::AF_INET6, |inet6| inet6.u8(uapi::ADDR_GEN_MODE, uapi::ADDR_GEN_MODE_NONE));
     });
@@ -224,35 +239,30 @@ pub(crate) fn add_veth_pair(batch: &mut Batch, veth: &VethPair<'_>) {
             });
         });
     });
-    set_up_port(batch, veth.port);
-    batch.add(
-        "bring the sandbox's bridge port up",
-        uapi::NEWLINK,
-        0,
-        &header(0, uapi::UP, uapi::UP),
-        |link| {
-            link.text(uapi::IFNAME, veth.port);
-        },
-    );
+    set_up_port(batch, veth.port, veth.mtu);
 }
 
 /// Attaches the host's end of a veth pair to a bridge.
-pub(crate) fn set_bridge(batch: &mut Batch, port: &str, bridge: u32) {
+pub(crate) fn set_bridge(batch: &mut Batch, port: &str, bridge: u32, mtu: Option<u32>) {
     batch.add("put the sandbox's link on the bridge", uapi::NEWLINK, 0, &header(0, 0, 0), |link| {
         link.text(uapi::IFNAME, port);
         link.u32(uapi::MASTER, bridge);
     });
-    set_up_port(batch, port);
+    set_up_port(batch, port, mtu);
 }
 
-fn set_up_port(batch: &mut Batch, port: &str) {
+fn set_up_port(batch: &mut Batch, port: &str, mtu: Option<u32>) {
     batch.add("set up the sandbox's bridge port", uapi::NEWLINK, 0, &header(0, 0, 0), |link| {
         link.text(uapi::IFNAME, port);
-        no_link_local(link);
+        no_link_local(link, mtu);
         link.nest(uapi::LINKINFO, |info| {
             info.text(uapi::INFO_SLAVE_KIND, "bridge");
             info.nest(uapi::INFO_SLAVE_DATA, |port| port.u8(uapi::BRIDGE_PORT_HAIRPIN, 1));
         });
+    });
+    let up = header(0, uapi::UP, uapi::UP);
+    batch.add("bring the sandbox's bridge port up", uapi::NEWLINK, 0, &up, |link| {
+        link.text(uapi::IFNAME, port)
     });
 }
 

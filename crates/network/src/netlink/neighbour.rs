@@ -8,9 +8,9 @@ use std::net::Ipv4Addr;
 
 use super::{
     Error, Socket,
-    message::{Batch, find, flag, read_u32},
+    message::{Batch, find, flag, read_u16, read_u32},
 };
-use crate::{Overlay, ip::IpVersion};
+use crate::ip::IpVersion;
 
 /// linux/neighbour.h and linux/rtnetlink.h.
 mod uapi {
@@ -79,6 +79,8 @@ impl Kind {
 pub(crate) struct Entry {
     pub(crate) address: Ipv4Addr,
     pub(crate) ethernet: [u8; 6],
+    /// The UDP port of a forwarding entry, unless it is the one on which the link listens.
+    pub(crate) port: Option<u16>,
 }
 
 /// Adds an entry, or replaces the one with the same key: the IP address of a neighbour, the Ethernet address of a
@@ -92,10 +94,7 @@ pub(crate) fn put(batch: &mut Batch, kind: Kind, link: u32, entry: Entry) {
     batch.add(step, uapi::NEWNEIGH, flags, &kind.header(link, uapi::PERMANENT), |message| {
         message.bytes(uapi::DESTINATION, &kind.octets(entry.address));
         message.bytes(uapi::ETHERNET, &entry.ethernet);
-        if kind == Kind::Forwarding {
-            // The port on which this host receives can be another one.
-            message.bytes(uapi::PORT, &Overlay::PORT.to_be_bytes());
-        }
+        entry.port.inspect(|port| message.bytes(uapi::PORT, &port.to_be_bytes()));
     });
 }
 
@@ -105,7 +104,7 @@ pub(crate) fn delete(batch: &mut Batch, kind: Kind, link: u32, entry: Entry) {
         message.bytes(uapi::DESTINATION, &kind.octets(entry.address));
         if kind == Kind::Forwarding {
             message.bytes(uapi::ETHERNET, &entry.ethernet);
-            message.bytes(uapi::PORT, &Overlay::PORT.to_be_bytes());
+            entry.port.inspect(|port| message.bytes(uapi::PORT, &port.to_be_bytes()));
         }
     });
 }
@@ -127,5 +126,6 @@ fn parse(body: &[u8], kind: Kind, link: u32) -> Option<Entry> {
     Some(Entry {
         address: kind.address(find(attributes, &[uapi::DESTINATION])?)?,
         ethernet: find(attributes, &[uapi::ETHERNET])?.try_into().ok()?,
+        port: find(attributes, &[uapi::PORT]).and_then(read_u16).map(u16::from_be_bytes),
     })
 }

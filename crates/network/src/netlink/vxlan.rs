@@ -9,6 +9,7 @@ use super::{
     link,
     message::{Attributes, Batch, find, flag, read_u16, read_u32},
 };
+use crate::Overlay;
 
 /// linux/if_link.h.
 mod uapi {
@@ -19,6 +20,7 @@ mod uapi {
     pub(super) const VXLAN_ID: u16 = 1;
     pub(super) const VXLAN_LOCAL: u16 = 4;
     pub(super) const VXLAN_LEARNING: u16 = 7;
+    pub(super) const VXLAN_PORT_RANGE: u16 = 10;
     pub(super) const VXLAN_PORT: u16 = 15;
 }
 
@@ -27,9 +29,10 @@ mod uapi {
 pub(crate) struct Tunnel {
     /// The VXLAN network identifier, 24 bits.
     pub(crate) number: u32,
-    /// The address of this host from which packets are sent.
+    /// The address of this host from which packets are sent; unspecified for that of each route.
     pub(crate) local: Ipv4Addr,
     pub(crate) port: u16,
+    pub(crate) ethernet: [u8; 6],
 }
 
 /// Derives the Ethernet address of a host's end of the tunnel from the host's address, so that peers need not exchange
@@ -50,7 +53,7 @@ pub(crate) fn add(batch: &mut Batch, name: &str, group: u32, tunnel: Tunnel, mtu
     batch.add("create the tunnel to other hosts", uapi::NEWLINK, flags, &link::header(0, 0, 0), |link| {
         link.text(uapi::IFNAME, name);
         link.u32(uapi::GROUP, group);
-        link.bytes(uapi::ADDRESS, &ethernet_address(tunnel.local));
+        link.bytes(uapi::ADDRESS, &tunnel.ethernet);
         if let Some(mtu) = mtu {
             link.u32(uapi::MTU, mtu);
         }
@@ -65,6 +68,12 @@ fn write(data: &mut Attributes<'_>, tunnel: Tunnel) {
     data.u32(uapi::VXLAN_ID, tunnel.number);
     data.bytes(uapi::VXLAN_LOCAL, &tunnel.local.octets());
     data.u8(uapi::VXLAN_LEARNING, 0);
+    // Routers with NAT let packets in only to the port from which others went out. No narrower range is possible,
+    // and newer kernels also use its second port: see `firewall/tunnel.rs`.
+    data.bytes(
+        uapi::VXLAN_PORT_RANGE,
+        &[Overlay::PORT.to_be_bytes(), Overlay::VXLAN_PORT_BESIDE_WIREGUARD.to_be_bytes()].concat(),
+    );
     data.bytes(uapi::VXLAN_PORT, &tunnel.port.to_be_bytes());
 }
 
@@ -73,7 +82,8 @@ pub(super) fn parse(attributes: &[u8]) -> Option<Tunnel> {
     let value = |kind| find(attributes, &[uapi::LINKINFO, uapi::INFO_DATA, kind]);
     Some(Tunnel {
         number: value(uapi::VXLAN_ID).and_then(read_u32).map(u32::from_ne_bytes)?,
-        local: value(uapi::VXLAN_LOCAL).and_then(read_u32).map(Ipv4Addr::from)?,
+        local: value(uapi::VXLAN_LOCAL).and_then(read_u32).map_or(Ipv4Addr::UNSPECIFIED, Ipv4Addr::from),
+        ethernet: find(attributes, &[uapi::ADDRESS])?.try_into().ok()?,
         port: value(uapi::VXLAN_PORT).and_then(read_u16).map(u16::from_be_bytes)?,
     })
 }

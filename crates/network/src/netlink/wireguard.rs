@@ -5,13 +5,14 @@
 //! sender. Source of the messages: linux/wireguard.h.
 
 use std::{
+    net::Ipv4Addr,
     net::SocketAddrV4,
     time::{Duration, SystemTime},
 };
 
 use super::{
     Error, Socket, link,
-    message::{Attributes, Batch, attributes, find, flag, read_u16},
+    message::{Attributes, Batch, attributes, find, flag, read_u16, read_u32},
 };
 use crate::{PrivateKey, PublicKey, Subnet, ip::IpVersion};
 
@@ -77,6 +78,8 @@ pub(crate) struct KnownPeer {
     pub(crate) key: PublicKey,
     pub(crate) allowed: Vec<(IpVersion, Subnet)>,
     is_initiator: bool,
+    /// The address to which the kernel sends.
+    pub(crate) address: Option<Ipv4Addr>,
     /// By this host's clock; `None` before the first handshake.
     pub(crate) last_handshake: Option<SystemTime>,
 }
@@ -97,6 +100,8 @@ pub(crate) enum Change {
     Put(Peer),
     /// Lets this host open the connection to a known peer.
     Initiate(PublicKey),
+    /// Changes the address of a known peer, and keeps the connection.
+    Move(PublicKey, SocketAddrV4),
     Remove(PublicKey),
 }
 
@@ -211,6 +216,11 @@ fn write(message: &mut Attributes<'_>, change: &Change) {
             message.u32(uapi::PEER_FLAGS, uapi::UPDATE_ONLY);
             message.bytes(uapi::PEER_KEEPALIVE, &KEEPALIVE_SECONDS.to_ne_bytes());
         }
+        Change::Move(key, endpoint) => {
+            message.bytes(uapi::PEER_PUBLIC_KEY, key.as_bytes());
+            message.u32(uapi::PEER_FLAGS, uapi::UPDATE_ONLY);
+            message.bytes(uapi::PEER_ENDPOINT, &socket_address(*endpoint));
+        }
         Change::Remove(key) => {
             message.bytes(uapi::PEER_PUBLIC_KEY, key.as_bytes());
             message.u32(uapi::PEER_FLAGS, uapi::REMOVE_PEER);
@@ -267,6 +277,7 @@ fn parse_peer(peer: &[u8]) -> Option<KnownPeer> {
     Some(KnownPeer {
         key: key(find(peer, &[uapi::PEER_PUBLIC_KEY])?)?,
         allowed: allowed.filter_map(|(_, allowed)| subnet(allowed)).collect(),
+        address: find(peer, &[uapi::PEER_ENDPOINT]).and_then(|it| read_u32(it.get(4..)?)).map(Ipv4Addr::from),
         is_initiator: keepalive.iter().any(|byte| *byte != 0),
         last_handshake: find(peer, &[uapi::PEER_LAST_HANDSHAKE]).and_then(time),
     })

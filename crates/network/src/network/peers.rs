@@ -1,5 +1,7 @@
 //! Connects this host with the other hosts of the overlay.
 
+use std::{collections::BTreeSet, net::Ipv4Addr};
+
 use super::{Connected, Network};
 use crate::{
     Encryption, Overlay, Peer,
@@ -14,6 +16,13 @@ impl Network {
         self.encrypted_tunnel.is_some()
     }
 
+    /// Changes [`Overlay::address`] for the next [`Network::connect`].
+    pub fn set_address(&self, address: Ipv4Addr) {
+        if let Some(overlay) = &mut *self.overlay.lock() {
+            overlay.address = address;
+        }
+    }
+
     /// Connects the sandboxes of this host with those of exactly these peers, by address. With `encryption`, packets to
     /// peers that have a key are encrypted, and other packets from them are dropped.
     ///
@@ -26,7 +35,11 @@ impl Network {
             return Err(Error::NoOverlay);
         }
         let mut known = self.connected.lock();
-        let wanted = Connected { peers: peers.to_vec(), encryption: encryption.cloned() };
+        let wanted = Connected {
+            overlay: *self.overlay.lock(),
+            peers: peers.to_vec(),
+            encryption: encryption.cloned(),
+        };
         if known.as_ref() == Some(&wanted) {
             return Ok(());
         }
@@ -39,19 +52,28 @@ impl Network {
 
     /// Updates the tunnels and their firewall rules, and returns the reasons why peers are excluded.
     pub(super) fn update_tunnels(&self, wanted: &Connected) -> Result<Vec<Error>, Error> {
-        let Some(overlay) = &self.config.overlay else { return Ok(Vec::new()) };
+        let Some(overlay) = &wanted.overlay else { return Ok(Vec::new()) };
         let own = self.config.subnet;
         let (usable, excluded) =
             overlay::usable(&mut self.factory.host(), &self.names, (own, overlay), &wanted.peers)?;
         let encryption = self.encrypted_tunnel.as_ref().zip(wanted.encryption.as_ref());
         let tunnels = Tunnels::to(&usable, encryption.is_some());
         self.balancer.lock().sandbox_subnets.extend(usable.iter().map(|peer| peer.subnet));
-        let addresses = tunnels.plain.iter().map(|peer| peer.address).collect();
+        let addresses = tunnels
+            .plain
+            .iter()
+            .flat_map(|peer| {
+                [peer.address, *peer.endpoint().ip()].into_iter().chain(peer.path.sources.clone())
+            })
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect();
         let are_moved = tunnels.vxlan_port() != Overlay::PORT;
         self.firewall.lock().set_peers(VxlanPeers { addresses, are_moved })?;
         *self.excluded.lock() = excluded.iter().map(ToString::to_string).collect();
         let versions = self.factory.versions();
-        let end = LocalEnd { names: &self.names, own, versions, overlay, mtu: self.config.mtu };
+        let end =
+            LocalEnd { names: &self.names, own, versions, overlay, all: &wanted.peers, mtu: self.config.mtu };
         overlay::connect(&mut self.factory.host(), encryption, end, &tunnels)?;
         Ok(excluded)
     }

@@ -1,6 +1,6 @@
 //! Keeps the network working when other programs remove its objects or drop its packets.
 
-use std::{collections::BTreeSet, os::fd::AsFd as _};
+use std::{collections::BTreeSet, net::Ipv4Addr, os::fd::AsFd as _};
 
 use super::{Lifecycle, Network};
 use crate::{
@@ -40,15 +40,26 @@ impl Network {
             tracing::warn!(bridge = self.names.bridge, "the bridge was missing and is restored");
             // Pooled sandboxes are connected to the old bridge.
             self.pool.discard();
-            for (port, address) in ports {
-                self.factory.reattach_port(&port, address)?;
-            }
             self.pool.refill();
         }
+        self.repair_ports(&ports)?;
         match &*self.connected.lock() {
             Some(connected) => self.update_tunnels(connected).map(drop),
             None => Ok(()),
         }
+    }
+
+    fn repair_ports(&self, ports: &[(String, Ipv4Addr)]) -> Result<(), Error> {
+        let (versions, bridge) = (self.factory.versions(), *self.factory.bridge());
+        let links = netlink::link::list(&mut self.factory.host())?;
+        for link in links.iter().filter(|link| link.active_bridge != Some(bridge.index)) {
+            if let Some((port, address)) = ports.iter().find(|(port, _)| *port == link.name) {
+                self.factory.reattach_port(port, *address)?;
+            }
+        }
+        // The kernel forgets them when the bridge goes down.
+        let addresses = Vec::from_iter(ports.iter().map(|(_, address)| *address));
+        adopted::add_ipv6_neighbours(&mut self.factory.host(), versions, bridge, &addresses)
     }
 
     /// Restores the routes and IPv6 addresses of sandboxes whose link was down and is up again. The kernel deletes them

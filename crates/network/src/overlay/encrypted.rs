@@ -7,7 +7,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddrV4,
     sync::{Arc, Weak},
     thread,
     time::{Duration, SystemTime},
@@ -18,7 +17,7 @@ use rustix::io::Errno;
 
 use super::{LocalEnd, bring_up, delete, find, routes};
 use crate::{
-    Encryption, Overlay, Peer, PublicKey, Subnet,
+    Encryption, Overlay, Peer, PublicKey, Reach, Subnet,
     config::Names,
     error::Error,
     ip::IpVersion,
@@ -126,7 +125,13 @@ impl EncryptedTunnel {
                 changed.iter().map(|peer| Change::Put(wireguard::Peer { is_initiator: false, ..*peer }));
             // A peer with a new key takes the subnet over from its earlier key, which is removed afterwards.
             let removed = known.keys().filter(|key| !wanted.contains_key(key)).copied().map(Change::Remove);
-            let changes: Vec<Change> = moved.chain(put).chain(removed).collect();
+            // The kernel follows the last packet of a peer, which can leave a pair on the worse of two networks.
+            let strayed = peers.iter().filter(|(peer, key)| {
+                let used = known.get(key).and_then(|known| known.address);
+                matches!(peer.path.reach, Reach::Direct(best) if used != Some(best))
+            });
+            let strayed = strayed.map(|(peer, key)| Change::Move(*key, peer.endpoint()));
+            let changes: Vec<Change> = moved.chain(put).chain(strayed).chain(removed).collect();
             state.control.change_peers(link.index, &changes)?;
             state.connected = wanted;
             (device.port == Overlay::PORT, changed)
@@ -140,8 +145,9 @@ impl EncryptedTunnel {
 
 fn wanted(end: LocalEnd<'_>, peers: &[(Peer, PublicKey)]) -> BTreeMap<PublicKey, wireguard::Peer> {
     let peer = |(peer, key): &(Peer, PublicKey)| {
-        let endpoint = SocketAddrV4::new(peer.address, Overlay::PORT);
-        let is_initiator = end.overlay.address < peer.address;
+        let endpoint = peer.endpoint();
+        let is_initiator = (end.overlay.address, end.own) < (peer.address, peer.subnet)
+            && !matches!(peer.path.reach, Reach::Answering(_));
         (*key, wireguard::Peer { key: *key, endpoint, allowed: peer.subnet, is_initiator })
     };
     peers.iter().map(peer).collect()

@@ -17,6 +17,7 @@ mod routes;
 mod vxlan;
 
 pub(crate) use encrypted::EncryptedTunnel;
+pub use vxlan::sender_port;
 
 use crate::{
     Encryption, Overlay, Peer, PublicKey, Subnet,
@@ -27,22 +28,28 @@ use crate::{
     netlink::{Socket, link, message::Batch, route},
 };
 
-/// The packet size if the link to other hosts is unknown: the kernel's default less the overhead.
-const FALLBACK_MTU: u32 = 1_500 - encrypted::OVERHEAD_BYTES;
+/// Links can have larger packets, but the way to another provider does not.
+const INTERNET_MTU: u32 = 1_500;
 
-/// Returns the largest packet size of sandboxes that still fits into every tunnel, based on the link that has the
-/// overlay's address.
+/// Links with smaller packets belong to VPNs, which count only if they have the overlay's address.
+const PRIVATE_NETWORK_MTU: u32 = 1_400;
+
+/// Returns the largest packet size of sandboxes that still fits into every tunnel, on the link with the overlay's
+/// address and in the host's private networks. On narrower ways, the packets of the tunnels are fragmented.
 pub(crate) fn mtu(
     socket: &mut Socket,
     overlay: &Overlay,
     encrypted: Option<&EncryptedTunnel>,
 ) -> Result<u32, Error> {
-    let held =
-        route::addresses(socket, IpVersion::V4)?.into_iter().find(|held| held.address == overlay.address);
     let links = link::list(socket)?;
-    let under = held.and_then(|held| links.into_iter().find(|link| link.index == held.link)?.mtu);
+    let sizes = route::addresses(socket, IpVersion::V4)?.into_iter().filter_map(|held| {
+        let link = links.iter().find(|link| link.index == held.link)?;
+        let is_private =
+            held.address.is_private() && !link.is_ours() && link.mtu >= Some(PRIVATE_NETWORK_MTU);
+        link.mtu.filter(|_| held.address == overlay.address || is_private)
+    });
     let overhead = if encrypted.is_some() { encrypted::OVERHEAD_BYTES } else { vxlan::OVERHEAD_BYTES };
-    Ok(under.map_or(FALLBACK_MTU, |mtu| mtu.saturating_sub(overhead)))
+    Ok(sizes.fold(INTERNET_MTU, u32::min).saturating_sub(overhead))
 }
 
 /// Returns the peers whose subnets are free, and the reasons why others are excluded.
@@ -58,15 +65,15 @@ pub(crate) fn usable(
         .into_iter()
         .filter(|route| !route.link.is_some_and(|link| ours.contains(&link)))
         .map(|route| route.destination)
-        .filter(|destination| destination.prefix() >= host::MIN_ROUTE_PREFIX)
+        .filter(|destination| host::is_network(*destination))
         .collect();
     let (mut kept, mut excluded): (Vec<Peer>, Vec<Error>) = (Vec::new(), Vec::new());
     // Agents that share one network namespace, as on a test machine, also share its routes.
-    for peer in peers.iter().filter(|peer| peer.address != overlay.address) {
+    for peer in peers.iter().filter(|peer| *peer.endpoint().ip() != overlay.address) {
         let taken = [own].into_iter().chain(kept.iter().map(|peer| peer.subnet)).chain(elsewhere.clone());
         match taken.into_iter().find(|taken| taken.overlaps(peer.subnet)) {
-            Some(other) => excluded.push(Error::PeerOverlap { peer: *peer, other }),
-            None => kept.push(*peer),
+            Some(other) => excluded.push(Error::PeerOverlap { peer: peer.clone(), other }),
+            None => kept.push(peer.clone()),
         }
     }
     Ok((kept, excluded))
@@ -85,8 +92,8 @@ impl Tunnels {
         let mut tunnels = Tunnels::default();
         for peer in peers {
             match peer.key.filter(|_| encrypts) {
-                Some(key) => tunnels.encrypted.push((*peer, key)),
-                None => tunnels.plain.push(*peer),
+                Some(key) => tunnels.encrypted.push((peer.clone(), key)),
+                None => tunnels.plain.push(peer.clone()),
             }
         }
         tunnels
@@ -107,6 +114,8 @@ pub(crate) struct LocalEnd<'a> {
     /// The versions of IP that sandboxes have.
     pub(crate) versions: &'static [IpVersion],
     pub(crate) overlay: &'a Overlay,
+    /// The peers of both tunnels, and the excluded ones.
+    pub(crate) all: &'a [Peer],
     pub(crate) mtu: Option<u32>,
 }
 
@@ -170,9 +179,8 @@ fn bring_up(socket: &mut Socket, tunnel: &link::Link, mtu: Option<u32>) -> Resul
     if let Some(mtu) = mtu.filter(|mtu| tunnel.mtu != Some(*mtu)) {
         link::set_mtu(&mut batch, tunnel.index, mtu);
     }
-    link::disable_ipv6_link_local(&mut batch, tunnel.index);
+    link::disable_ipv6_link_local(&mut batch, tunnel.index, mtu);
     link::bring_up(&mut batch, tunnel.index);
     socket.execute(&mut batch)?;
-    // A connection to a published port on the host's 127.0.0.1 may lead to another host, as on the bridge.
-    host::enable_sysctl(format!("/proc/sys/net/ipv4/conf/{}/route_localnet", tunnel.name).into())
+    host::enable_routing(&tunnel.name)
 }

@@ -4,14 +4,22 @@
 //! gateway, and the host behind that Ethernet address. Static entries do not expire, so an idle connection needs no
 //! rediscovery.
 
-use std::{collections::BTreeSet, net::Ipv4Addr};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::Ipv4Addr,
+    net::UdpSocket,
+    time::{Duration, Instant},
+};
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 
 use super::{
     LocalEnd, bring_up, delete, find,
     routes::{self, ENTRIES_PER_BATCH, delete_each},
 };
 use crate::{
-    Peer,
+    Overlay, Peer, Subnet,
     config::Names,
     error::Error,
     ip::IpVersion,
@@ -37,10 +45,12 @@ pub(super) fn connect(
     if peers.is_empty() {
         return remove(socket, end.names);
     }
-    let wanted = Tunnel { number: end.overlay.network, local: end.overlay.address, port };
+    let (local, ethernet) =
+        (source(socket, end, peers)?, ethernet_address(end, end.overlay.address, end.own));
+    let wanted = Tunnel { number: end.overlay.network, local, port, ethernet };
     let link = ensure_link(socket, end, wanted)?;
     let known = Entries::list(socket, end.versions, link)?;
-    let entries = Entries::of(end.versions, peers);
+    let entries = Entries::of(end, port, peers);
     // Entries with a changed value are replaced below.
     let gateways: BTreeSet<Ipv4Addr> = entries.neighbours.iter().map(|(_, entry)| entry.address).collect();
     let outdated = known.neighbours.iter().filter(|(_, entry)| !gateways.contains(&entry.address));
@@ -63,6 +73,51 @@ pub(super) fn connect(
     let subnets = peers.iter().map(|peer| peer.subnet).collect();
     routes::add(socket, link, end, &subnets)?;
     routes::delete_others(socket, link, end.versions, &subnets)
+}
+
+/// Returns the overlay's address if all hosts share its network, because older versions accept no other source.
+fn source(socket: &mut Socket, end: LocalEnd<'_>, peers: &[Peer]) -> Result<Ipv4Addr, Error> {
+    let own = end.overlay.address;
+    let is_held = netlink::route::all_addresses(socket)?.contains(&own.into());
+    let is_beside =
+        |peer: &Peer| *peer.endpoint().ip() == peer.address && peer.address.is_private() == own.is_private();
+    Ok(if is_held && peers.iter().all(is_beside) { own } else { Ipv4Addr::UNSPECIFIED })
+}
+
+/// Hosts behind different routers can have the same address. Their subnets tell them apart.
+fn ethernet_address(end: LocalEnd<'_>, host: Ipv4Addr, subnet: Subnet) -> [u8; 6] {
+    let all = end.all.iter().map(|peer| peer.address).chain([end.overlay.address]);
+    let is_shared = all.filter(|address| *address == host).count() > 1;
+    vxlan::ethernet_address(if is_shared { subnet.gateway() } else { host })
+}
+
+/// Waits for a packet that a host sends through a router, and returns the port that the router has chosen for it.
+/// WireGuard learns that port by itself, but VXLAN does not. Acts in the network namespace of the calling thread.
+pub fn sender_port(router: Ipv4Addr, sender: Subnet, patience: Duration) -> io::Result<u16> {
+    /// After the headers of UDP, VXLAN and Ethernet, and a part of that of IPv4.
+    const INNER_SOURCE: usize = 8 + 8 + 14 + 12;
+    let socket = UdpSocket::from(socket_with(
+        AddressFamily::INET,
+        SocketType::RAW,
+        SocketFlags::CLOEXEC,
+        Some(ipproto::UDP),
+    )?);
+    socket.connect((router, 0))?;
+    let deadline = Instant::now() + patience;
+    loop {
+        let mut packet = [0; 128];
+        // Fails when no time is left.
+        socket.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now())))?;
+        socket.recv(&mut packet)?;
+        let udp = &packet[usize::from(packet[0] & 0x0f) * 4..];
+        let [from, to] = [0, 2].map(|at| u16::from_be_bytes([udp[at], udp[at + 1]]));
+        let source: [u8; 4] = std::array::from_fn(|at| udp[INNER_SOURCE + at]);
+        if [Overlay::PORT, Overlay::VXLAN_PORT_BESIDE_WIREGUARD].contains(&to)
+            && sender.contains(source.into())
+        {
+            return Ok(from);
+        }
+    }
 }
 
 /// Deletes the tunnel and its routes; succeeds if there is none.
@@ -108,13 +163,14 @@ struct Entries {
 }
 
 impl Entries {
-    fn of(versions: &[IpVersion], peers: &[Peer]) -> Entries {
+    fn of(end: LocalEnd<'_>, own_port: u16, peers: &[Peer]) -> Entries {
         let mut entries = Entries::default();
         for peer in peers {
-            let ethernet = vxlan::ethernet_address(peer.address);
-            let gateway = Entry { address: peer.subnet.gateway(), ethernet };
-            entries.neighbours.extend(versions.iter().map(|version| (*version, gateway)));
-            entries.forwarding.insert(Entry { address: peer.address, ethernet });
+            let ethernet = ethernet_address(end, peer.address, peer.subnet);
+            let gateway = Entry { address: peer.subnet.gateway(), ethernet, port: None };
+            entries.neighbours.extend(end.versions.iter().map(|version| (*version, gateway)));
+            let port = Some(peer.endpoint().port()).filter(|port| *port != own_port);
+            entries.forwarding.insert(Entry { address: *peer.endpoint().ip(), ethernet, port });
         }
         entries
     }

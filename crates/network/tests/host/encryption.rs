@@ -43,7 +43,7 @@ fn encryption(host: &Host, number: u8) -> Encryption {
 impl Host {
     fn peer(&self, key: Option<u8>) -> Peer {
         let key = key.map(|number| encryption(self, number).public);
-        Peer { address: self.place.address, subnet: self.subnet, key }
+        Peer { address: self.place.address, subnet: self.subnet, key, path: Default::default() }
     }
 
     /// Connects this host, whose own key has number `own`, with peers.
@@ -234,10 +234,11 @@ fn a_lost_host_does_not_delay_the_others() {
             address: Ipv4Addr::new(10, 77, 0, 250),
             subnet: "10.64.200.0/23".parse().unwrap(),
             key: Some(PublicKey::new([9; 32])),
+            path: Default::default(),
         };
         let asked = Instant::now();
         for (host, other) in [(&hosts[0], &hosts[1]), (&hosts[1], &hosts[0])] {
-            host.connect(Some(1), &[lost, other.peer(Some(1))]);
+            host.connect(Some(1), &[lost.clone(), other.peer(Some(1))]);
         }
         until("a way", || hosts[0].reaches(&hosts[1]), |reaches| *reaches);
         assert!(asked.elapsed() < Duration::from_secs(5));

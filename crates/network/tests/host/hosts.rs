@@ -21,11 +21,11 @@ use crate::test_host::{
 const NUMBER: u32 = 0x77_04_11;
 
 fn ours() -> Peer {
-    Peer { address: HOST, subnet: "10.77.0.0/16".parse().unwrap(), key: None }
+    Peer { address: HOST, subnet: "10.77.0.0/16".parse().unwrap(), key: None, path: Default::default() }
 }
 
 pub(crate) fn theirs() -> Peer {
-    Peer { address: OUTSIDE, subnet: "10.78.0.0/16".parse().unwrap(), key: None }
+    Peer { address: OUTSIDE, subnet: "10.78.0.0/16".parse().unwrap(), key: None, path: Default::default() }
 }
 
 fn config(test_host: &TestHost, of: Peer) -> Config {
@@ -253,19 +253,23 @@ fn removed_peers_are_disconnected() {
         let pair = Pair::connected(test_host);
         let (a, z) = pair.sandboxes_with_servers(test_host);
         see_each_other(&a, &z);
-        let third =
-            Peer { address: [192, 0, 2, 77].into(), subnet: "10.79.0.0/16".parse().unwrap(), key: None };
-        pair.here.connect(&[third], None).unwrap();
+        let third = Peer {
+            address: [192, 0, 2, 77].into(),
+            subnet: "10.79.0.0/16".parse().unwrap(),
+            key: None,
+            path: Default::default(),
+        };
+        pair.here.connect(&[third.clone()], None).unwrap();
         let routes = ip("route");
         assert!(!routes.contains("10.78.0.0/16") && routes.contains("10.79.0.0/16"), "{routes}");
         let client = enter(&z.netns, || UdpClient::to((a.address, INNER)));
         assert!(matches!(client.ask_within(SHORT), Err(error) if error.kind() == ErrorKind::WouldBlock));
-        pair.here.connect(&[third, theirs()], None).unwrap();
+        pair.here.connect(&[third.clone(), theirs()], None).unwrap();
         see_each_other(&a, &z);
         // The peer moves to another address of the underlay.
         test_host.outside.run(|| ip("address add 192.0.2.10/24 dev eth0"));
         let moved = Peer { address: [192, 0, 2, 10].into(), ..theirs() };
-        pair.here.connect(&[third, moved], None).unwrap();
+        pair.here.connect(&[third.clone(), moved], None).unwrap();
         assert!(ip("neighbour").contains("02:78:c0:00:02:0a"), "{}", ip("neighbour"));
         pair.here.connect(&[], None).unwrap();
         assert_eq!(links().iter().filter(|name| name.ends_with("-vxlan")).count(), 0);
@@ -328,6 +332,7 @@ fn peers_with_conflicting_subnets_are_excluded() {
             address: [192, 0, 2, last].into(),
             subnet: subnet.parse().unwrap(),
             key: None,
+            path: Default::default(),
         };
         let peers = [peer(20, "10.77.3.0/24"), peer(21, "192.0.2.0/25"), theirs(), peer(22, "10.78.9.0/24")];
         pair.here.connect(&peers, None).unwrap();

@@ -77,8 +77,12 @@ fn sandboxes_can_be_hosts_of_another_network_with_an_overlay() {
         let lan = test_host.open();
         let hosts = test_host.sandboxes_with_servers(&lan, 2);
         let subnets: [Subnet; 2] = ["10.64.0.0/23", "10.64.2.0/23"].map(|subnet| subnet.parse().unwrap());
-        let peers =
-            [0, 1].map(|index| Peer { address: hosts[index].address, subnet: subnets[index], key: None });
+        let peers = [0, 1].map(|index| Peer {
+            address: hosts[index].address,
+            subnet: subnets[index],
+            key: None,
+            path: Default::default(),
+        });
         let open = |index: usize| {
             let state_dir = test_host.config.state_dir.with_file_name(&hosts[index].id);
             let mut config = Config::new("inner", subnets[index], state_dir);

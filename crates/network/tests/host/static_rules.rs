@@ -17,7 +17,12 @@ fn nft_displays_the_expected_rules_of_an_overlay() {
         let mut config = test_host.config.clone();
         config.overlay = Some(Overlay { address: HOST, network: 0x77_04_11 });
         let network = Network::open(config).unwrap();
-        let peer = Peer { address: OUTSIDE, subnet: "10.78.0.0/16".parse().unwrap(), key: None };
+        let peer = Peer {
+            address: OUTSIDE,
+            subnet: "10.78.0.0/16".parse().unwrap(),
+            key: None,
+            path: Default::default(),
+        };
         network.connect(&[peer], None).unwrap();
         reads(test_host, &network, "static_rules_overlay.nft");
         let listing = run("nft", &format!("list table ip6 {}", test_host.config.name));

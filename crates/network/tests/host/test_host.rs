@@ -48,7 +48,8 @@ pub(crate) struct TestHost {
     files: tempfile::TempDir,
 }
 
-/// Runs a test in new network and mount namespaces, as if it were alone on a host.
+/// Runs a test in new network and mount namespaces, as if it were alone on a host. nft(8) must be able to load the
+/// rules that it leaves.
 pub(crate) fn with_test_host<T: Send>(test: impl FnOnce(&TestHost) -> T + Send) -> T {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -61,7 +62,11 @@ pub(crate) fn with_test_host<T: Send>(test: impl FnOnce(&TestHost) -> T + Send) 
             let config = Config::new(format!("t{number}"), subnet, files.path().join("netns"));
             ip("link set lo up");
             let outside = ExternalHost::new();
-            test(&TestHost { config, outside, files })
+            let (saved, test_host) = (files.path().join("saved.nft"), TestHost { config, outside, files });
+            let result = test(&test_host);
+            std::fs::write(&saved, run("nft", "list ruleset")).unwrap();
+            run("unshare", &format!("--net nft -f {}", saved.display()));
+            result
         });
         host.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })

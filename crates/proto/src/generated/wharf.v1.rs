@@ -1714,6 +1714,20 @@ pub struct NodeInfo {
     /// Such as `linux/arm64`. Empty for `linux/amd64`.
     #[prost(string, tag = "9")]
     pub platform: ::prost::alloc::string::String,
+    /// Absent below feature level 22.
+    #[prost(message, optional, tag = "10")]
+    pub facts: ::core::option::Option<HostFacts>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostFacts {
+    /// The addresses of further interfaces, and those from which servers see the host.
+    #[prost(fixed32, repeated, tag = "1")]
+    pub other_addresses_ipv4: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint64, optional, tag = "2")]
+    pub certificate_end_unix_ms: ::core::option::Option<u64>,
+    /// Readers ignore the features that they do not know.
+    #[prost(enumeration = "HostFeature", repeated, tag = "3")]
+    pub lacking: ::prost::alloc::vec::Vec<i32>,
 }
 /// A range of IPv4 addresses, such as `10.64.2.0/23`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2460,6 +2474,11 @@ pub struct Symptoms {
     pub neighbour: ::core::option::Option<u64>,
     #[prost(uint32, repeated, tag = "11")]
     pub neighbour_ports: ::prost::alloc::vec::Vec<u32>,
+    /// The nodes to which this one sends unencrypted packets over a public network.
+    #[prost(fixed64, repeated, tag = "12")]
+    pub unencrypted: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, optional, tag = "13")]
+    pub facts: ::core::option::Option<HostFacts>,
 }
 /// A resource of a host that has been nearly exhausted for a while.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2624,6 +2643,44 @@ impl Desired {
             "DESIRED_PREPARED" => Some(Self::Prepared),
             "DESIRED_RUNNING" => Some(Self::Running),
             "DESIRED_STOPPED" => Some(Self::Stopped),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum HostFeature {
+    Unspecified = 0,
+    Containers = 1,
+    MemoryLimits = 2,
+    CpuLimits = 3,
+    ProcessLimits = 4,
+    UserNamespaces = 5,
+}
+impl HostFeature {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HOST_FEATURE_UNSPECIFIED",
+            Self::Containers => "HOST_FEATURE_CONTAINERS",
+            Self::MemoryLimits => "HOST_FEATURE_MEMORY_LIMITS",
+            Self::CpuLimits => "HOST_FEATURE_CPU_LIMITS",
+            Self::ProcessLimits => "HOST_FEATURE_PROCESS_LIMITS",
+            Self::UserNamespaces => "HOST_FEATURE_USER_NAMESPACES",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HOST_FEATURE_UNSPECIFIED" => Some(Self::Unspecified),
+            "HOST_FEATURE_CONTAINERS" => Some(Self::Containers),
+            "HOST_FEATURE_MEMORY_LIMITS" => Some(Self::MemoryLimits),
+            "HOST_FEATURE_CPU_LIMITS" => Some(Self::CpuLimits),
+            "HOST_FEATURE_PROCESS_LIMITS" => Some(Self::ProcessLimits),
+            "HOST_FEATURE_USER_NAMESPACES" => Some(Self::UserNamespaces),
             _ => None,
         }
     }
@@ -5988,6 +6045,9 @@ pub struct Member {
     pub part: i32,
     #[prost(uint64, tag = "5")]
     pub since_unix_ms: u64,
+    /// Further addresses at which the server may be reached. Since feature level 22.
+    #[prost(string, repeated, tag = "6")]
+    pub other_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Replicas with everything that a node needs to run them. Replicas of one revision share a template.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11337,6 +11397,9 @@ pub mod directory {
         /// See `Hello`. Empty if the node cannot encrypt. Absent: the previous one stays valid.
         #[prost(bytes = "bytes", optional, tag = "7")]
         pub tunnel_key: ::core::option::Option<::prost::bytes::Bytes>,
+        /// Further addresses at which the node may be reached.
+        #[prost(fixed32, repeated, tag = "8")]
+        pub other_addresses_ipv4: ::prost::alloc::vec::Vec<u32>,
     }
     /// The replicas with an address that are not in `endpoints`, because they do not serve. They may connect to services.
     #[derive(Clone, PartialEq, ::prost::Message)]
@@ -11520,6 +11583,9 @@ pub struct Servers {
     /// The trust bundle, in PEM.
     #[prost(string, tag = "2")]
     pub trust: ::prost::alloc::string::String,
+    /// For each server, all its addresses with commas between them.
+    #[prost(string, repeated, tag = "3")]
+    pub candidates: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The answer to a heartbeat. Sent when a quorum has confirmed that this server was still the leader after its arrival.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -17106,10 +17172,25 @@ pub mod cluster_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExchangeAddressesRequest {
+    /// The IP address and port to which the caller has connected.
+    #[prost(string, tag = "1")]
+    pub called: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExchangeAddressesResponse {
+    /// The IP address from which the connection came.
+    #[prost(string, tag = "1")]
+    pub caller: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewRequest {
     /// A PKCS #10 request in DER. Only its public key is used.
     #[prost(bytes = "bytes", tag = "1")]
     pub certificate_request: ::prost::bytes::Bytes,
+    /// With this id, root on the local socket gets the first certificate for the agent of its host.
+    #[prost(fixed64, optional, tag = "2")]
+    pub local_node: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewResponse {
@@ -17119,6 +17200,9 @@ pub struct RenewResponse {
     /// The trust bundle, in PEM.
     #[prost(string, tag = "2")]
     pub trust: ::prost::alloc::string::String,
+    /// See `Servers.candidates`.
+    #[prost(string, repeated, tag = "3")]
+    pub servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceRequest {
@@ -17132,6 +17216,9 @@ pub struct AnnounceRequest {
     /// The feature level of the server; 0 for the first.
     #[prost(uint32, tag = "4")]
     pub level: u32,
+    /// See `Member`.
+    #[prost(string, repeated, tag = "5")]
+    pub other_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AnnounceResponse {}
@@ -17151,6 +17238,12 @@ pub struct JoinRequest {
     /// assigns the name when the agent connects.
     #[prost(string, optional, tag = "5")]
     pub node_name: ::core::option::Option<::prost::alloc::string::String>,
+    /// Lets a node keep its identity and key if it still exists under `node_name`: its certificate in PEM, which may have
+    /// expired, and a request that is signed with the key of that certificate.
+    #[prost(string, tag = "6")]
+    pub former_certificate: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub former_request: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JoinResponse {
@@ -17330,6 +17423,31 @@ pub mod join_client {
             req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Join", "Announce"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lets a host of the cluster and a server learn their addresses on the other side of NAT. Any server answers.
+        pub async fn exchange_addresses(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExchangeAddressesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeAddressesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Join/ExchangeAddresses",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Join", "ExchangeAddresses"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -17363,6 +17481,14 @@ pub mod join_server {
             request: tonic::Request<super::AnnounceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::AnnounceResponse>,
+            tonic::Status,
+        >;
+        /// Lets a host of the cluster and a server learn their addresses on the other side of NAT. Any server answers.
+        async fn exchange_addresses(
+            &self,
+            request: tonic::Request<super::ExchangeAddressesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeAddressesResponse>,
             tonic::Status,
         >;
     }
@@ -17556,6 +17682,51 @@ pub mod join_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AnnounceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Join/ExchangeAddresses" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExchangeAddressesSvc<T: Join>(pub Arc<T>);
+                    impl<
+                        T: Join,
+                    > tonic::server::UnaryService<super::ExchangeAddressesRequest>
+                    for ExchangeAddressesSvc<T> {
+                        type Response = super::ExchangeAddressesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExchangeAddressesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Join>::exchange_addresses(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExchangeAddressesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

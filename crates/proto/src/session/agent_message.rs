@@ -165,19 +165,12 @@ impl From<v1::Usage> for Usage {
 
 table::conversions! {
     Symptoms as v1::Symptoms {
-        unreachable: with(
-            |nodes| nodes.iter().map(|node| node.0).collect(),
-            |wire| wire.into_iter().map(NodeId).collect(),
-        ),
-        failing_ports: with(
-            |ports| ports.iter().copied().map(u32::from).collect(),
-            |wire| wire.into_iter().filter_map(|port| port.try_into().ok()).collect(),
-        ),
+        unreachable: each(newtype(NodeId)),
+        unencrypted: each(newtype(NodeId)),
+        facts: optional,
+        failing_ports: each(port),
         neighbour: optional_newtype(NodeId),
-        neighbour_ports: with(
-            |ports| ports.iter().copied().map(u32::from).collect(),
-            |wire| wire.into_iter().filter_map(|port| port.try_into().ok()).collect(),
-        ),
+        neighbour_ports: each(port),
         is_disk_filling: same,
         free_inodes: same,
         cpu_pressure: optional,

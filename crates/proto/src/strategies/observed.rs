@@ -251,6 +251,8 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
                         volume_sizes: [(model::CopyId(cpu), Bytes(memory))].into(),
                         clock: Some(model::Timestamp(memory)),
                         leaderless_for: Some(model::Millis(cpu)),
+                        facts: Default::default(),
+                        unencrypted: Vec::new(),
                     },
                 },
                 obstacle: (cpu < memory).then(|| cpu.to_string()),
@@ -322,7 +324,16 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
     let listing = (name(), address(), option::of(subnet()), endpoints, replicas).prop_map(
         |(name, address, subnet, endpoints, (replicas, callers, encryption))| {
             let replicas = if endpoints.is_some() { replicas } else { BTreeSet::new() };
-            Arc::new(DirectoryEntry { name, address, subnet, endpoints, replicas, callers, encryption })
+            Arc::new(DirectoryEntry {
+                name,
+                address,
+                subnet,
+                endpoints,
+                replicas,
+                callers,
+                encryption,
+                other_addresses: Default::default(),
+            })
         },
     );
     let affinity = prop_oneof![Just(SessionAffinity::None), Just(SessionAffinity::ClientAddress)];

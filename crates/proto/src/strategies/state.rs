@@ -235,6 +235,7 @@ pub(crate) fn node_info() -> impl Strategy<Value = NodeInfo> {
             address,
             subnet,
             agent_version,
+            facts: Default::default(),
         })
 }
 
@@ -282,6 +283,7 @@ pub(crate) fn member() -> impl Strategy<Value = Member> {
         address,
         part,
         since,
+        other_addresses: Default::default(),
     })
 }
 

@@ -50,6 +50,7 @@ fn node_info() -> NodeInfo {
         subnet: None,
         agent_version: "0.1.0".into(),
         platform: model::Platform::default(),
+        facts: Default::default(),
     }
 }
 
@@ -375,7 +376,14 @@ pub(crate) fn state() -> State {
 
 fn member() -> Member {
     let (id, part) = (MemberId(77), MemberPart::Learner);
-    Member { id, name: name("server-2"), address: "192.0.2.2:7410".into(), part, since: AT }
+    Member {
+        id,
+        name: name("server-2"),
+        address: "192.0.2.2:7410".into(),
+        part,
+        since: AT,
+        other_addresses: Default::default(),
+    }
 }
 
 fn trust() -> ClusterTrust {

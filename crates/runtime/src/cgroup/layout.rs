@@ -71,6 +71,10 @@ impl Layout {
         !self.v1.contains_key(controller) && self.unified_controllers.iter().any(|known| known == controller)
     }
 
+    pub(crate) fn has(&self, controller: &str) -> bool {
+        self.v1.contains_key(controller) || self.in_unified(controller)
+    }
+
     /// Refuses a limit if its controller is not available, because the limit would not be enforced.
     pub(super) fn can_hold(&self, limits: &Limits) -> Result<(), Failure> {
         let asked = [
@@ -80,8 +84,8 @@ impl Layout {
             // Device access is restricted for every container, which cgroup2 always supports.
             ("devices", self.unified.is_none()),
         ];
-        let missing = |name: &str| !self.v1.contains_key(name) && !self.in_unified(name);
-        match asked.iter().find(|(name, asked)| *asked && missing(name)) {
+
+        match asked.iter().find(|(name, asked)| *asked && !self.has(name)) {
             None => Ok(()),
             Some((name, _)) => Err(Failure::new(
                 Step::Cgroup,

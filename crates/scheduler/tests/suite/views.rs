@@ -83,6 +83,7 @@ impl Cluster {
             subnet: None,
             agent_version: String::new(),
             platform: model::Platform::default(),
+            facts: Default::default(),
         };
         self.commit(Command::Register { info, at: NOW });
         self.observed.set_node(id, NodeStatus::Ready, NOW);

@@ -79,7 +79,7 @@ async fn read_other(
     headers: &HeaderMap,
     request: v1::ListAuditRequest,
 ) -> Result<v1::ListAuditResponse, Status> {
-    let channel = dial::dial(find_endpoint(member.id.0, member.address.clone()), DIAL_TIMEOUTS).await;
+    let channel = dial::dial(find_endpoint(member.id.0, member.candidates()), DIAL_TIMEOUTS).await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let request = Request::from_parts(MetadataMap::from_headers(headers.clone()), Extensions::new(), request);
     Ok(ClusterClient::new(channel).list_audit(request).await?.into_inner())

@@ -194,6 +194,7 @@ pub(crate) fn server_addresses(state: &State, addresses: Vec<String>) -> Result<
     if !addresses.is_empty() {
         return Ok(addresses);
     }
-    let members = state.members().filter(|member| member.part != MemberPart::Removed);
-    Ok(members.map(|member| member.address.clone()).take(MAX_ADDRESSES).collect())
+    let members = || state.members().filter(|member| member.part != MemberPart::Removed);
+    let others = members().flat_map(|member| &member.other_addresses);
+    Ok(members().map(|member| &member.address).chain(others).take(MAX_ADDRESSES).cloned().collect())
 }

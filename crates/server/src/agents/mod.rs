@@ -336,9 +336,11 @@ async fn send_server_list(
     to_agent: &mpsc::Sender<Result<v1::ServerMessage, Status>>,
 ) -> Option<Status> {
     loop {
-        let ServerList { addresses, trust } = servers.borrow_and_update().clone();
-        if !addresses.is_empty() {
-            let message = server_message::Message::Servers(v1::Servers { addresses, trust });
+        let ServerList { candidates, trust } = servers.borrow_and_update().clone();
+        if !candidates.is_empty() {
+            let addresses =
+                candidates.iter().filter_map(|all| all.split(',').next()).map(str::to_owned).collect();
+            let message = server_message::Message::Servers(v1::Servers { addresses, candidates, trust });
             to_agent.send(Ok(v1::ServerMessage { message: Some(message) })).await.ok()?;
         }
         if servers.changed().await.is_err() {

@@ -31,7 +31,7 @@ pub(crate) fn proxy_nodes(state: &State) -> impl Iterator<Item = &Arc<Node>> {
 }
 
 pub(crate) fn addresses(state: &State) -> BTreeSet<IpAddr> {
-    proxy_nodes(state).map(|node| IpAddr::V4(node.info.address)).collect()
+    proxy_nodes(state).flat_map(|node| node.info.addresses()).map(IpAddr::V4).collect()
 }
 
 /// Returns the nodes that are to run a proxy, sorted by name. Only connected nodes are asked.

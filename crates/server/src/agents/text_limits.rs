@@ -181,6 +181,7 @@ mod tests {
             subnet: None,
             agent_version: "1".repeat(1_000),
             platform: model::Platform::default(),
+            facts: Default::default(),
         }
     }
 

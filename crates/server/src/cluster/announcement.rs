@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use super::addresses::FoundAddresses;
 use certificates::authority_rotation;
-use dial::{ServerEndpoint, dial};
+use dial::{ServerEndpoint, addresses::EXCHANGE_INTERVAL, dial};
 use error_chain::chain;
 use manager::View;
 use model::{FeatureLevel, HostTrust, Member, MemberId, MemberPart, NodeId};
-use proto::{LEADER_HEADER, trust::belief_of, v1};
+use proto::{trust::belief_of, v1};
 use store::TrustChange;
 use tokio::sync::watch;
 use tonic::Status;
@@ -29,6 +30,7 @@ pub(crate) struct Announcer {
     pub(crate) own: MemberId,
     pub(crate) config: MemberConfig,
     pub(crate) belief: watch::Receiver<HostTrust>,
+    pub(crate) found: FoundAddresses,
     pub(crate) find_any_endpoint: FindAnyEndpoint,
 }
 
@@ -36,6 +38,7 @@ impl Announcer {
     /// Ends with the event loop.
     pub(crate) async fn run(mut self, event_loop: EventLoopHandle) {
         let mut servers = event_loop.server_list();
+        let mut found = self.found.all.subscribe();
         let mut last_reason = String::new();
         let mut attempt = 0;
         let mut leader = None;
@@ -44,19 +47,20 @@ impl Announcer {
             self.belief.mark_unchanged();
             let view = event_loop.local_view();
             // The first server of a cluster knows no address until it is in the state itself.
-            let address = leader.take().or_else(|| self.address(&view, attempt));
+            let known = self.servers(&view);
+            let address = leader.take().or_else(|| known.get(attempt % known.len().max(1)).cloned());
             let Some(address) = address.filter(|_| self.needs_announcement(&view)) else {
-                // Wait until the members in the state or the CAs that this server trusts change.
+                // The timer covers a rise of the feature level.
                 tokio::select! {
-                    Ok(()) = servers.changed() => continue,
+                    changed = servers.changed() => if changed.is_ok() { continue } else { return },
                     Ok(()) = self.belief.changed() => continue,
-                    else => return,
+                    Ok(()) = found.changed() => continue,
+                    () = tokio::time::sleep(EXCHANGE_INTERVAL) => continue,
                 }
             };
             attempt += 1;
-            if let Err(status) = self.announce(address).await {
-                let header = status.metadata().get(LEADER_HEADER);
-                leader = header.and_then(|at| Some(at.to_str().ok()?.to_owned()));
+            if let Err(status) = self.announce(address, self.other_addresses(&view)).await {
+                leader = proto::named_leader(&status).map(str::to_owned);
                 // Log each reason only once in a row.
                 if leader.is_none() && status.message() != last_reason {
                     last_reason = status.message().to_owned();
@@ -83,29 +87,42 @@ impl Announcer {
             Some(known) if known.part == MemberPart::Removed => false,
             Some(known) => {
                 let host = NodeId(self.own.0);
-                !matches(known) || authority_rotation::needs_report(&view.state, host, *self.belief.borrow())
+                let has_more = view.state.level() >= FeatureLevel::HOST_FACTS
+                    && known.other_addresses != self.other_addresses(view);
+                !matches(known)
+                    || has_more
+                    || authority_rotation::needs_report(&view.state, host, *self.belief.borrow())
             }
             None => true,
         }
     }
 
-    /// Returns the next address to try: the members in the state first, then the contacts from when this server joined.
-    /// If all other servers moved while this one was down, an administrator must configure one of the new addresses.
-    fn address(&self, view: &View, attempt: usize) -> Option<String> {
-        let members = view.state.members().filter(|member| member.part != MemberPart::Removed);
-        let mut addresses: Vec<&String> = members.map(|member| &member.address).collect();
-        let contacts = self.config.contacts.values();
-        addresses
-            .extend(contacts.filter(|contact| !view.state.members().any(|known| known.address == **contact)));
-        addresses.get(attempt % addresses.len().max(1)).map(|address| (*address).clone())
+    fn other_addresses(&self, view: &View) -> Vec<String> {
+        self.found.with(view.state.member(self.own).map_or(&[], |known| &known.other_addresses))
     }
 
-    async fn announce(&self, address: String) -> Result<(), Status> {
+    /// Returns the servers to try: the members in the state first, then the contacts from when this server joined.
+    /// If all other servers moved while this one was down, an administrator must configure one of the new addresses.
+    pub(super) fn servers(&self, view: &View) -> Vec<String> {
+        let members = view.state.members().filter(|member| member.part != MemberPart::Removed);
+        let is_new = |contact: &&String| !view.state.members().any(|known| known.address == **contact);
+        // This server may be the leader, and be reachable only at a new address.
+        let own = |member: &Member| {
+            Member { other_addresses: self.other_addresses(view), ..member.clone() }.candidates()
+        };
+        members
+            .map(|member| if member.id == self.own { own(member) } else { member.candidates() })
+            .chain(self.config.contacts.values().filter(is_new).cloned())
+            .collect()
+    }
+
+    async fn announce(&self, address: String, other_addresses: Vec<String>) -> Result<(), Status> {
         let channel = dial((self.find_any_endpoint)(address), DIAL_TIMEOUTS).await;
         let channel = channel.map_err(|error| Status::unavailable(chain(&error)))?;
         let request = v1::AnnounceRequest {
             name: self.config.name.to_string(),
             address: self.config.advertise.clone(),
+            other_addresses,
             believes: Some(belief_of(NodeId(self.own.0), *self.belief.borrow())),
             level: FeatureLevel::NEWEST.0,
         };

@@ -80,7 +80,8 @@ impl CertificateRenewal {
             stored = folder.update_bundle(stored, bundle)?;
             self.changed(&stored)?;
         }
-        if stored.is_due(now) {
+        // Older clients refuse a certificate that was made with a clock that was ahead.
+        if stored.is_due(now) || now < stored.credentials.certificate().validity().not_before {
             let trust = state.trust().ok_or(RenewError::NoAuthority)?;
             let request = folder.next_key()?.request()?;
             let certificate = sign(trust, &request, self.identity, now, self.lifetime)?;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::addresses::FoundAddresses;
 use manager::{MemberRequest, Request as Asked, RequestError};
 use model::{
     ClusterId, ClusterTrust, FeatureLevel, HostRole, JoinToken, MemberId, MemberPart, Millis, Name, NodeId,
@@ -17,6 +18,7 @@ use store::{Rejected, State, TrustChange};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 use trust::{
+    bundle::TrustBundle,
     ca::{CaError, CertificateAuthority},
     certificate::NodeCertificate,
     identity::Identity,
@@ -28,6 +30,7 @@ use crate::{
     administration::members::{checked_address, member_error},
     clock,
     cluster::announcement::record_report,
+    connections::identity::ConnectionInfo,
     connections::{forwarding::check_is_leader, identity::ConnectionIdentity},
     event_loop::EventLoopHandle,
     grpc_errors::{invalid, request_error, stopped},
@@ -47,6 +50,7 @@ pub(crate) struct JoinService {
     lifetime: Millis,
     /// Makes hosts that join at the same time use their token one after the other, because each use changes the token.
     redeeming: Arc<Mutex<()>>,
+    found: FoundAddresses,
 }
 
 impl JoinService {
@@ -55,8 +59,9 @@ impl JoinService {
         cluster: ClusterId,
         own: Option<MemberId>,
         lifetime: Millis,
+        found: FoundAddresses,
     ) -> JoinService {
-        JoinService { event_loop, cluster, own, lifetime, redeeming: Arc::default() }
+        JoinService { event_loop, cluster, own, lifetime, redeeming: Arc::default(), found }
     }
 
     /// Checks that the version of a joining server supports the feature level of the cluster. Agents may be older,
@@ -114,6 +119,7 @@ impl JoinService {
 impl v1::join_server::Join for JoinService {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let role = request.get_ref().role().try_into().map_err(invalid)?;
+        let returning = returning(&self.event_loop.view().await?.state, request.get_ref(), role);
         let v1::JoinRequest { token, certificate_request, level, node_name, .. } = request.into_inner();
         let node_name: Option<Name> = node_name.map(|name| name.parse()).transpose().map_err(invalid)?;
         let presented = JoinTokenText::parse(&token).map_err(invalid)?;
@@ -127,8 +133,10 @@ impl v1::join_server::Join for JoinService {
         let asked = CertificateRequest::from_der(&certificate_request).map_err(invalid)?;
         let now = clock::wall();
         self.check_level(role, FeatureLevel::from_wire(level)).await?;
-        let state = self.redeem(&presented, role, node_name.as_ref(), now).await?;
+        let state =
+            self.redeem(&presented, role, node_name.as_ref().filter(|_| returning.is_none()), now).await?;
         let node = NodeId(random().map_err(|error| Status::internal(error.to_string()))? | 1);
+        let (node, asked) = returning.unwrap_or((node, asked));
         let identity = Identity { cluster: self.cluster, role, node };
         let trust = state.trust().ok_or_else(single_host_error)?;
         let certificate = sign(trust, &asked, identity, now, self.lifetime).map_err(cannot_sign)?;
@@ -145,8 +153,16 @@ impl v1::join_server::Join for JoinService {
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::RenewResponse>, Status> {
-        let ConnectionIdentity::Host(identity) = ConnectionIdentity::of(request.extensions()) else {
-            return Err(Status::unauthenticated("only hosts of this cluster have a certificate to renew"));
+        let identity = match (ConnectionIdentity::of(request.extensions()), request.get_ref().local_node) {
+            (ConnectionIdentity::Host(identity), _) => identity,
+            (ConnectionIdentity::LocalRoot, Some(node)) => {
+                Identity { cluster: self.cluster, role: HostRole::Agent, node: NodeId(node) }
+            }
+            (ConnectionIdentity::LocalRoot | ConnectionIdentity::Unauthenticated, _) => {
+                return Err(Status::unauthenticated(
+                    "only hosts of this cluster have a certificate to renew",
+                ));
+            }
         };
         let asked =
             CertificateRequest::from_der(&request.into_inner().certificate_request).map_err(invalid)?;
@@ -161,9 +177,24 @@ impl v1::join_server::Join for JoinService {
         let certificate = sign(trust, &asked, identity, clock::wall(), self.lifetime).map_err(cannot_sign)?;
         tracing::info!(%identity, "a certificate is renewed");
         Ok(Response::new(v1::RenewResponse {
+            servers: self.event_loop.server_list().borrow().candidates.clone(),
             certificate: certificate.to_pem(),
             trust: trust.bundle.clone(),
         }))
+    }
+
+    async fn exchange_addresses(
+        &self,
+        request: Request<v1::ExchangeAddressesRequest>,
+    ) -> Result<Response<v1::ExchangeAddressesResponse>, Status> {
+        let Some(ConnectionInfo { identity: ConnectionIdentity::Host(identity), from: Some(from), .. }) =
+            request.extensions().get()
+        else {
+            return Err(Status::unauthenticated("only hosts of this cluster may call this"));
+        };
+        check_not_removed(&self.event_loop.local_view().state, *identity)?;
+        self.found.add(request.get_ref().called.parse().map_err(invalid)?);
+        Ok(Response::new(v1::ExchangeAddressesResponse { caller: from.ip().to_canonical().to_string() }))
     }
 
     async fn announce(
@@ -172,12 +203,16 @@ impl v1::join_server::Join for JoinService {
     ) -> Result<Response<v1::AnnounceResponse>, Status> {
         let id = MemberId(ConnectionIdentity::of(request.extensions()).member_id()?);
         check_is_leader(&self.event_loop, self.own)?;
-        let v1::AnnounceRequest { name, address, believes, level } = request.into_inner();
+        let v1::AnnounceRequest { name, address, other_addresses, believes, level } = request.into_inner();
         let (name, address) = (name.parse().map_err(invalid)?, checked_address(address)?);
+        let other_addresses: Vec<_> =
+            other_addresses.into_iter().map(checked_address).collect::<Result<_, _>>()?;
         let known = self.event_loop.local_view().state.member(id).cloned();
-        if known.is_none_or(|known| known.name != name || known.address != address) {
+        if known.is_none_or(|known| {
+            known.name != name || known.address != address || known.other_addresses != other_addresses
+        }) {
             let level = FeatureLevel::from_wire(level);
-            let asked = MemberRequest::Announce { id, name, address, level };
+            let asked = MemberRequest::Announce { id, name, address, other_addresses, level };
             self.event_loop.members(asked).await.map_err(stopped)?.map_err(member_error)?;
         }
         if let Some(belief) = believes {
@@ -186,6 +221,22 @@ impl v1::join_server::Join for JoinService {
         }
         Ok(Response::new(v1::AnnounceResponse {}))
     }
+}
+
+/// Returns the node whose key a joining host has, and its request for that key. `None` for a removed node, and for
+/// another name: then the host is a copy.
+fn returning(
+    state: &State,
+    request: &v1::JoinRequest,
+    role: HostRole,
+) -> Option<(NodeId, CertificateRequest)> {
+    let former = NodeCertificate::from_pem(&request.former_certificate).ok()?;
+    let asked = CertificateRequest::from_der(&request.former_request).ok()?;
+    let node = &state.node(former.identity().node)?.info;
+    let is_proved = TrustBundle::from_pem(&state.trust()?.bundle).ok()?.trusts(former.authority())
+        && former.has_signed(&asked);
+    let is_same = role == former.identity().role && request.node_name.as_deref() == Some(node.name.as_str());
+    (is_proved && is_same).then_some((node.id, asked))
 }
 
 /// Checks that the state has a server, because a joining host needs its address. A new cluster has none for a moment.

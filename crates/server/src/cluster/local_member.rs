@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc};
 
+use super::addresses::FoundAddresses;
 use consensus::MemberId;
 use dial::ServerEndpoint;
 use model::{HostRole, HostTrust, MemberId as Id, Millis, Name, NodeId};
@@ -44,10 +45,15 @@ pub struct MemberConfig {
 }
 
 impl MemberConfig {
-    pub(crate) fn web_names(&self) -> Vec<String> {
-        let host = self.advertise.rsplit_once(':').map_or(self.advertise.as_str(), |(host, _)| host);
-        let host = host.trim_matches(['[', ']']).to_owned();
-        [host].into_iter().chain(self.also_known_as.clone()).collect()
+    pub(crate) fn web_names(&self, other_addresses: &[String]) -> Vec<String> {
+        let hosts = [&self.advertise].into_iter().chain(other_addresses).map(|address| {
+            address
+                .rsplit_once(':')
+                .map_or(address.as_str(), |(host, _)| host)
+                .trim_matches(['[', ']'])
+                .to_owned()
+        });
+        hosts.chain(self.also_known_as.clone()).collect()
     }
 }
 
@@ -83,6 +89,7 @@ pub(crate) struct LocalMember {
     pub(crate) validity: watch::Sender<trust::validity::Validity>,
     /// The connections that other servers opened to this one.
     pub(crate) exchanges: Exchanges,
+    pub(crate) found: FoundAddresses,
 }
 
 impl LocalMember {
@@ -93,6 +100,7 @@ impl LocalMember {
             identity: stored.credentials.identity(),
             belief: watch::Sender::new(stored.belief()),
             validity: watch::Sender::new(stored.credentials.certificate().validity()),
+            found: FoundAddresses::beside(&config.advertise),
             config,
             server_tls: Arc::new(ReloadableConfig::new(stored.server_config(Arc::new(DefaultTimeProvider))?)),
             client_tls: Arc::new(ReloadableConfig::new(stored.client_config(Arc::new(DefaultTimeProvider))?)),
@@ -131,6 +139,7 @@ impl LocalMember {
             own: Id(self.id()),
             config: self.config.clone(),
             belief: self.belief.subscribe(),
+            found: self.found.clone(),
             find_any_endpoint: self.find_any_endpoint(),
         }
     }

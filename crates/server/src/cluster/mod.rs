@@ -5,11 +5,13 @@
 //! - [`join`]: the gRPC service that signs certificates for hosts with a join token.
 //! - [`local_member`]: this server as other hosts see it: name, addresses, credentials.
 //! - `loopback`: makes the server of a single host a member, so that tokens work on that host.
+//! - [`addresses`]: finds further addresses of this server.
 //! - [`announcement`]: reports name, address and trusted CAs of this server to the leader.
 //! - [`certificate_renewal`]: renews this server's certificate before it expires.
 //!
 //! Start reading at [`local_member::MemberConfig`].
 
+pub(crate) mod addresses;
 pub(crate) mod announcement;
 pub mod bootstrap;
 pub(crate) mod certificate_renewal;

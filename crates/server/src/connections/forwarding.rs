@@ -14,7 +14,7 @@ use consensus::MemberId;
 use dial::{ServerEndpoint, Timeouts, dial};
 use manager::View;
 use model::MemberId as Id;
-use proto::{LEADER_HEADER, reason::refuse, v1::Reason};
+use proto::{LEADER_CANDIDATES_HEADER, LEADER_HEADER, reason::refuse, v1::Reason};
 use tokio::sync::Mutex;
 use tonic::{Status, body::Body, codegen::http, transport::Channel};
 use tower::ServiceExt as _;
@@ -34,7 +34,7 @@ use crate::{
 const GET_CLUSTER: &str = "/wharf.v1.Cluster/GetCluster";
 
 /// Calls about the server that receives them.
-const LOCAL_CALLS: [&str; 8] = [
+const LOCAL_CALLS: [&str; 9] = [
     GET_CLUSTER,
     "/wharf.v1.Cluster/ListAudit",
     "/wharf.v1.Cluster/RotateDataKey",
@@ -42,6 +42,7 @@ const LOCAL_CALLS: [&str; 8] = [
     "/wharf.v1.Control/GetVersion",
     "/wharf.v1.Join/Announce",
     "/wharf.v1.Join/Renew",
+    "/wharf.v1.Join/ExchangeAddresses",
     "/wharf.v1.Metrics/GetServerMetrics",
 ];
 
@@ -189,7 +190,7 @@ fn must_forward(request: &http::Request<Body>) -> bool {
 /// Returns the leader, unless it is unknown or this server, and its address if that is known.
 fn other_leader(view: &View, own: Id) -> Option<(Id, Option<String>)> {
     let leader = view.leader.map(Id).filter(|leader| *leader != own)?;
-    Some((leader, view.state.member(leader).map(|member| member.address.clone())))
+    Some((leader, view.state.member(leader).map(|member| member.candidates())))
 }
 
 /// Fails with the address of the leader if another server leads. For calls that are not forwarded. `own` is `None` in a
@@ -205,8 +206,13 @@ pub(crate) fn check_is_leader(event_loop: &EventLoopHandle, own: Option<Id>) -> 
 
 /// Adds the address of the leader to an error, if it is known.
 fn add_leader_address(status: &mut Status, address: Option<String>) {
-    if let Some(address) = address.and_then(|address| address.parse().ok()) {
-        status.metadata_mut().insert(LEADER_HEADER, address);
+    let all = address.as_deref();
+    for (header, text) in
+        [(LEADER_HEADER, all.and_then(|all| all.split(',').next())), (LEADER_CANDIDATES_HEADER, all)]
+    {
+        if let Some(value) = text.and_then(|text| text.parse().ok()) {
+            status.metadata_mut().insert(header, value);
+        }
     }
 }
 

@@ -190,8 +190,13 @@ impl Services<'_> {
             .add_service(HostAuthorizer::new().wrap(to_leader().wrap(logins)))
             .add_service(host_authorizer.wrap(agents));
         if let Some(member) = member {
-            let joins =
-                JoinService::new(event_loop.clone(), cluster, own, member.config.certificate_lifetime);
+            let joins = JoinService::new(
+                event_loop.clone(),
+                cluster,
+                own,
+                member.config.certificate_lifetime,
+                member.found.clone(),
+            );
             let joins = JoinServer::new(joins).max_decoding_message_size(MAX_JOIN_BYTES);
             let (sink, check_sender) = (event_loop.peer_event_sink(), event_loop.snapshot_sender_check());
             let peers = Incoming::new(member.id(), sink, check_sender, member.exchanges.clone());

@@ -10,7 +10,7 @@ use std::{
 
 use consensus::MemberId;
 use manager::View;
-use model::{MemberPart, Version};
+use model::{Member, MemberPart, Version};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -146,20 +146,24 @@ impl Published {
 /// The servers and the CAs that hosts must know.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerList {
-    /// The addresses of all members that are not removed.
-    pub(crate) addresses: Vec<String>,
+    /// [`Member::candidates`] of all members that are not removed.
+    pub(crate) candidates: Vec<String>,
     /// The trusted CAs in PEM; empty if the cluster has no CA.
     pub(crate) trust: String,
 }
 
 impl ServerList {
     fn of(view: &View) -> ServerList {
-        ServerList { addresses: addresses(view).map(str::to_owned).collect(), trust: bundle(view).to_owned() }
+        ServerList {
+            candidates: members(view).map(Member::candidates).collect(),
+            trust: bundle(view).to_owned(),
+        }
     }
 
     /// Compares without copying, because it runs for each view.
     fn matches(&self, view: &View) -> bool {
-        self.trust == bundle(view) && addresses(view).eq(self.addresses.iter())
+        let known = self.candidates.iter().flat_map(|all| all.split(','));
+        self.trust == bundle(view) && members(view).flat_map(Member::addresses).eq(known)
     }
 }
 
@@ -170,9 +174,9 @@ fn routes_version(view: &View) -> Option<Version> {
     (view.is_leader && is_used()).then(|| state.version())
 }
 
-fn addresses(view: &View) -> impl Iterator<Item = &str> {
+fn members(view: &View) -> impl Iterator<Item = &Member> {
     let members = view.state.members().filter(|member| member.part != MemberPart::Removed);
-    members.map(|member| member.address.as_str())
+    members.map(|member| &**member)
 }
 
 fn bundle(view: &View) -> &str {

@@ -392,7 +392,7 @@ impl Worker {
         if let Some(peers) = &mut self.peers {
             // Includes removed members, which learn of their removal when they connect.
             let members = view.state.members();
-            peers.set_addresses(&members.map(|member| (member.id.0, member.address.clone())).collect());
+            peers.set_addresses(&members.map(|member| (member.id.0, member.candidates())).collect());
         }
         self.publisher.publish(view);
     }

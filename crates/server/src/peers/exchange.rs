@@ -5,7 +5,11 @@
 //! a server never connects to an address because of a message, a certificate proves the identity of the peer, and the
 //! way back ends with the peer's connection.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use consensus::{MemberId, PeerMessage, PeerMessageKind};
 use futures_util::FutureExt as _;
@@ -122,18 +126,26 @@ pub(super) fn to_wire(message: PeerMessage) -> Option<v1::PeerMessage> {
 #[derive(Clone, Debug, Default)]
 pub struct Exchanges(Arc<Mutex<BTreeMap<MemberId, ReturnPath>>>);
 
+/// A leader sends more often than this.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// A server at a new address has announced it by then.
+const ONE_WAY_AFTER: Duration = Duration::from_secs(20);
+
 /// The way back over a connection that a peer opened.
 #[derive(Debug)]
 struct ReturnPath {
     queue: mpsc::Sender<v1::PeerMessage>,
     /// Whether the peer reads answers. Versions that do not would take the first answer for the end of the exchange.
     accepts_answers: bool,
+    /// The first and the last answer since the last [`PAUSE`].
+    used: Option<(Instant, Instant)>,
 }
 
 impl Exchanges {
     /// Registers a connection. An older one of the same peer loses its queue, which ends it.
     pub(super) fn begin(&self, peer: MemberId, queue: mpsc::Sender<v1::PeerMessage>, accepts_answers: bool) {
-        self.0.lock().insert(peer, ReturnPath { queue, accepts_answers });
+        self.0.lock().insert(peer, ReturnPath { queue, accepts_answers, used: None });
     }
 
     /// Removes a connection. Returns whether it was the newest of the peer.
@@ -148,10 +160,18 @@ impl Exchanges {
         is_newest
     }
 
+    /// Whether a peer has been reached only over its own connection for a while.
+    pub(crate) fn is_one_way(&self, peer: MemberId) -> bool {
+        let used = self.0.lock().get(&peer).and_then(|way| way.used);
+        used.is_some_and(|(first, last)| last.elapsed() < PAUSE && last - first >= ONE_WAY_AFTER)
+    }
+
     /// Sends a message over the peer's connection. Returns false if there is none, or no room in its queue.
     pub(super) fn answer(&self, message: PeerMessage) -> bool {
-        let open = self.0.lock();
-        let Some(way) = open.get(&message.to).filter(|way| way.accepts_answers) else { return false };
+        let (mut open, now) = (self.0.lock(), Instant::now());
+        let Some(way) = open.get_mut(&message.to).filter(|way| way.accepts_answers) else { return false };
+        way.used =
+            Some((way.used.filter(|(_, last)| now - *last < PAUSE).map_or(now, |(first, _)| first), now));
         to_wire(message).is_some_and(|message| way.queue.try_send(message).is_ok())
     }
 }

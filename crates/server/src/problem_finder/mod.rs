@@ -19,7 +19,10 @@ use problems::{Facts, Findings, LOST_AFTER, ServerFacts, no_leader, routes};
 use tokio::sync::watch;
 use trust::validity::Validity;
 
-use crate::{agents::relay::Relays, clock, cluster::local_member::LocalMember, event_loop::EventLoopHandle};
+use crate::{
+    agents::relay::Relays, clock, cluster::local_member::LocalMember, event_loop::EventLoopHandle,
+    peers::Exchanges,
+};
 use probes::Probes;
 
 /// The time for which findings are used again, unless the state changes.
@@ -37,6 +40,7 @@ struct Shared {
     own: Option<(MemberId, watch::Receiver<Validity>)>,
     data_dir: PathBuf,
     probes: Probes,
+    exchanges: Exchanges,
     findings: Cache<Arc<Findings>>,
     of_routes: Cache<Vec<Problem>>,
 }
@@ -59,6 +63,7 @@ impl Finder {
             own: member.map(|member| (MemberId(member.id()), member.validity.subscribe())),
             data_dir,
             probes: Probes::new(relays, member.map(LocalMember::find_endpoint)),
+            exchanges: member.map(|member| member.exchanges.clone()).unwrap_or_default(),
             findings: Cache::new(FINDINGS_LIFETIME),
             of_routes: Cache::new(CERTIFICATES_LIFETIME),
         }))
@@ -76,12 +81,16 @@ impl Finder {
             let mut others = self.of_this_server(view);
             others.extend(shared.of_routes.get(version, || routes::problems(&view.state, clock::wall())));
             others.extend(probed.iter().flat_map(|probed| probed.iter().cloned()));
+            let one_way = view.state.members().filter(|member| shared.exchanges.is_one_way(member.id.0));
+            others.extend(one_way.map(|member| problems::unreachable_server(member)));
             let contacts = shared.event_loop.contacts();
             let other_members = view.state.members().filter(|member| Some(member.id.0) != view.leader);
             let silence = |id: MemberId| (id, Millis::from(contacts.silence_of(id.0)));
             let silences = other_members.map(|member| silence(member.id)).collect();
-            let found =
-                problems::find(view, Facts { now: view.clock.cluster_time(clock::now()), silences, others });
+            let found = problems::find(
+                view,
+                Facts { now: view.clock.cluster_time(clock::now()), wall: clock::wall(), silences, others },
+            );
             // A server that was lost under the previous leader is not yet under this one.
             let is_awaited = |id| contacts.is_awaited(id, Duration::from_millis(LOST_AFTER.0));
             let awaits_server = view.membership.members().any(|id| Some(id) != view.leader && is_awaited(id));

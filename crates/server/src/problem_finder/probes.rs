@@ -107,7 +107,7 @@ fn proxy_problem(view: &View, node: &Node, answer: &Answer) -> Option<Problem> {
 
 /// Returns the problems that a follower lists about itself in a stale overview. Older servers do not know the call.
 async fn ask_server(find_endpoint: &FindEndpoint, member: &Member) -> Option<Vec<Problem>> {
-    let channel = dial::dial(find_endpoint(member.id.0, member.address.clone()), DIAL_TIMEOUTS).await.ok()?;
+    let channel = dial::dial(find_endpoint(member.id.0, member.candidates()), DIAL_TIMEOUTS).await.ok()?;
     let mut headers = HeaderMap::new();
     ForwardedCaller::set_headers(&mut headers, None, None);
     headers.insert("wharf-read", HeaderValue::from_static("stale"));

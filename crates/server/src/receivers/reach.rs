@@ -28,8 +28,9 @@ pub(crate) fn client(state: &State, receiver: &Receiver) -> Result<Http, String>
 
 /// Returns the addresses of the hosts and replicas of a cluster, which may be public ones.
 pub(super) fn ranges_of(state: &State) -> Vec<AddressRange> {
-    let servers = state.members().filter_map(|member| member.address.parse::<SocketAddr>().ok());
-    let nodes = state.nodes().map(|node| IpAddr::from(node.info.address));
+    let servers =
+        state.members().flat_map(|member| member.addresses()).filter_map(|it| it.parse::<SocketAddr>().ok());
+    let nodes = state.nodes().flat_map(|node| node.info.addresses()).map(IpAddr::from);
     let hosts = servers.map(|address| address.ip().to_canonical()).chain(nodes).map(AddressRange::of_one);
     let subnets = state.nodes().filter_map(|node| node.info.subnet);
     hosts.chain(subnets.chain([state.settings().replica_range.range()]).map(AddressRange::from)).collect()

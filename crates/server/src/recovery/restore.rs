@@ -71,7 +71,17 @@ pub fn restore(
         Some(trust) => {
             let member = identify(&itself.trust_dir, trust, backup.cluster, now)?;
             let NewServer { name, address, .. } = itself;
-            (member, Some(Member { id: member, name, address, part: MemberPart::Voter, since: now }))
+            (
+                member,
+                Some(Member {
+                    id: member,
+                    name,
+                    address,
+                    part: MemberPart::Voter,
+                    since: now,
+                    other_addresses: Default::default(),
+                }),
+            )
         }
     };
     let restored = Restored {

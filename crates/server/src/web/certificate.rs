@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use model::{Millis, SecretText, Timestamp};
+use model::{MemberId, Millis, SecretText, Timestamp};
 use parking_lot::Mutex;
 use rustls::{ServerConfig, time_provider::DefaultTimeProvider};
 use trust::{
@@ -12,7 +12,7 @@ use trust::{
     web::web_server_config,
 };
 
-use crate::{clock, event_loop::EventLoopHandle};
+use crate::{clock, cluster::local_member::MemberConfig, event_loop::EventLoopHandle};
 
 /// Clients verify the certificate only when they connect, so it can be short-lived.
 const LIFETIME: Millis = Millis(7 * 24 * 60 * 60 * 1_000);
@@ -32,25 +32,33 @@ enum CertificateError {
 }
 
 /// Renews the certificate in time, and when the cluster's CA changes. Never returns.
-pub(crate) async fn keep_valid(tls: Arc<WebTls>, names: Vec<String>, event_loop: EventLoopHandle) {
-    // The CA that signed the current certificate, and the time of the next renewal.
-    let made: Mutex<Option<(SecretText, Timestamp)>> = Mutex::new(None);
+pub(crate) async fn keep_valid(
+    tls: Arc<WebTls>,
+    own: MemberId,
+    config: MemberConfig,
+    event_loop: EventLoopHandle,
+) {
+    // The CA and the names of the current certificate, and the time of the next renewal.
+    let made: Mutex<Option<(SecretText, Vec<String>, Timestamp)>> = Mutex::new(None);
     let step = |_| {
         let (state, now) = (event_loop.local_view().state, clock::wall());
         let Some(trust) = state.trust() else {
             return std::future::ready(Ok(now + Millis::from(LOOK_AGAIN)));
         };
+        let names = config.web_names(state.member(own).map_or(&[], |it| &it.other_addresses));
         let mut made = made.lock();
-        if let Some((authority, until)) = &*made
+        if let Some((authority, signed, until)) = &*made
             && *authority == trust.authority
+            && *signed == names
             && now < *until
+            && *until <= now + RENEWED_EVERY
         {
             return std::future::ready(Ok(*until));
         }
         let signed = sign(&trust.authority, &names, now).map(|config| {
             tls.replace(Some(Arc::new(config)));
             let until = now + RENEWED_EVERY;
-            *made = Some((trust.authority.clone(), until));
+            *made = Some((trust.authority.clone(), names, until));
             until
         });
         std::future::ready(signed)

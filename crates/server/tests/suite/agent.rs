@@ -57,6 +57,7 @@ pub(crate) fn hello(node: u64, observed: Vec<Observed>, images: Vec<NodeImage>) 
         subnet: None,
         agent_version: "0.1.0".to_owned(),
         platform: model::Platform::default(),
+        facts: Default::default(),
     };
     Hello {
         volumes: Default::default(),

@@ -44,6 +44,7 @@ fn resolves_image_names_by_registry_and_namespace() {
         address: "10.0.0.1:7400".to_owned(),
         part: MemberPart::Voter,
         since: Timestamp(1),
+        other_addresses: Default::default(),
     };
     state.say(Command::PutMember { member }).unwrap();
     push(&mut state, "shop/web:v1", 1);

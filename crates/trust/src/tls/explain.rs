@@ -73,7 +73,7 @@ fn of_alert(alert: AlertDescription) -> Option<&'static str> {
     match alert {
         AlertDescription::CertificateExpired => Some(
             "the other side rejected this host's certificate: it has expired or is not valid yet; check both clocks, \
-             or join again with a token",
+             or join again with a token: `wharf join --again`",
         ),
         AlertDescription::UnknownCA => Some(
             "the other side does not trust the CA of this host's certificate: one of the two missed a CA rotation, or \

@@ -108,7 +108,9 @@ impl ServerCertVerifier for ServerVerifier {
         let roots = self.roots(intermediates)?;
         let leaf = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, now, algorithms)?;
+        ignoring_start(now, |at| {
+            verify_server_cert_signed_by_trust_anchor(&leaf, &roots, intermediates, at, algorithms)
+        })?;
         verify_server_name(&leaf, server_name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -232,7 +234,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         of_cluster(self.cluster, end_entity)?;
-        self.chain.verify_client_cert(end_entity, intermediates, now)
+        ignoring_start(now, |at| self.chain.verify_client_cert(end_entity, intermediates, at))
     }
 
     fn verify_tls12_signature(
@@ -255,6 +257,17 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.chain.supported_verify_schemes()
+    }
+}
+
+/// Accepts a certificate before its start. The CA never signs in advance, so an early one only shows that a clock is or
+/// was wrong, and refusing it would lock its host out.
+fn ignoring_start<T>(now: UnixTime, verify: impl Fn(UnixTime) -> Result<T, Error>) -> Result<T, Error> {
+    match verify(now) {
+        Err(Error::InvalidCertificate(CertificateError::NotValidYetContext { not_before, .. })) => {
+            verify(not_before)
+        }
+        result => result,
     }
 }
 

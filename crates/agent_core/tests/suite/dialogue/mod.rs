@@ -378,6 +378,7 @@ fn node(text: &str) -> (NodeId, Arc<DirectoryEntry>) {
         replicas: service.map(replica).into_iter().collect(),
         callers: None,
         encryption: Default::default(),
+        other_addresses: Default::default(),
     };
     (NodeId(number(id)), Arc::new(listing))
 }

@@ -45,6 +45,7 @@ pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> Strin
     page.fact("id", info.id);
     page.fact("registered", format_args!("{} ago", clock.age(found.node.registered_at)));
     page.fact("address", info.address);
+    info.facts.other_addresses.iter().for_each(|address| page.fact("also at", address));
     if let Some(subnet) = found.node.subnet {
         page.fact("subnet", subnet);
     }
@@ -53,6 +54,7 @@ pub fn node(found: &NodeView, replicas: &[&ReplicaView], clock: &Clock) -> Strin
         page.fact("encryption", encryption);
     }
     page.fact("platform", &info.platform);
+    info.facts.lacking.iter().for_each(|feature| page.fact("limit", feature.lack()));
     page.fact("agent", format_args!("version {}", info.agent_version));
     display::labels(found).iter().for_each(|label| page.fact("label", label));
     page.fact("cpu", format_args!("{} of {} reserved", found.allocated_cpu, info.cpu));

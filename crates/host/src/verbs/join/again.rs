@@ -1,4 +1,5 @@
-//! `wharf join --again`: gives the data folder of a removed node a new identity, and keeps its volumes and images.
+//! `wharf join --again`: gives a node a new certificate. A removed one gets a new identity, and keeps its volumes and
+//! images.
 //!
 //! The new certificate goes to a folder of its own first, so a refused token changes nothing. After an interruption, the
 //! command can be repeated.
@@ -8,15 +9,23 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::say;
 use cli::{Failure, OrFail as _, args::Agent};
 use model::HostRole;
+use trust::{
+    bundle::TrustBundle,
+    certificate::NodeCertificate,
+    folder::{IdentityFolder, StoredIdentity},
+};
 
 use crate::{membership::trust_dir, process_lock::ProcessLock};
 
 pub(super) struct Replacement {
-    data: PathBuf,
-    /// Keeps the agent from starting meanwhile.
-    _lock: ProcessLock,
+    pub(super) staging: Staging,
+    /// `None` if the folder has no usable certificate.
+    pub(super) former: Option<StoredIdentity>,
+    /// Keeps the agent from starting meanwhile. `None` while it runs with an expired certificate.
+    lock: Option<ProcessLock>,
 }
 
 impl Replacement {
@@ -27,28 +36,59 @@ impl Replacement {
         }
         let lock = ProcessLock::try_acquire(&ProcessLock::agent(Agent::PREFIX));
         let lock = lock.or_fail("cannot acquire the agent's lock")?;
-        let running = || {
-            Failure::new("an agent is running on this host").help("stop it first: systemctl stop wharf-agent")
-        };
-        let replacement = Replacement { data: data.to_owned(), _lock: lock.ok_or_else(running)? };
-        remove_folder(&replacement.trust_dir())?;
-        Ok(replacement)
+        let former = Some(trust_dir(data))
+            .filter(|it| it.exists())
+            .and_then(|it| IdentityFolder::open(&it).ok()?.load().ok()?);
+        let has_expired =
+            former.as_ref().is_some_and(|it| it.credentials.certificate().validity().not_after < cli::now());
+        if lock.is_none() && !has_expired {
+            return Err(running());
+        }
+        Ok(Replacement { staging: Staging::begin(data)?, former, lock })
     }
 
-    /// Returns the folder for the new certificate.
-    pub(super) fn trust_dir(&self) -> PathBuf {
+    /// Installs the certificate. If it is for another node, the former one and its replicas are forgotten.
+    pub(super) fn finish(self, bundle: &TrustBundle, certificate: NodeCertificate) -> Result<(), Failure> {
+        let data = &self.staging.data;
+        if let Some(former) = self.former.filter(|it| it.credentials.identity() == certificate.identity()) {
+            let folder = IdentityFolder::open(&trust_dir(data)).or_cannot("use", data)?;
+            folder.install_with(former.credentials.key(), bundle, certificate).or_cannot("use", data)?;
+            say("this host stays the same node, with its labels, volumes and replicas");
+            return remove_folder(&self.staging.path());
+        }
+        let _lock = self.lock.ok_or_else(|| running().because("it can only join as a new node"))?;
+        let folder = IdentityFolder::open(&self.staging.path()).or_cannot("use", data)?;
+        folder.store_bundle(bundle).and_then(|()| folder.install(certificate)).or_cannot("use", data)?;
+        for file in agent::Config::node_files(data) {
+            durable_file::remove_if_there(&file).or_cannot("remove", &file)?;
+        }
+        self.staging.finish()
+    }
+}
+
+fn running() -> Failure {
+    Failure::new("an agent is running on this host").help("stop it first: systemctl stop wharf-agent")
+}
+
+/// A folder for credentials that take effect only when they are complete.
+pub(super) struct Staging {
+    data: PathBuf,
+}
+
+impl Staging {
+    pub(super) fn begin(data: &Path) -> Result<Staging, Failure> {
+        let staging = Staging { data: data.to_owned() };
+        remove_folder(&staging.path()).map(|()| staging)
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
         trust_dir(&self.data).with_extension("new")
     }
 
-    /// Forgets the former node and its replicas, and installs the new certificate.
     pub(super) fn finish(self) -> Result<(), Failure> {
         let trust = trust_dir(&self.data);
-        for file in agent::Config::node_files(&self.data) {
-            durable_file::remove_if_there(&file).or_cannot("remove", &file)?;
-        }
         remove_folder(&trust)?;
-        let installed =
-            fs::rename(self.trust_dir(), &trust).and_then(|()| fs::File::open(&self.data)?.sync_all());
+        let installed = fs::rename(self.path(), &trust).and_then(|()| fs::File::open(&self.data)?.sync_all());
         installed.or_cannot("write", &trust)
     }
 }

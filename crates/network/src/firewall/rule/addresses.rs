@@ -1,7 +1,4 @@
 //! Matchers of IP addresses.
-//!
-//! Rules for IPv6 recognise sandboxes by the constant prefix of their addresses, and compare the IPv4 address that
-//! follows. The sets of both versions of IP therefore have the same elements.
 
 use std::net::Ipv6Addr;
 
@@ -37,13 +34,13 @@ impl Rule {
 
     /// `ip saddr @set`
     pub(crate) fn source_in(self, set: &str) -> Rule {
-        self.only_sandbox(End::Source).lookup(set, None, None)
+        self.load_address(End::Source, reg::REG_1).lookup(set, None, None)
     }
 
     /// `ip saddr != @set`
     pub(crate) fn source_not_in(self, set: &str) -> Rule {
         const INVERTED: u32 = 1;
-        self.only_sandbox(End::Source).expression("lookup", |lookup| {
+        self.load_address(End::Source, reg::REG_1).expression("lookup", |lookup| {
             lookup.text(attr::LOOKUP_SET, set);
             lookup.be32(attr::LOOKUP_SREG, reg::REG_1);
             lookup.be32(attr::LOOKUP_FLAGS, INVERTED);
@@ -84,29 +81,29 @@ impl Rule {
         .compare(Want::Is, &LOCAL.to_ne_bytes())
     }
 
-    /// `iifname . (four bytes of the network header) @set`
+    /// `iifname . (an address in the network header) @set`
     pub(crate) fn link_and_address_in(self, address_offset: u32, set: &str) -> Rule {
+        let (_, length) = End::Source.position(self.version);
         self.meta(6, reg::REG_1)
-            .payload(NETWORK_HEADER, address_offset, 4, reg::REG_2)
+            .payload(NETWORK_HEADER, address_offset, length, reg::REG_2)
             .lookup(set, None, None)
     }
 
     /// `ip daddr vmap @map`
     pub(crate) fn dispatch_address(self, map: &str) -> Rule {
-        self.only_sandbox(End::Destination).lookup(map, None, Some(reg::VERDICT))
+        self.load_address(End::Destination, reg::REG_1).lookup(map, None, Some(reg::VERDICT))
     }
 
     /// `ip daddr @set`
     pub(crate) fn destination_in(self, set: &str) -> Rule {
-        self.only_sandbox(End::Destination).lookup(set, None, None)
+        self.load_address(End::Destination, reg::REG_1).lookup(set, None, None)
     }
 
     /// `ip saddr . ip daddr @set`
     pub(crate) fn source_and_destination_in(self, set: &str) -> Rule {
-        self.sandbox_prefix(End::Source)
-            .sandbox_prefix(End::Destination)
-            .sandbox(End::Source, reg::REG_1)
-            .sandbox(End::Destination, reg::REG32_01)
+        let (_, length) = End::Source.position(self.version);
+        self.load_address(End::Source, reg::REG_1)
+            .load_address(End::Destination, reg::REG32_00 + length / 4)
             .lookup(set, None, None)
     }
 
@@ -124,11 +121,6 @@ impl Rule {
         self.payload(NETWORK_HEADER, offset, length, reg::REG_1).bitwise(mask).compare(want, network)
     }
 
-    /// Matches addresses that sandboxes and gateways can have, and loads their IPv4 form into register 1.
-    fn only_sandbox(self, end: End) -> Rule {
-        self.sandbox_prefix(end).sandbox(end, reg::REG_1)
-    }
-
     /// Matches addresses that sandboxes and gateways can have.
     fn sandbox_prefix(self, end: End) -> Rule {
         match self.version {
@@ -141,9 +133,8 @@ impl Rule {
         }
     }
 
-    /// Loads the address of a sandbox into a register, in its IPv4 form.
-    fn sandbox(self, end: End, register: u32) -> Rule {
+    fn load_address(self, end: End, register: u32) -> Rule {
         let (offset, length) = end.position(self.version);
-        self.payload(NETWORK_HEADER, offset + length - 4, 4, register)
+        self.payload(NETWORK_HEADER, offset, length, register)
     }
 }

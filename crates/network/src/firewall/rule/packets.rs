@@ -41,9 +41,9 @@ impl Rule {
         self.payload(LINK_HEADER, 12, 2, reg::REG_1).compare(Want::Is, &number.to_be_bytes())
     }
 
-    /// `@ll,16,32 @set`: the last four bytes of the destination's Ethernet address.
-    pub(crate) fn ether_destination_ends_in(self, set: &str) -> Rule {
-        self.payload(LINK_HEADER, 2, 4, reg::REG_1).lookup(set, None, None)
+    /// `ether daddr @set`
+    pub(crate) fn ether_destination_in(self, set: &str) -> Rule {
+        self.payload(LINK_HEADER, 0, 6, reg::REG_1).lookup(set, None, None)
     }
 
     /// `ether daddr & 01:00:00:00:00:00 != 0`: a broadcast or multicast frame.

@@ -194,6 +194,7 @@ fn node_info(id: NodeId) -> NodeInfo {
         subnet: None,
         agent_version: "0.1.0".to_owned(),
         platform: model::Platform::default(),
+        facts: Default::default(),
     }
 }
 

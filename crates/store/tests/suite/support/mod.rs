@@ -64,6 +64,7 @@ pub(crate) fn node_info(id: u64) -> NodeInfo {
         subnet: None,
         agent_version: String::new(),
         platform: model::Platform::default(),
+        facts: Default::default(),
     }
 }
 

@@ -1,0 +1,74 @@
+//! Finds the addresses of this server beside the advertised one: its public address behind NAT, or a new one.
+//!
+//! A wrong address only costs time, because hosts try all and verify the certificate. So addresses stay until newer
+//! ones take their place, and an outage removes none.
+
+use std::{net::SocketAddr, time::Instant};
+
+use dial::addresses::{EXCHANGE_INTERVAL, LOCAL_INTERVAL, exchange, source_towards};
+use model::Member;
+use tokio::sync::watch;
+
+use super::announcement::Announcer;
+use crate::event_loop::EventLoopHandle;
+
+#[derive(Clone, Debug)]
+pub(crate) struct FoundAddresses {
+    advertised: String,
+    /// Those since the start of the process, the newest first.
+    pub(super) all: watch::Sender<Vec<String>>,
+}
+
+impl FoundAddresses {
+    pub(super) fn beside(advertised: &str) -> FoundAddresses {
+        FoundAddresses { advertised: advertised.to_owned(), all: watch::Sender::default() }
+    }
+
+    pub(super) fn add(&self, address: SocketAddr) {
+        let text = address.to_string();
+        self.all.send_if_modified(|all| {
+            let is_new = text != self.advertised && !all.contains(&text);
+            if is_new {
+                all.insert(0, text);
+                all.truncate(Member::MAX_OTHER_ADDRESSES);
+            }
+            is_new
+        });
+    }
+
+    /// Returns the addresses that the state should have in place of `stored`.
+    pub(super) fn with(&self, stored: &[String]) -> Vec<String> {
+        let found = self.all.borrow();
+        if found.iter().all(|address| stored.contains(address)) {
+            return stored.to_vec();
+        }
+        let older = stored.iter().filter(|address| !found.contains(address));
+        found.iter().chain(older).take(Member::MAX_OTHER_ADDRESSES).cloned().collect()
+    }
+}
+
+impl Announcer {
+    /// Never ends.
+    pub(crate) async fn find_addresses(self, event_loop: EventLoopHandle) {
+        let (listen, advertised) = (self.config.listen, self.config.advertise.parse::<SocketAddr>().ok());
+        if !listen.ip().is_unspecified() {
+            return std::future::pending().await;
+        }
+        let (mut last, mut asked_at) = (None, Instant::now());
+        loop {
+            // While an interface has the advertised address, that is its own source.
+            let local = advertised.and_then(source_towards);
+            let servers = self.servers(&event_loop.local_view());
+            let situation = Some((local, servers.clone()));
+            if situation != last || asked_at.elapsed() >= EXCHANGE_INTERVAL {
+                let seen = exchange(&servers, &self.find_any_endpoint).await;
+                local
+                    .into_iter()
+                    .chain(seen)
+                    .for_each(|address| self.found.add((address, listen.port()).into()));
+                (last, asked_at) = (situation, Instant::now());
+            }
+            tokio::time::sleep(LOCAL_INTERVAL).await;
+        }
+    }
+}
