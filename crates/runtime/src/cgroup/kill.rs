@@ -27,7 +27,9 @@ impl Groups {
 /// Kills every process of a cgroup2 group and its descendants.
 pub(super) fn kill_group(path: &Path) -> io::Result<()> {
     if features().cgroup_kill {
-        match fs::write(path.join("cgroup.kill"), "1") {
+        // An attempt to create the file would fail with another error.
+        let file = fs::File::options().write(true).open(path.join("cgroup.kill"));
+        match file.and_then(|mut file| io::Write::write_all(&mut file, b"1")) {
             // Linux before 5.14 has no such file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => return other,
