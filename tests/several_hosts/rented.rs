@@ -68,6 +68,8 @@ fn hosts_behind_nat_form_a_cluster_and_follow_a_new_address_of_their_router() {
     shop.ok("wharf cluster transfer-leader host-2");
     shop.wait_for("wharf describe node host-3", "198.51.100.33");
     all_reach_each_other(&hosts);
+    // Unlike those of a host itself, these connections do not change their source port in the tunnel after a loss.
+    rented::on_router("for try in $(seq 24); do curl -fsSm 20 198.51.100.2:8080/etc/hostname; done");
     shop.says("wharf volume move data host-1 --wait; wharf exec db -- cat /data/rows", 0, &["\nrow\n"]);
     hosts.end();
 }
@@ -112,6 +114,32 @@ fn server_that_accepts_no_connections_is_a_problem_before_it_leads() {
         .host(closed)
         .sh("nft 'table ip own { chain own { type filter hook input priority 0; tcp dport 7400 drop; }; }'");
     shop.wait_for("wharf status", &format!("cannot connect to it at 10.77.0.1{closed}:7400"));
+    hosts.end();
+}
+
+#[test]
+fn servers_swap_their_addresses() {
+    let hosts = Hosts::start(3);
+    let shop = Project::on(hosts.host(1));
+    shop.write(WEB);
+    shop.ok("wharf up -d");
+    for (number, other) in [(2, 3), (3, 2)] {
+        hosts
+            .host(number)
+            .sh(&format!("ip -4 address flush dev eth0; ip address add 10.77.0.1{other}/24 dev eth0"));
+    }
+    shop.ok("ip neighbour flush dev eth0");
+    shop.wait_for("wharf cluster members -o json | grep -c otherAddresses | sed s/2/both/", "both");
+    shop.wait_for(
+        "wharf cluster transfer-leader host-3; wharf cluster status | grep ^leader | xargs",
+        "leader host-3",
+    );
+    hosts.wait_until_up();
+    all_reach_each_other(&hosts);
+    hosts.host(2).stop("server");
+    hosts.host(2).sh("sed -i /advertise/s/0.12/0.13/ /var/lib/wharf/server/host.json");
+    hosts.host(2).start("server");
+    shop.wait_for("wharf cluster members | grep host-2", "10.77.0.13:7400");
     hosts.end();
 }
 
@@ -183,7 +211,7 @@ fn servers_keep_their_leader_on_saturated_hosts() {
     shop.write(
         "
   spin: {<<: *idle, scale: 6, command: [sh, -c, 'for it in $$(seq 30); do while :; do :; done & done; wait']}
-  write: {<<: *idle, scale: 3, command: [sh, -c, 'while :; do dd if=/dev/zero of=/file bs=1M count=300 conv=fsync; done']}",
+  write: {<<: *idle, scale: 3, command: [sh, -c, 'while :; do dd if=/dev/zero of=/file bs=1M count=300 conv=notrunc,fsync; done']}",
     );
     shop.ok("wharf up -d");
     keeps_its_leader(&hosts);

@@ -38,6 +38,21 @@ fn same_service_works_without_ipv6_in_the_kernel() {
     host.end();
 }
 
+#[test]
+fn linux_5_10_runs_services_and_names_the_remedy_for_the_role_ci() {
+    let host = Host::boot_kernel("eleven", Debian::Eleven);
+    host.dev("");
+    host.wait_for_dev("Ctrl-C stops everything");
+    let deploys = "wharf apply --wait -f /root/hello.yaml && wharf restart hello --wait";
+    let deployed = host.machine.run_within(std::time::Duration::from_secs(300), deploys);
+    assert_eq!(deployed.code, 0, "{}", deployed.output);
+    assert!(host.machine.ok("wget -qO- 127.0.0.1:8080").contains("hello from"));
+    host.machine.ok("wharf token create ci --role ci --namespace shop >/root/token");
+    let as_ci = "sed 's/publish: 8080//' /root/hello.yaml | WHARF_TOKEN=$(cat /root/token) wharf apply -n shop --wait --timeout 10s -f -";
+    let refused = host.machine.run(as_ci);
+    assert!(refused.code != 0 && refused.output.contains("install Linux 5.19"), "{}", refused.output);
+}
+
 /// Checks that doctor reports exactly these missing features.
 fn doctor_finds_cgroup_v2_and_lacks(host: &Host, lacking: &[&str]) {
     let findings = findings(host, "");

@@ -5,6 +5,7 @@
 //! if it is missing.
 
 mod access;
+pub(crate) mod addresses;
 mod adopt;
 mod cdi;
 mod clean;
@@ -46,8 +47,7 @@ mod volumes;
 pub(crate) mod zone;
 
 use std::{
-    collections::BTreeMap,
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::Ipv4Addr,
     path::PathBuf,
     sync::Arc,
@@ -66,12 +66,9 @@ use supervision::Panicked;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use self::addresses::{OwnAddresses, PeerPaths};
 use crate::{
     config::Config,
-    connectivity::{
-        own_addresses::{self, OwnAddresses},
-        peer_paths::{self, PeerPaths},
-    },
     counters::Counters,
     state::{clock::Clock, settled_time::SettledTime, value_store::ValueStore, volume_inventory::Inventory},
     tasks::blocking,
@@ -215,7 +212,7 @@ impl Host {
         let mut network = network::Config::new(&config.network, subnet, config.netns_dir());
         network.pool_size = config.warm_sandboxes;
         network.new_sandboxes = network::NewSandboxes::Closed;
-        let address = own_addresses::main_address(&config);
+        let address = addresses::main_address(&config);
         // A node of a cluster may get its address after the start.
         let is_reached = !address.is_loopback()
             || config.address.is_none() && config.server == crate::ServerAddress::Joined;
@@ -236,8 +233,12 @@ impl Host {
         Ok(Host {
             volume_inventory: Arc::new(Inventory::open(config.volume_history_path(), node)),
             history: Arc::new(History::new(config.history_dir())),
-            addresses: Arc::new(watch::Sender::new(OwnAddresses { main: address, others: BTreeSet::new() })),
-            peer_paths: Arc::new(watch::Sender::new(peer_paths::read(&config))),
+            addresses: Arc::new(watch::Sender::new(OwnAddresses {
+                main: address,
+                others: BTreeSet::new(),
+                nat: network::Nat::None,
+            })),
+            peer_paths: Arc::new(watch::Sender::new(addresses::stored_paths(&config))),
             peers: Arc::default(),
             abilities: runtime::abilities(&config.images_dir()),
             config,

@@ -47,9 +47,8 @@ mod wanted_image;
 pub use agent::run;
 pub use agent_core::ShutdownReason as Shutdown;
 pub use config::{Config, Registries, ServerAddress};
-pub use connectivity::own_addresses::host_address;
 pub use error::Error;
-pub use host::HostError;
+pub use host::{HostError, addresses::host_address};
 pub use session::{EndpointsError, write_servers};
 pub use state::{
     identity::{IdentityError, known_node, known_subnet},

@@ -3,7 +3,12 @@
 //! Clients authenticate with the certificate of an agent of this cluster. Their node must also be in the directory,
 //! because the certificate of a removed node stays valid until it expires.
 
-use std::{io, net::Ipv4Addr, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use dial::addresses::source_towards;
 use model::{HostRole, NodeId};
@@ -18,8 +23,7 @@ use tonic::transport::Server;
 use trust::tls::peer_identity;
 
 use crate::{
-    connectivity::load_balancer::LoadBalancerConfig,
-    connectivity::peer_paths,
+    connectivity::{load_balancer::LoadBalancerConfig, peer_paths},
     host::Host,
     images::copy,
     tasks::{spawn_contained, spawn_restarting},
@@ -79,7 +83,7 @@ async fn accept(
     connections: mpsc::Sender<Connection>,
     calls: Calls,
 ) {
-    let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
+    let [permits, of_strangers] = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES)));
     let mut listener = None;
     while !connections.is_closed() {
         let accepted = async {
@@ -101,8 +105,14 @@ async fn accept(
                 continue;
             }
         };
-        // The semaphore is never closed.
-        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
+        // Idle connections from the internet must not hold up those of nodes.
+        let permit = match stream.peer_addr() {
+            Ok(SocketAddr::V4(from)) if is_listed(*from.ip(), &configs) => {
+                permits.clone().acquire_owned().await.ok()
+            }
+            Ok(_) | Err(_) => of_strangers.clone().try_acquire_owned().ok(),
+        };
+        let Some(permit) = permit else { continue };
         let (config, configs, connections) =
             (tls.from_agents.current(), configs.clone(), connections.clone());
         let calls = calls.clone();
@@ -123,6 +133,14 @@ async fn accept(
             }
         });
     }
+}
+
+fn is_listed(address: Ipv4Addr, configs: &watch::Receiver<LoadBalancerConfig>) -> bool {
+    configs.borrow().directory.nodes().values().any(|node| {
+        node.address == address
+            || node.other_addresses.contains(&address)
+            || node.subnet.is_some_and(|it| it.gateway() == address)
+    })
 }
 
 /// Returns whether the client is a node of the cluster, and notes its address outside of the tunnel.

@@ -122,6 +122,10 @@ enum SessionEnd {
     NotJoined,
     #[error("the address of this host has changed")]
     Moved,
+    #[error(
+        "the certificate of this node has expired; if the clock is right, run `wharf join --again` with a token"
+    )]
+    Expired,
     #[error("the agent ends")]
     AgentEnds,
 }
@@ -282,6 +286,9 @@ impl Session {
     async fn open(
         &mut self,
     ) -> Result<(Channel, mpsc::Sender<v1::AgentMessage>, Streaming<v1::ServerMessage>), SessionEnd> {
+        if self.facts().certificate_end.is_some_and(|end| end < crate::state::clock::wall()) {
+            return Err(SessionEnd::Expired);
+        }
         let channel = dial(self.endpoints.next(), DIAL_TIMEOUTS).await.map_err(SessionEnd::Dial)?;
         let volumes = crate::volumes::list(&self.host).await?;
         let observed = self.collect_observed().await?;

@@ -10,7 +10,6 @@ use tonic::transport::Channel;
 use trust::{
     folder::StoredIdentity,
     identity::Identity,
-    identity::any_server_name,
     tls::{ConfigError, ReloadableConfig, agent_client_config, agent_server_config},
     tunnel_key::TunnelKeyPair,
     validity::Validity,
@@ -64,11 +63,7 @@ impl HostTls {
     }
 
     pub(crate) fn server_at(&self, address: String) -> ServerEndpoint {
-        ServerEndpoint::Tls {
-            address,
-            name: any_server_name(self.identity.cluster),
-            config: self.to_servers.current(),
-        }
+        ServerEndpoint::in_cluster(self.identity.cluster, &address, self.to_servers.current())
     }
 
     /// See [`dial::addresses::exchange`].

@@ -10,12 +10,16 @@ use std::{error::Error, fmt, net::Ipv6Addr, path::PathBuf, sync::Arc, time::Dura
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hyper_util::rt::TokioIo;
+use model::{ClusterId, HostRole};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
-use trust::tls::explain;
+use trust::{
+    identity::{Identity, any_server_name},
+    tls::explain,
+};
 
 /// The address of one server.
 #[derive(Clone)]
@@ -30,6 +34,18 @@ pub enum ServerEndpoint {
         name: ServerName<'static>,
         config: Arc<ClientConfig>,
     },
+}
+
+impl ServerEndpoint {
+    /// Returns the endpoint of any server of a cluster at these addresses. After `ID@`, it has to be that server.
+    pub fn in_cluster(cluster: ClusterId, addresses: &str, config: Arc<ClientConfig>) -> ServerEndpoint {
+        let (id, address) = addresses.split_once('@').unwrap_or(("", addresses));
+        let name = match id.parse() {
+            Ok(node) => Identity { cluster, role: HostRole::Server, node }.server_name(),
+            Err(_) => any_server_name(cluster),
+        };
+        ServerEndpoint::Tls { address: address.to_owned(), name, config }
+    }
 }
 
 /// Whether a text is an address: a host name (RFC 1123 section 2.1) or IP address, with IPv6 in brackets, and a port.

@@ -42,19 +42,18 @@ where
             }
         };
         let (before, began) = (now(), Instant::now());
-        // Certificates that were made with a clock that was ahead are replaced as soon as it is corrected.
-        let is_set_back = || now() + MIN_JUMP.into() < before;
-        let correction = async {
-            while !is_set_back() {
+        let jump = async {
+            while !has_jumped(before, began.elapsed(), now()) {
                 tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
-            () = correction => continue,
+            () = jump => {}
             () = tokio::time::sleep(wait) => {}
             Ok(()) = news.changed() => {}
         }
-        if has_jumped(before, began.elapsed(), now()) {
+        // After a step back, a server at once replaces the certificates that are dated in the future.
+        if has_jumped(before, began.elapsed(), now()) && before < now() {
             tokio::time::sleep(PAUSE_AFTER_JUMP).await;
         }
     }

@@ -10,7 +10,7 @@ pub struct Member {
     pub name: Name,
     /// The address, with port, at which other servers reach this one.
     pub address: String,
-    /// Addresses that the server has found out itself: its public one behind NAT, or a new one. The newest is first.
+    /// Addresses that the server has found out itself: its public one behind NAT, or a new one.
     pub other_addresses: Vec<String>,
     pub part: MemberPart,
     /// When the member was given this part.

@@ -1,6 +1,10 @@
 //! The configuration of a network, and the names of kernel objects that follow from it.
 
-use std::{collections::BTreeSet, net::Ipv4Addr, net::SocketAddrV4, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddrV4},
+    path::PathBuf,
+};
 
 use crate::{PublicKey, Subnet};
 
@@ -44,6 +48,13 @@ impl Overlay {
     /// The UDP port on which the kernel expects VXLAN packets while WireGuard has the other one. Nobody sends to it:
     /// the firewall changes the port of packets that have arrived (`firewall/tunnel.rs`).
     pub const VXLAN_PORT_BESIDE_WIREGUARD: u16 = 7_481;
+}
+
+/// Whether other hosts see this one at an address that it does not have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Nat {
+    None,
+    Present,
 }
 
 /// Another host of the overlay.

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// The shortest prefix of a route that counts as a network of its own. VPN clients add two routes to half of all
+/// The shortest prefix of a route that is more than a default route. VPN clients add two routes to half of all
 /// addresses each, which together replace the default route.
 const MIN_ROUTE_PREFIX: u8 = 2;
 

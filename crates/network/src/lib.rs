@@ -52,7 +52,7 @@ pub use ::subnet::{
     ipv6_address,
 };
 pub use addresses::{AddressError, Addresses};
-pub use config::{Config, ConfigError, NewSandboxes, Overlay, Peer, PeerPath, Reach};
+pub use config::{Config, ConfigError, Nat, NewSandboxes, Overlay, Peer, PeerPath, Reach};
 pub use conntrack::lost::Abandon;
 pub use doctor::{Check, Status, doctor};
 pub use echo::Echo;

@@ -19,7 +19,7 @@ use std::{
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::{
-    Config, Encryption, Overlay, Peer, Subnet, adopted,
+    Config, Encryption, Nat, Overlay, Peer, Subnet, adopted,
     challenge::Challenger,
     config::Names,
     conntrack::{Scope, lost::Connection},
@@ -57,7 +57,7 @@ pub struct Network {
     /// The reasons why peers are excluded, for people.
     excluded: Mutex<Vec<String>>,
     /// That of the configuration, with the present address.
-    overlay: Mutex<Option<Overlay>>,
+    overlay: Mutex<Option<(Overlay, Nat)>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ enum Lifecycle {
 /// The input of [`Network::connect`].
 #[derive(PartialEq)]
 struct Connected {
-    overlay: Option<Overlay>,
+    overlay: Option<(Overlay, Nat)>,
     peers: Vec<Peer>,
     encryption: Option<Encryption>,
 }
@@ -151,7 +151,7 @@ impl Network {
         Ok(Network {
             lifecycle: RwLock::new(Lifecycle::Open),
             pool: Pool::start(factory.clone(), config.pool_size)?,
-            overlay: Mutex::new(config.overlay),
+            overlay: Mutex::new(config.overlay.zip(Some(Nat::None))),
             config,
             names,
             factory,

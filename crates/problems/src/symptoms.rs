@@ -103,12 +103,15 @@ fn unreachable(view: &View, now: Timestamp) -> Vec<Problem> {
     let problem = |(id, ends): (&NodeId, &BTreeMap<NodeId, &Node>)| {
         let node = view.state.node(*id)?;
         let ends = ends.values().filter(|other| rank(other.info.id) < rank(*id));
-        let ends = Vec::from_iter(ends.map(|other| format!("{} ({})", other.info.name, other.info.address)));
+        let ends = Vec::from_iter(
+            ends.map(|other| format!("{} ({})", other.info.name, first_few(other.info.addresses(), 3))),
+        );
         let reason = format!(
             "packets of replicas do not pass between {} ({}) and {}; open UDP port {} between them, also at the provider, \
-             and behind NAT also the TCP port on one side; check that the hosts forward packets and answer pings",
+             and between two routers, forward it with the TCP port at one; \
+             check that the hosts forward packets and answer pings",
             node.info.name,
-            node.info.address,
+            first_few(node.info.addresses(), 3),
             first_few(&ends, 5),
             reserved_ports::OVERLAY
         );

@@ -26,7 +26,7 @@ pub const CLUSTER_HEADER: &str = "wharf-cluster";
 /// The header with the leader's address (host and port), in refusals by servers that are not the leader.
 pub const LEADER_HEADER: &str = "wharf-leader";
 
-/// The same with all addresses of the leader: [`model::Member::candidates`].
+/// The same with the id of the leader, `@`, and [`model::Member::candidates`]. A former address may lead to another server.
 pub const LEADER_CANDIDATES_HEADER: &str = "wharf-leader-candidates";
 
 /// Returns the addresses of the leader that a refusal names.

@@ -31,7 +31,7 @@ const MODULES: [&str; 21] = [
     "kernel/drivers/net/dummy.ko",
     "kernel/drivers/net/veth.ko",
     "kernel/drivers/net/virtio_net.ko",
-    "kernel/drivers/net/vxlan/",
+    "kernel/drivers/net/vxlan",
     "kernel/drivers/net/wireguard/",
 ];
 
@@ -39,6 +39,7 @@ const MODULES: [&str; 21] = [
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Debian {
     /// Linux 6.1, on which newer kernel features are missing.
+    Eleven,
     Twelve,
     #[default]
     Thirteen,
@@ -51,7 +52,7 @@ pub enum Debian {
 impl Debian {
     pub fn architecture(self) -> Architecture {
         match self {
-            Debian::Twelve | Debian::Thirteen => Architecture::Amd64,
+            Debian::Eleven | Debian::Twelve | Debian::Thirteen => Architecture::Amd64,
             Debian::ThirteenArm64 | Debian::ThirteenArm64LargePages => Architecture::Arm64,
         }
     }
@@ -68,6 +69,7 @@ impl Kernel {
     /// Finds a downloaded kernel. Panics with instructions if it is missing.
     pub fn find(debian: Debian) -> Kernel {
         let name = match debian {
+            Debian::Eleven => "debian11",
             Debian::Twelve => "debian12",
             Debian::Thirteen => "debian13",
             Debian::ThirteenArm64 => "debian13-arm64",

@@ -105,7 +105,7 @@ impl Hardware {
             ("qemu-system-aarch64", board, "ttyAMA0")
         };
         match self.debian {
-            Debian::Twelve | Debian::Thirteen => {
+            Debian::Eleven | Debian::Twelve | Debian::Thirteen => {
                 let mut board = vec!["-machine", "q35,usb=off,smbus=off,sata=off"];
                 board.extend(Processor::available().arguments());
                 ("qemu-system-x86_64", board, "ttyS0")

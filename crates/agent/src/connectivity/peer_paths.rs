@@ -17,8 +17,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesOrdered};
-use model::{DirectoryEntry, NodeId};
-use network::{PeerPath, Reach};
+use model::{NodeId, Subnet};
+use network::Reach;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -28,8 +28,7 @@ use tokio::{
 use self::choice::{Choice, Test};
 use super::load_balancer::LoadBalancerConfig;
 use crate::{
-    Config,
-    host::Host,
+    host::{Host, addresses::PeerPaths},
     tasks::blocking,
     tls::{HostTls, PEER_PORT},
 };
@@ -39,14 +38,6 @@ const MAX_TESTS: usize = 16;
 
 /// The time in which a node sends a ping.
 const PACKET_WAIT: Duration = Duration::from_secs(1);
-
-/// By the number of the node: its address in the directory at the time of the choice, and the path.
-pub(crate) type PeerPaths = BTreeMap<u64, (Ipv4Addr, PeerPath)>;
-
-/// Returns no paths if the file is missing or damaged: tests find them again.
-pub(crate) fn read(config: &Config) -> PeerPaths {
-    serde_json::from_slice(&std::fs::read(config.peer_paths_path()).unwrap_or_default()).unwrap_or_default()
-}
 
 /// Runs until the load balancer ends. `calls` has the source of each connection that another node has opened.
 pub(crate) async fn choose(
@@ -69,9 +60,13 @@ pub(crate) async fn choose(
                 .entry(*node)
                 .or_insert_with(|| Choice::new(listing.address, host.path_to(*node, listing)));
             if tests.len() < MAX_TESTS
-                && let Some(test) = choice.begin_test(now, &listing.other_addresses, avoided.contains(node))
+                && let Some(mut test) =
+                    choice.begin_test(now, &listing.other_addresses, avoided.contains(node))
             {
-                let (node, result) = (*node, run(test, tls.clone(), *node, listing.clone()));
+                test.candidates.retain(|address| *address != host.address());
+                let is_encrypted = listing.encryption.key().is_some() && host.network.can_encrypt();
+                let (node, result) =
+                    (*node, run(test, tls.clone(), *node, listing.subnet.filter(|_| !is_encrypted)));
                 tests.spawn(async move { (node, result.await) });
             }
         }
@@ -91,7 +86,8 @@ pub(crate) async fn choose(
     }
 }
 
-async fn run(test: Test, tls: Arc<HostTls>, node: NodeId, listing: Arc<DirectoryEntry>) -> Reach {
+/// `plain` is the subnet of the node if its packets are not encrypted.
+async fn run(test: Test, tls: Arc<HostTls>, node: NodeId, plain: Option<Subnet>) -> Reach {
     let mut handshakes = FuturesOrdered::new();
     for address in test.candidates {
         let connection = tls.dial(node, format!("{address}:{PEER_PORT}"));
@@ -102,8 +98,8 @@ async fn run(test: Test, tls: Arc<HostTls>, node: NodeId, listing: Arc<Directory
             return Reach::Direct(address);
         }
     }
-    let Some((router, subnet)) = test.router.zip(listing.subnet) else { return Reach::Unknown };
-    let port = blocking(move || network::sender_port(*router.ip(), subnet, PACKET_WAIT).ok()).await;
+    let Some(router) = test.router else { return Reach::Unknown };
+    let port = blocking(move || network::sender_port(*router.ip(), plain?, PACKET_WAIT).ok()).await;
     Reach::Answering(SocketAddrV4::new(*router.ip(), port.ok().flatten().unwrap_or(router.port())))
 }
 

@@ -1,6 +1,9 @@
 //! Applies the directory and the load balancer to the network of this host.
 
-use std::{collections::BTreeMap, net::Ipv4Addr, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, SocketAddr},
+};
 
 use agent_core::{Published, ServiceEndpoints};
 use error_chain::chain;
@@ -43,7 +46,8 @@ impl Host {
         self.symptoms.lock().unencrypted =
             peers.iter().filter(|(_, peer)| is_exposed(peer)).map(|(node, _)| *node).collect();
         self.peers.lock().clone_from(&peers);
-        self.network.set_address(self.address());
+        let own = self.addresses.borrow().clone();
+        self.network.set_address(own.main, own.nat);
         match self.network.connect(&Vec::from_iter(peers.into_values()), encryption.as_ref()) {
             Err(error @ network::Error::NoOverlay) => {
                 tracing::error!(error = chain(&error), "cannot reach replicas on other hosts; see --address");

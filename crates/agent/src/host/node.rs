@@ -19,7 +19,7 @@ pub(crate) fn node_info(config: &Config, id: NodeId, subnet: Option<Subnet>) -> 
         labels: config.labels.clone(),
         cpu: MilliCpu((cores * 1_000).saturating_sub(config.reserved_cpu.0)),
         memory: Bytes(memory.0.saturating_sub(config.reserved_memory.0)),
-        address: crate::connectivity::own_addresses::main_address(config),
+        address: super::addresses::main_address(config),
         facts: HostFacts::default(),
         subnet,
         agent_version: config.version.clone(),

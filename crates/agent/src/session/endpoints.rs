@@ -55,7 +55,6 @@ pub(crate) enum ServerEndpoints {
 pub(crate) struct JoinedEndpoints {
     data_dir: PathBuf,
     tls: Arc<HostTls>,
-
     servers: Servers,
     /// The number of attempts. Selects the next server.
     turn: usize,
@@ -202,7 +201,6 @@ impl JoinedEndpoints {
         Ok(JoinedEndpoints {
             data_dir: data_dir.to_owned(),
             tls: Arc::new(HostTls::new(&stored)?),
-
             servers: Servers::read(Config::servers_path(data_dir))?,
             turn: 0,
             leader: None,
@@ -217,16 +215,11 @@ impl JoinedEndpoints {
         let in_turn = self.servers.in_turn(self.turn);
         self.turn += 1;
         let leader = self.leader.take();
-        let is_repeated = leader.is_some() && leader == self.tried_leader;
         if leader.is_some() {
             self.tried_leader.clone_from(&leader);
         }
         self.in_use = leader.unwrap_or(in_turn);
-        // The former address of a server may belong to another one now.
-        let mut addresses = Vec::from_iter(self.in_use.split(','));
-        let first = if is_repeated { self.turn % addresses.len() } else { 0 };
-        addresses.rotate_left(first);
-        self.tls.server_at(addresses.join(","))
+        self.tls.server_at(self.in_use.clone())
     }
 
     /// Keeps the address in use if the cluster does not know it, as that of a router in front of a server.

@@ -3,6 +3,8 @@
 //!
 //! It uses a session of its own, because the hello of a normal session needs the node's network.
 
+use std::net::Ipv4Addr;
+
 use backoff::Backoff;
 use dial::dial;
 use error_chain::chain;
@@ -20,13 +22,16 @@ pub(crate) async fn introduce(
     node: &NodeInfo,
 ) -> Subnet {
     let (mut retry, mut logged_reason) = (Backoff::new(RETRY_FIRST, RETRY_MAX), String::new());
+    let mut failed_dials = 0;
     loop {
+        endpoints.search(failed_dials, || vec![Ipv4Addr::LOCALHOST]);
         match request_subnet(endpoints, identity, node).await {
             Ok(subnet) => {
                 endpoints.repeat();
                 return subnet;
             }
             Err(ended) => {
+                failed_dials = if matches!(ended, SessionEnd::Dial(_)) { failed_dials + 1 } else { 0 };
                 endpoints.exchange_addresses().await;
                 let reason = chain(&ended);
                 if reason != logged_reason {

@@ -67,7 +67,8 @@ fn level(cluster: &Cluster, other_leader: Option<&str>) -> String {
 }
 
 fn row(member: &Member) -> Vec<String> {
-    let Member { name, id, address, role, desired_role, leader, level, waiting_on } = member.clone();
+    let Member { name, id, address, role, desired_role, leader, level, waiting_on, other_addresses: _ } =
+        member.clone();
     let role = match role {
         Some(role) if role == desired_role => role.to_owned(),
         role => format!("{}, becomes {desired_role}", role.unwrap_or("not yet")),

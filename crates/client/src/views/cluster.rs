@@ -36,6 +36,8 @@ pub struct Member {
     pub name: String,
     pub id: String,
     pub address: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_addresses: Vec<String>,
     /// `None` before the server is a member.
     pub role: Option<&'static str>,
     pub desired_role: &'static str,
@@ -77,6 +79,7 @@ fn member(status: &v1::MemberStatus, leader: Option<u64>) -> Member {
         name: known.name,
         id: MemberId(known.id).to_string(),
         address: known.address,
+        other_addresses: known.other_addresses,
         role: now.map(role),
         desired_role: role(desired),
         leader: leader == Some(known.id),

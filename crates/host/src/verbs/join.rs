@@ -5,8 +5,7 @@ pub(super) mod local;
 
 use std::{
     collections::BTreeMap,
-    net::ToSocketAddrs,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, ToSocketAddrs},
     path::{Path, PathBuf},
 };
 
@@ -161,6 +160,7 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
     let (bundle, certificate) = read_answer(&answer.trust, &answer.certificate)?;
     let name = store_addresses(&data, node, address, addresses, answer.servers)?;
     // The certificate is written last: the host has joined once it is there.
+    let is_running = replacement.as_ref().is_some_and(|it| it.lock.is_none());
     match replacement {
         Some(replacement) => replacement.finish(&bundle, certificate)?,
         None => drop(folder.install_with(&key, &bundle, certificate).or_cannot("use", &data)?),
@@ -169,7 +169,7 @@ pub async fn join(join: args::Join) -> Result<Code, Failure> {
     say(format_args!("{name} joined cluster {cluster} as {role}"));
     if is_supervised(token.role, &data).await {
         services::start(token.role).await?;
-    } else {
+    } else if !is_running {
         say(format_args!("start the {role} with: wharf {role}{}", data_flag(&data, token.role)));
     }
     Ok(Code::Done)
@@ -216,7 +216,7 @@ fn store_addresses(
     let Some(name) = node else {
         let contacts = servers
             .into_iter()
-            .map(|it| (MemberId(it.id).to_string(), [&[it.address], &given[..]].concat().join(",")));
+            .map(|it| (MemberId(it.id).to_string(), [&given[..], &[it.address]].concat().join(",")));
         let membership = membership(own, false, contacts.collect())?;
         return membership.write(data).map(|()| membership.name);
     };

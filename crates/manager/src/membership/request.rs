@@ -147,7 +147,10 @@ impl Cluster<'_> {
             other.id != member.id && other.part != MemberPart::Removed && !is_replaced
         };
         for other in self.proposed.members().filter(|other| is_other(other)) {
-            if other.address == member.address {
+            // Two servers that have swapped their addresses would block each other.
+            let has_moved_there =
+                self.proposed.member(member.id).is_some_and(|it| it.other_addresses.contains(&other.address));
+            if other.address == member.address && !has_moved_there {
                 let (address, by) = (member.address.clone(), other.name.clone());
                 return Err(MemberError::AddressTaken { address, by });
             }

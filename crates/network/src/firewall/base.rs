@@ -13,6 +13,7 @@
 //! | `refuse`    | input, filter        | refuses connections to published ports without backends, and to the resolver except from sandboxes |
 //! | `pass`      | forward, filter      | admits traffic between sandboxes and through published ports |
 //! | `ports`     | input, after filters | moves VXLAN packets to another port while WireGuard has theirs |
+//! | `sources`   | output, raw          | sends all VXLAN packets from one port |
 //! | `redirects` | output, filter       | drops ICMP errors that would mislead sandboxes; refuses connections of the host to virtual addresses |
 //! | `leave`     | postrouting, srcnat  | uses the host's address as the source if replies must return through it |
 //!
@@ -147,6 +148,7 @@ fn host(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
     if let Some(tunnel_config) = &base_config.tunnel_config {
         tunnel::refuse(table, names, IpVersion::V4);
         tunnel::move_ports(table, tunnel_config);
+        tunnel::fix_source_port(table, tunnel_config);
     }
 
     table.base_chain("redirects", Hook { chain_type: "filter", number: OUTPUT, priority: FILTER });
@@ -167,7 +169,13 @@ pub(super) fn forwarding(table: &mut Table<'_>, names: &Names, version: IpVersio
     }
     // Packets that were not translated address a replica directly and bypass the published ports.
     table.rule("pass", inwards().destination_translated(Want::IsNot).drop());
-    for (_, link) in base_config.closed_links.iter().filter(|(of, _)| *of == version) {
+    let closed = || base_config.closed_links.iter().filter(|(of, _)| *of == version).map(|(_, link)| link);
+    // A VPN gateway may turn forwarding on only when its link comes up, after the start of this network.
+    let to_later_link = closed().fold(Rule::of(version), |rule, link| rule.out_link(Want::IsNot, link));
+    for kind in ["wireguard", "tun"].into_iter().filter(|_| closed().next().is_some()) {
+        table.rule("pass", to_later_link.clone().out_link_kind(kind).accept());
+    }
+    for link in closed() {
         // With br_netfilter, frames that stay on a bridge pass this chain too.
         let routed = Rule::of(version).in_link(Want::Is, link).out_link(Want::IsNot, link);
         table.rule("pass", routed.clone().connection_state(state::INVALID).drop());

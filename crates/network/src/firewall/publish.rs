@@ -6,8 +6,7 @@ use super::{
     Firewall, chains, ipv6, is_conflict,
     services::{self, Applied, Balanced, Service, Services},
     table::{Family, Table},
-    transaction::generation,
-    transaction::ignore_not_found,
+    transaction::{generation, ignore_not_found},
 };
 use crate::netlink::Error;
 

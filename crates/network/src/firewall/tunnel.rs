@@ -8,9 +8,9 @@
 use std::net::Ipv4Addr;
 
 use super::{
-    base::{MOVED_PEERS_ID, PEERS_ID},
+    base::{MOVED_PEERS_ID, PEERS_ID, RAW},
     rule::{Rule, Want, state},
-    table::{Hook, INPUT, SetShape, Table},
+    table::{Hook, INPUT, OUTPUT, SetShape, Table},
 };
 use crate::{Overlay, Protocol, Subnet, config::Names, ip::IpVersion};
 
@@ -63,13 +63,10 @@ pub(super) fn set_peers(table: &mut Table<'_>, peers: &VxlanPeers) {
 /// Adds rules about outer packets to `sanity`, which comes before translation and connection tracking.
 pub(super) fn filter_wrapped(table: &mut Table<'_>, names: &Names, tunnel_config: &TunnelConfig) {
     let overlay = &tunnel_config.overlay;
-    // The kernel also sends from this port, so a router with NAT can lead answers to it.
-    let second = || Rule::new().vxlan(Overlay::VXLAN_PORT_BESIDE_WIREGUARD, overlay.network);
-    table
-        .rule("sanity", second().destination_is_local().source_in(PEERS).set_destination_port(Overlay::PORT));
-    table.rule("sanity", second().drop());
     table.rule("sanity", wrapped(overlay).in_link(Want::Is, &names.bridge).drop());
     table.rule("sanity", wrapped(overlay).destination_is_local().source_not_in(PEERS).drop());
+    let direct = Rule::new().vxlan(Overlay::VXLAN_PORT_BESIDE_WIREGUARD, overlay.network);
+    table.rule("sanity", direct.drop());
 }
 
 /// Adds rules about inner packets to `sanity`.
@@ -100,7 +97,19 @@ pub(super) fn refuse(table: &mut Table<'_>, names: &Names, version: IpVersion) {
 pub(super) fn move_ports(table: &mut Table<'_>, tunnel_config: &TunnelConfig) {
     table.base_chain("ports", Hook { chain_type: "filter", number: INPUT, priority: AFTER_FILTERS });
     let moved = wrapped(&tunnel_config.overlay).source_in(MOVED_PEERS);
+    table.rule("ports", moved.clone().set_unchecked_destination_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD));
     table.rule("ports", moved.set_destination_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD));
+}
+
+/// Adds the chain `sources`, which makes all VXLAN packets leave from the port to which they go. Routers with NAT let
+/// only such answers in, and newer kernels use at least two ports.
+pub(super) fn fix_source_port(table: &mut Table<'_>, tunnel_config: &TunnelConfig) {
+    table.base_chain("sources", Hook { chain_type: "filter", number: OUTPUT, priority: RAW });
+    let second = Rule::new().protocol(Protocol::Udp).source_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD);
+    table.rule(
+        "sources",
+        second.vxlan_header(tunnel_config.overlay.network).set_unchecked_source_port(Overlay::PORT),
+    );
 }
 
 /// Adds rules to `pass`: sandboxes reach each other by address on all hosts; everyone else uses published ports.

@@ -22,6 +22,7 @@ mod uapi {
     pub(super) const VXLAN_LEARNING: u16 = 7;
     pub(super) const VXLAN_PORT_RANGE: u16 = 10;
     pub(super) const VXLAN_PORT: u16 = 15;
+    pub(super) const VXLAN_UDP_CSUM: u16 = 18;
 }
 
 /// The parameters that identify a tunnel.
@@ -29,7 +30,8 @@ mod uapi {
 pub(crate) struct Tunnel {
     /// The VXLAN network identifier, 24 bits.
     pub(crate) number: u32,
-    /// The address of this host from which packets are sent; unspecified for that of each route.
+    /// The address of this host from which packets are sent; unspecified if there may be NAT. Each route
+    /// then chooses the address, and there is only one source port.
     pub(crate) local: Ipv4Addr,
     pub(crate) port: u16,
     pub(crate) ethernet: [u8; 6],
@@ -68,12 +70,15 @@ fn write(data: &mut Attributes<'_>, tunnel: Tunnel) {
     data.u32(uapi::VXLAN_ID, tunnel.number);
     data.bytes(uapi::VXLAN_LOCAL, &tunnel.local.octets());
     data.u8(uapi::VXLAN_LEARNING, 0);
-    // Routers with NAT let packets in only to the port from which others went out. No narrower range is possible,
-    // and newer kernels also use its second port: see `firewall/tunnel.rs`.
-    data.bytes(
-        uapi::VXLAN_PORT_RANGE,
-        &[Overlay::PORT.to_be_bytes(), Overlay::VXLAN_PORT_BESIDE_WIREGUARD.to_be_bytes()].concat(),
-    );
+    if tunnel.local.is_unspecified() {
+        // The narrowest range of source ports. The firewall replaces the second one, and could not correct the checksum of a
+        // packet whose inner checksum is left to the network card.
+        data.u8(uapi::VXLAN_UDP_CSUM, 0);
+        data.bytes(
+            uapi::VXLAN_PORT_RANGE,
+            &[Overlay::PORT.to_be_bytes(), Overlay::VXLAN_PORT_BESIDE_WIREGUARD.to_be_bytes()].concat(),
+        );
+    }
     data.bytes(uapi::VXLAN_PORT, &tunnel.port.to_be_bytes());
 }
 

@@ -5,7 +5,6 @@
 //! sender. Source of the messages: linux/wireguard.h.
 
 use std::{
-    net::Ipv4Addr,
     net::SocketAddrV4,
     time::{Duration, SystemTime},
 };
@@ -79,7 +78,7 @@ pub(crate) struct KnownPeer {
     pub(crate) allowed: Vec<(IpVersion, Subnet)>,
     is_initiator: bool,
     /// The address to which the kernel sends.
-    pub(crate) address: Option<Ipv4Addr>,
+    pub(crate) endpoint: Option<SocketAddrV4>,
     /// By this host's clock; `None` before the first handshake.
     pub(crate) last_handshake: Option<SystemTime>,
 }
@@ -277,10 +276,14 @@ fn parse_peer(peer: &[u8]) -> Option<KnownPeer> {
     Some(KnownPeer {
         key: key(find(peer, &[uapi::PEER_PUBLIC_KEY])?)?,
         allowed: allowed.filter_map(|(_, allowed)| subnet(allowed)).collect(),
-        address: find(peer, &[uapi::PEER_ENDPOINT]).and_then(|it| read_u32(it.get(4..)?)).map(Ipv4Addr::from),
+        endpoint: find(peer, &[uapi::PEER_ENDPOINT]).and_then(parse_socket_address),
         is_initiator: keepalive.iter().any(|byte| *byte != 0),
         last_handshake: find(peer, &[uapi::PEER_LAST_HANDSHAKE]).and_then(time),
     })
+}
+
+fn parse_socket_address(bytes: &[u8]) -> Option<SocketAddrV4> {
+    Some(SocketAddrV4::new(read_u32(bytes.get(4..)?)?.into(), u16::from_be_bytes(read_u16(bytes.get(2..)?)?)))
 }
 
 fn key(bytes: &[u8]) -> Option<PublicKey> {
@@ -326,6 +329,7 @@ mod tests {
             &message(&|message| {
                 message.bytes(uapi::PEER_PUBLIC_KEY, peer.key.as_bytes());
                 message.bytes(uapi::PEER_KEEPALIVE, &25u16.to_ne_bytes());
+                message.bytes(uapi::PEER_ENDPOINT, &socket_address(peer.endpoint));
             }),
         );
         parse(

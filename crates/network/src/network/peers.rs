@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use super::{Connected, Network};
 use crate::{
-    Encryption, Overlay, Peer,
+    Encryption, Nat, Overlay, Peer,
     error::Error,
     firewall::tunnel::VxlanPeers,
     overlay::{self, LocalEnd, Tunnels},
@@ -17,10 +17,8 @@ impl Network {
     }
 
     /// Changes [`Overlay::address`] for the next [`Network::connect`].
-    pub fn set_address(&self, address: Ipv4Addr) {
-        if let Some(overlay) = &mut *self.overlay.lock() {
-            overlay.address = address;
-        }
+    pub fn set_address(&self, address: Ipv4Addr, nat: Nat) {
+        *self.overlay.lock() = self.config.overlay.map(|overlay| (Overlay { address, ..overlay }, nat));
     }
 
     /// Connects the sandboxes of this host with those of exactly these peers, by address. With `encryption`, packets to
@@ -52,7 +50,7 @@ impl Network {
 
     /// Updates the tunnels and their firewall rules, and returns the reasons why peers are excluded.
     pub(super) fn update_tunnels(&self, wanted: &Connected) -> Result<Vec<Error>, Error> {
-        let Some(overlay) = &wanted.overlay else { return Ok(Vec::new()) };
+        let Some((overlay, nat)) = &wanted.overlay else { return Ok(Vec::new()) };
         let own = self.config.subnet;
         let (usable, excluded) =
             overlay::usable(&mut self.factory.host(), &self.names, (own, overlay), &wanted.peers)?;
@@ -72,8 +70,15 @@ impl Network {
         self.firewall.lock().set_peers(VxlanPeers { addresses, are_moved })?;
         *self.excluded.lock() = excluded.iter().map(ToString::to_string).collect();
         let versions = self.factory.versions();
-        let end =
-            LocalEnd { names: &self.names, own, versions, overlay, all: &wanted.peers, mtu: self.config.mtu };
+        let end = LocalEnd {
+            names: &self.names,
+            own,
+            versions,
+            overlay,
+            nat: *nat,
+            all: &wanted.peers,
+            mtu: self.config.mtu,
+        };
         overlay::connect(&mut self.factory.host(), encryption, end, &tunnels)?;
         Ok(excluded)
     }

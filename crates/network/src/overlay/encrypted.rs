@@ -3,7 +3,7 @@
 //! WireGuard opens a connection to a peer with a handshake, and repeats a failed one after five seconds. Two things can
 //! make the first one fail: the other host does not know the new key yet, or both hosts start at the same time. The
 //! host with the lower address therefore starts it, and repeats it sooner ([`RETRY_PAUSES`]). Removing the peer and
-//! adding it again is what makes the kernel start at once.
+//! adding it again is what makes the kernel start at once. A peer behind a router starts with its first ping.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -100,7 +100,7 @@ impl EncryptedTunnel {
         peers: &[(Peer, PublicKey)],
     ) -> Result<Prepared<'_>, Error> {
         let link = ensure_link(socket, end)?;
-        let wanted = wanted(end, peers);
+
         let (has_port, changed) = {
             let mut state = self.state.lock();
             let device = state.control.device(link.index)?;
@@ -108,11 +108,14 @@ impl EncryptedTunnel {
             if has_new_key {
                 state.control.set_key(link.index, &encryption.key)?;
             }
-            let known: BTreeMap<PublicKey, &wireguard::KnownPeer> =
-                device.peers.iter().map(|peer| (peer.key, peer)).collect();
+            let (stuck, known): (Known<'_>, Known<'_>) =
+                device.peers.iter().map(|peer| (peer.key, peer)).partition(|(_, peer)| is_stuck(peer));
+            let wanted = wanted(end, peers, &known);
             let is_kept = |peer: &wireguard::Peer| {
-                let is_same = known.get(&peer.key).is_some_and(|known| known.matches(peer));
-                !has_new_key && is_same && state.connected.get(&peer.key) == Some(peer)
+                let Some((known, before)) = known.get(&peer.key).zip(state.connected.get(&peer.key)) else {
+                    return false;
+                };
+                !has_new_key && known.matches(peer) && (before == peer || known.last_handshake.is_some())
             };
             let changed: Vec<_> = wanted.values().filter(|peer| !is_kept(peer)).copied().collect();
             // The subnet of a peer has changed, and the kernel would keep the earlier one.
@@ -120,15 +123,20 @@ impl EncryptedTunnel {
                 let wanted = wanted.get(&known.key).map(|peer| peer.allowed);
                 wanted.is_some_and(|wanted| known.allowed.iter().any(|(_, allowed)| *allowed != wanted))
             });
-            let moved = moved.map(|known| Change::Remove(known.key));
+            let moved = moved.chain(stuck.values()).map(|known| Change::Remove(known.key));
             let put =
                 changed.iter().map(|peer| Change::Put(wireguard::Peer { is_initiator: false, ..*peer }));
             // A peer with a new key takes the subnet over from its earlier key, which is removed afterwards.
             let removed = known.keys().filter(|key| !wanted.contains_key(key)).copied().map(Change::Remove);
             // The kernel follows the last packet of a peer, which can leave a pair on the worse of two networks.
-            let strayed = peers.iter().filter(|(peer, key)| {
-                let used = known.get(key).and_then(|known| known.address);
-                matches!(peer.path.reach, Reach::Direct(best) if used != Some(best))
+            let strayed = peers.iter().filter(|(peer, key)| match peer.path.reach {
+                Reach::Direct(best) => {
+                    known.get(key).and_then(|known| known.endpoint).is_some_and(|it| *it.ip() != best)
+                }
+                Reach::Unknown => {
+                    state.connected.get(key).is_some_and(|before| before.endpoint != peer.endpoint())
+                }
+                Reach::Answering(_) => false,
             });
             let strayed = strayed.map(|(peer, key)| Change::Move(*key, peer.endpoint()));
             let changes: Vec<Change> = moved.chain(put).chain(strayed).chain(removed).collect();
@@ -143,11 +151,30 @@ impl EncryptedTunnel {
     }
 }
 
-fn wanted(end: LocalEnd<'_>, peers: &[(Peer, PublicKey)]) -> BTreeMap<PublicKey, wireguard::Peer> {
+type Known<'a> = BTreeMap<PublicKey, &'a wireguard::KnownPeer>;
+
+/// Whether the session with a peer has ended. The kernel refuses handshakes that are dated before the last one, so a peer
+/// whose clock was ahead gets a new session only after it has been removed.
+fn is_stuck(peer: &wireguard::KnownPeer) -> bool {
+    /// `REJECT_AFTER_TIME` of the protocol.
+    const SESSION: Duration = Duration::from_secs(180);
+    peer.last_handshake.is_some_and(|at| at.elapsed().unwrap_or_else(|ahead| ahead.duration()) > SESSION)
+}
+
+fn wanted(
+    end: LocalEnd<'_>,
+    peers: &[(Peer, PublicKey)],
+    known: &Known<'_>,
+) -> BTreeMap<PublicKey, wireguard::Peer> {
     let peer = |(peer, key): &(Peer, PublicKey)| {
-        let endpoint = peer.endpoint();
-        let is_initiator = (end.overlay.address, end.own) < (peer.address, peer.subnet)
-            && !matches!(peer.path.reach, Reach::Answering(_));
+        // Only the kernel knows the port that a router has chosen.
+        let is_behind_router = matches!(peer.path.reach, Reach::Answering(_));
+        let endpoint = known
+            .get(key)
+            .and_then(|known| known.endpoint)
+            .filter(|_| is_behind_router)
+            .unwrap_or(peer.endpoint());
+        let is_initiator = (end.overlay.address, end.own) < (peer.address, peer.subnet) && !is_behind_router;
         (*key, wireguard::Peer { key: *key, endpoint, allowed: peer.subnet, is_initiator })
     };
     peers.iter().map(peer).collect()

@@ -20,7 +20,7 @@ pub(crate) use encrypted::EncryptedTunnel;
 pub use vxlan::sender_port;
 
 use crate::{
-    Encryption, Overlay, Peer, PublicKey, Subnet,
+    Encryption, Nat, Overlay, Peer, PublicKey, Subnet,
     config::Names,
     error::Error,
     host,
@@ -114,6 +114,7 @@ pub(crate) struct LocalEnd<'a> {
     /// The versions of IP that sandboxes have.
     pub(crate) versions: &'static [IpVersion],
     pub(crate) overlay: &'a Overlay,
+    pub(crate) nat: Nat,
     /// The peers of both tunnels, and the excluded ones.
     pub(crate) all: &'a [Peer],
     pub(crate) mtu: Option<u32>,

@@ -7,8 +7,7 @@
 use std::{
     collections::BTreeSet,
     io,
-    net::Ipv4Addr,
-    net::UdpSocket,
+    net::{Ipv4Addr, UdpSocket},
     time::{Duration, Instant},
 };
 
@@ -19,7 +18,7 @@ use super::{
     routes::{self, ENTRIES_PER_BATCH, delete_each},
 };
 use crate::{
-    Overlay, Peer, Subnet,
+    Nat, Overlay, Peer, Subnet,
     config::Names,
     error::Error,
     ip::IpVersion,
@@ -81,13 +80,22 @@ fn source(socket: &mut Socket, end: LocalEnd<'_>, peers: &[Peer]) -> Result<Ipv4
     let is_held = netlink::route::all_addresses(socket)?.contains(&own.into());
     let is_beside =
         |peer: &Peer| *peer.endpoint().ip() == peer.address && peer.address.is_private() == own.is_private();
-    Ok(if is_held && peers.iter().all(is_beside) { own } else { Ipv4Addr::UNSPECIFIED })
+    // Each change replaces the link, so there is no way back.
+    let was_free = find(socket, &end.names.vxlan)?
+        .and_then(|link| link.tunnel)
+        .is_some_and(|it| it.local.is_unspecified());
+    Ok(if is_held && end.nat == Nat::None && !was_free && peers.iter().all(is_beside) {
+        own
+    } else {
+        Ipv4Addr::UNSPECIFIED
+    })
 }
 
 /// Hosts behind different routers can have the same address. Their subnets tell them apart.
 fn ethernet_address(end: LocalEnd<'_>, host: Ipv4Addr, subnet: Subnet) -> [u8; 6] {
-    let all = end.all.iter().map(|peer| peer.address).chain([end.overlay.address]);
-    let is_shared = all.filter(|address| *address == host).count() > 1;
+    let mut all =
+        end.all.iter().map(|peer| (peer.address, peer.subnet)).chain([(end.overlay.address, end.own)]);
+    let is_shared = all.any(|(address, other)| address == host && other != subnet);
     vxlan::ethernet_address(if is_shared { subnet.gateway() } else { host })
 }
 

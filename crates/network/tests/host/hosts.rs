@@ -259,7 +259,7 @@ fn removed_peers_are_disconnected() {
             key: None,
             path: Default::default(),
         };
-        pair.here.connect(&[third.clone()], None).unwrap();
+        pair.here.connect(std::slice::from_ref(&third), None).unwrap();
         let routes = ip("route");
         assert!(!routes.contains("10.78.0.0/16") && routes.contains("10.79.0.0/16"), "{routes}");
         let client = enter(&z.netns, || UdpClient::to((a.address, INNER)));

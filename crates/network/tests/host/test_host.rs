@@ -61,6 +61,8 @@ pub(crate) fn with_test_host<T: Send>(test: impl FnOnce(&TestHost) -> T + Send) 
             let subnet = "10.77.0.0/16".parse().unwrap();
             let config = Config::new(format!("t{number}"), subnet, files.path().join("netns"));
             ip("link set lo up");
+            // A new namespace has the setting of the machine.
+            std::fs::write("/proc/sys/net/ipv4/ip_forward", "0").unwrap();
             let outside = ExternalHost::new();
             let (saved, test_host) = (files.path().join("saved.nft"), TestHost { config, outside, files });
             let result = test(&test_host);

@@ -1,9 +1,9 @@
 //! Finds the addresses of this server beside the advertised one: its public address behind NAT, or a new one.
 //!
-//! A wrong address only costs time, because hosts try all and verify the certificate. So addresses stay until newer
+//! Hosts try all addresses and verify the certificate, so a wrong one misleads none. So addresses stay until newer
 //! ones take their place, and an outage removes none.
 
-use std::{net::SocketAddr, time::Instant};
+use std::{collections::BTreeMap, net::SocketAddr, time::Instant};
 
 use dial::addresses::{EXCHANGE_INTERVAL, LOCAL_INTERVAL, exchange, source_towards};
 use model::Member;
@@ -15,8 +15,8 @@ use crate::event_loop::EventLoopHandle;
 #[derive(Clone, Debug)]
 pub(crate) struct FoundAddresses {
     advertised: String,
-    /// Those since the start of the process, the newest first.
-    pub(super) all: watch::Sender<Vec<String>>,
+    /// Each with the time of its last confirmation.
+    pub(super) all: watch::Sender<BTreeMap<String, Instant>>,
 }
 
 impl FoundAddresses {
@@ -24,26 +24,24 @@ impl FoundAddresses {
         FoundAddresses { advertised: advertised.to_owned(), all: watch::Sender::default() }
     }
 
+    /// Adds an address if there is room. Those that work are confirmed all the time, and so keep their place.
     pub(super) fn add(&self, address: SocketAddr) {
-        let text = address.to_string();
+        let (text, now) = (address.to_string(), Instant::now());
         self.all.send_if_modified(|all| {
-            let is_new = text != self.advertised && !all.contains(&text);
-            if is_new {
-                all.insert(0, text);
-                all.truncate(Member::MAX_OTHER_ADDRESSES);
-            }
-            is_new
+            all.retain(|_, confirmed_at| now - *confirmed_at < 3 * EXCHANGE_INTERVAL);
+            let has_room = all.len() < Member::MAX_OTHER_ADDRESSES || all.contains_key(&text);
+            text != self.advertised && has_room && all.insert(text, now).is_none()
         });
     }
 
     /// Returns the addresses that the state should have in place of `stored`.
     pub(super) fn with(&self, stored: &[String]) -> Vec<String> {
         let found = self.all.borrow();
-        if found.iter().all(|address| stored.contains(address)) {
+        if found.keys().all(|address| stored.contains(address)) {
             return stored.to_vec();
         }
-        let older = stored.iter().filter(|address| !found.contains(address));
-        found.iter().chain(older).take(Member::MAX_OTHER_ADDRESSES).cloned().collect()
+        let older = stored.iter().filter(|address| !found.contains_key(*address));
+        found.keys().chain(older).take(Member::MAX_OTHER_ADDRESSES).cloned().collect()
     }
 }
 

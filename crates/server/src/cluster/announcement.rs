@@ -47,7 +47,9 @@ impl Announcer {
             self.belief.mark_unchanged();
             let view = event_loop.local_view();
             // The first server of a cluster knows no address until it is in the state itself.
+            // One by one, because a private address of another server can be that of this one.
             let known = self.servers(&view);
+            let known = Vec::from_iter(known.iter().flat_map(|server| server.split(',')).map(str::to_owned));
             let address = leader.take().or_else(|| known.get(attempt % known.len().max(1)).cloned());
             let Some(address) = address.filter(|_| self.needs_announcement(&view)) else {
                 // The timer covers a rise of the feature level.

@@ -30,8 +30,7 @@ use crate::{
     administration::members::{checked_address, member_error},
     clock,
     cluster::announcement::record_report,
-    connections::identity::ConnectionInfo,
-    connections::{forwarding::check_is_leader, identity::ConnectionIdentity},
+    connections::{forwarding::check_is_leader, identity::ConnectionIdentity, identity::ConnectionInfo},
     event_loop::EventLoopHandle,
     grpc_errors::{invalid, request_error, stopped},
     random,
@@ -119,7 +118,7 @@ impl JoinService {
 impl v1::join_server::Join for JoinService {
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         let role = request.get_ref().role().try_into().map_err(invalid)?;
-        let returning = returning(&self.event_loop.view().await?.state, request.get_ref(), role);
+        let returning = returning(&self.event_loop.view().await?, request.get_ref(), role);
         let v1::JoinRequest { token, certificate_request, level, node_name, .. } = request.into_inner();
         let node_name: Option<Name> = node_name.map(|name| name.parse()).transpose().map_err(invalid)?;
         let presented = JoinTokenText::parse(&token).map_err(invalid)?;
@@ -224,19 +223,22 @@ impl v1::join_server::Join for JoinService {
 }
 
 /// Returns the node whose key a joining host has, and its request for that key. `None` for a removed node, and for
-/// another name: then the host is a copy.
+/// a copy of a host: it has another name or an outdated certificate, or the original runs.
 fn returning(
-    state: &State,
+    view: &manager::View,
     request: &v1::JoinRequest,
     role: HostRole,
 ) -> Option<(NodeId, CertificateRequest)> {
     let former = NodeCertificate::from_pem(&request.former_certificate).ok()?;
     let asked = CertificateRequest::from_der(&request.former_request).ok()?;
+    let (state, end) = (&view.state, former.validity().not_after);
     let node = &state.node(former.identity().node)?.info;
     let is_proved = TrustBundle::from_pem(&state.trust()?.bundle).ok()?.trusts(former.authority())
         && former.has_signed(&asked);
     let is_same = role == former.identity().role && request.node_name.as_deref() == Some(node.name.as_str());
-    (is_proved && is_same).then_some((node.id, asked))
+    let is_copy =
+        Some(end) < node.facts.certificate_end || view.observed.is_ready(node.id) && clock::wall() < end;
+    (is_proved && is_same && !is_copy).then_some((node.id, asked))
 }
 
 /// Checks that the state has a server, because a joining host needs its address. A new cluster has none for a moment.

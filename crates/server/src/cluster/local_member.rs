@@ -10,7 +10,7 @@ use rustls::{ClientConfig, ServerConfig, time_provider::DefaultTimeProvider};
 use tokio::{net::TcpListener, runtime::Handle, sync::watch};
 use trust::{
     folder::{FolderError, IdentityFolder},
-    identity::{Identity, any_server_name},
+    identity::Identity,
     tls::{ConfigError, ReloadableConfig},
 };
 
@@ -146,12 +146,8 @@ impl LocalMember {
 
     /// Returns the endpoint of any server of this cluster that listens at an address.
     fn find_any_endpoint(&self) -> FindAnyEndpoint {
-        let (client_tls, name) = (self.client_tls.clone(), any_server_name(self.identity.cluster));
-        Box::new(move |address| ServerEndpoint::Tls {
-            address,
-            name: name.clone(),
-            config: client_tls.current(),
-        })
+        let (client_tls, cluster) = (self.client_tls.clone(), self.identity.cluster);
+        Box::new(move |address| ServerEndpoint::in_cluster(cluster, &address, client_tls.current()))
     }
 
     pub(crate) fn peers(&self, runtime: Handle, sink: EventSink) -> Peers {

@@ -163,7 +163,7 @@ impl LeaderClient {
             format!("the leader did not answer, so the request may have been executed or not: {reason}");
         let mut status = refuse(Reason::OutcomeUnknown, message);
         let now = other_leader(&self.event_loop.local_view(), Id(leader));
-        add_leader_address(&mut status, now.and_then(|(_, address)| address));
+        add_leader_address(&mut status, now);
         Err(status)
     }
 
@@ -200,17 +200,16 @@ pub(crate) fn check_is_leader(event_loop: &EventLoopHandle, own: Option<Id>) -> 
         return Ok(());
     };
     let mut status = refuse(Reason::NoLeader, format!("server {other} leads the cluster"));
-    add_leader_address(&mut status, address);
+    add_leader_address(&mut status, Some((other, address)));
     Err(status)
 }
 
 /// Adds the address of the leader to an error, if it is known.
-fn add_leader_address(status: &mut Status, address: Option<String>) {
-    let all = address.as_deref();
-    for (header, text) in
-        [(LEADER_HEADER, all.and_then(|all| all.split(',').next())), (LEADER_CANDIDATES_HEADER, all)]
-    {
-        if let Some(value) = text.and_then(|text| text.parse().ok()) {
+fn add_leader_address(status: &mut Status, leader: Option<(Id, Option<String>)>) {
+    let Some((id, Some(all))) = leader else { return };
+    let first = all.split(',').next().unwrap_or_default();
+    for (header, text) in [(LEADER_HEADER, first), (LEADER_CANDIDATES_HEADER, &format!("{id}@{all}"))] {
+        if let Ok(value) = text.parse() {
             status.metadata_mut().insert(header, value);
         }
     }

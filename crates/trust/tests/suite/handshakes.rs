@@ -177,23 +177,22 @@ fn agent_certificate_is_not_accepted_from_a_server() {
 }
 
 #[test]
-fn certificates_are_rejected_by_both_sides_outside_their_validity() {
+fn certificates_are_rejected_by_both_sides_after_their_end_but_not_before_their_start() {
     let ours = cluster(OURS);
-    for (now, client_says, server_says) in [
-        (Timestamp(NOW.0 + 91 * DAY), "expired 24 hours ago by this host's clock", "expired 24 hours ago"),
-        (Timestamp(NOW.0 - DAY), "becomes valid in 23 hours by this host's clock", "correct the clocks"),
-    ] {
-        let server = serve(&ours.server, &ours.trust, now);
-        let refused = handshake(server.clone(), dial(&ours.agent, &ours.trust, now), any_server_name(OURS))
-            .unwrap_err();
-        assert!(refused.client().contains(client_says), "{refused:?}");
-
-        // The client's clock is within the validity period.
-        let refused =
-            handshake(server, dial(&ours.agent, &ours.trust, NOW), any_server_name(OURS)).unwrap_err();
-        assert!(refused.server().contains(server_says), "{refused:?}");
-        assert!(refused.client().contains("it has expired or is not valid yet"), "{refused:?}");
-    }
+    let meet = |server, client| {
+        handshake(
+            serve(&ours.server, &ours.trust, server),
+            dial(&ours.agent, &ours.trust, client),
+            any_server_name(OURS),
+        )
+    };
+    let (early, late) = (Timestamp(NOW.0 - DAY), Timestamp(NOW.0 + 91 * DAY));
+    meet(early, early).unwrap();
+    let refused = meet(late, late).unwrap_err();
+    assert!(refused.client().contains("expired 24 hours ago by this host's clock"), "{refused:?}");
+    let refused = meet(late, NOW).unwrap_err();
+    assert!(refused.server().contains("expired 24 hours ago"), "{refused:?}");
+    assert!(refused.client().contains("it has expired or is not valid yet"), "{refused:?}");
 }
 
 /// Session resumption would skip the verification of certificates that may have been retired since.

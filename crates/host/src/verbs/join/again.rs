@@ -25,7 +25,7 @@ pub(super) struct Replacement {
     /// `None` if the folder has no usable certificate.
     pub(super) former: Option<StoredIdentity>,
     /// Keeps the agent from starting meanwhile. `None` while it runs with an expired certificate.
-    lock: Option<ProcessLock>,
+    pub(super) lock: Option<ProcessLock>,
 }
 
 impl Replacement {

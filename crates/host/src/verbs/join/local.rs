@@ -8,7 +8,7 @@ use cli::{Failure, OrFail};
 use dial::{ServerEndpoint, Timeouts, dial};
 use model::HostRole;
 use proto::v1::{self, join_client::JoinClient};
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 use tonic::Code;
 use trust::{folder::IdentityFolder, key::NodeKey};
 
@@ -31,7 +31,7 @@ pub async fn join(socket: &Path, data: &Path) -> Result<(), Failure> {
         certificate_request: super::certificate_request(&key)?.into(),
         local_node: Some(node),
     };
-    let Some(answer) = ask(socket, request).await else { return Ok(()) };
+    let Ok(Some(answer)) = timeout(SERVER_START, ask(socket, request)).await else { return Ok(()) };
     let (bundle, certificate) = read_answer(&answer.trust, &answer.certificate)?;
     let is_local = |server: &String| server.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
     if answer.servers.iter().all(is_local) || cluster.flatten().is_some_and(|own| own != bundle.cluster()) {
@@ -47,9 +47,8 @@ pub async fn join(socket: &Path, data: &Path) -> Result<(), Failure> {
 }
 
 async fn ask(socket: &Path, request: v1::RenewRequest) -> Option<v1::RenewResponse> {
-    let (is_expected, began) =
-        (default_data(HostRole::Server).join(membership::FILE).exists(), Instant::now());
-    while began.elapsed() < SERVER_START {
+    let is_expected = default_data(HostRole::Server).join(membership::FILE).exists();
+    loop {
         match dial(ServerEndpoint::Socket(socket.to_owned()), TIMEOUTS).await {
             Ok(channel) => match JoinClient::new(channel).renew(request.clone()).await {
                 Ok(answer) if !answer.get_ref().servers.is_empty() => return Some(answer.into_inner()),
@@ -61,5 +60,4 @@ async fn ask(socket: &Path, request: v1::RenewRequest) -> Option<v1::RenewRespon
         }
         sleep(PAUSE).await;
     }
-    None
 }

@@ -2,13 +2,14 @@
 
 use std::net::Ipv4Addr;
 
-use super::{End, NETWORK_HEADER, Rule, TRANSPORT_HEADER, go_to};
+use super::{End, NETWORK_HEADER, Rule, TRANSPORT_HEADER, Want, go_to};
 use crate::{
     firewall::uapi::{attr, reg},
     ip::IpVersion,
 };
 
 const INTERNET_CHECKSUM: u32 = 1;
+const UDP_CHECKSUM_OFFSET: u32 = 6;
 
 impl Rule {
     /// `numgen inc mod count map @turns`: takes the next backend from an anonymous map of this batch, round-robin.
@@ -116,9 +117,29 @@ impl Rule {
         })
     }
 
+    /// `udp checksum 0 udp sport set port`
+    pub(crate) fn set_unchecked_source_port(self, port: u16) -> Rule {
+        self.set_unchecked_port(0, port)
+    }
+
+    /// `udp checksum 0 udp dport set port`
+    pub(crate) fn set_unchecked_destination_port(self, port: u16) -> Rule {
+        self.set_unchecked_port(2, port)
+    }
+
+    fn set_unchecked_port(self, offset: u32, port: u16) -> Rule {
+        let unchecked =
+            self.payload(TRANSPORT_HEADER, UDP_CHECKSUM_OFFSET, 2, reg::REG_1).compare(Want::Is, &[0; 2]);
+        unchecked.load(&port.to_be_bytes()).expression("payload", |payload| {
+            payload.be32(attr::PAYLOAD_SREG, reg::REG_1);
+            payload.be32(attr::PAYLOAD_BASE, TRANSPORT_HEADER);
+            payload.be32(attr::PAYLOAD_OFFSET, offset);
+            payload.be32(attr::PAYLOAD_LEN, 2);
+        })
+    }
+
     /// `udp dport set port`
     pub(crate) fn set_destination_port(self, port: u16) -> Rule {
-        const UDP_CHECKSUM_OFFSET: u32 = 6;
         self.load(&port.to_be_bytes()).store_destination_port(UDP_CHECKSUM_OFFSET)
     }
 

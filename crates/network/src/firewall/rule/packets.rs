@@ -21,6 +21,11 @@ impl Rule {
         self.meta(7, reg::REG_1).compare(want, &interface_name(name))
     }
 
+    /// `meta oifkind "kind"`
+    pub(crate) fn out_link_kind(self, kind: &str) -> Rule {
+        self.meta(27, reg::REG_1).compare(Want::Is, &interface_name(kind))
+    }
+
     /// `iifgroup number`
     pub(crate) fn in_link_group(self, want: Want, group: u32) -> Rule {
         self.meta(21, reg::REG_1).compare(want, &group.to_ne_bytes())
@@ -54,6 +59,11 @@ impl Rule {
     /// `meta l4proto protocol`
     pub(crate) fn protocol(self, protocol: Protocol) -> Rule {
         self.meta(16, reg::REG_1).compare(Want::Is, &[protocol.number()])
+    }
+
+    /// `th sport port`
+    pub(crate) fn source_port(self, port: u16) -> Rule {
+        self.payload(TRANSPORT_HEADER, 0, 2, reg::REG_1).compare(Want::Is, &port.to_be_bytes())
     }
 
     /// `th dport port`
@@ -107,10 +117,12 @@ impl Rule {
     /// `udp dport port @th,64,56 header`: a VXLAN packet, which starts with the flags and the network. No packet of
     /// WireGuard starts like this. Source of the header: RFC 7348, section 5.
     pub(crate) fn vxlan(self, port: u16, network: u32) -> Rule {
+        self.protocol(Protocol::Udp).destination_port(port).vxlan_header(network)
+    }
+
+    pub(crate) fn vxlan_header(self, network: u32) -> Rule {
         const FLAGS: [u8; 4] = [8, 0, 0, 0];
-        self.protocol(Protocol::Udp)
-            .destination_port(port)
-            .payload(TRANSPORT_HEADER, 8, 7, reg::REG_1)
+        self.payload(TRANSPORT_HEADER, 8, 7, reg::REG_1)
             .compare(Want::Is, &[&FLAGS, &network.to_be_bytes()[1..]].concat())
     }
 
