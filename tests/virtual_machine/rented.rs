@@ -48,10 +48,16 @@ fn outside_client_loses_no_payment_on_machines_at_three_providers() {
     for (machine, (address, mtu)) in sites.0.machines()[..3].iter().zip(LINKS) {
         machine.ok(&format!(
             "set -e; ln -sf /bin/true /usr/local/sbin/lan; ip address flush dev eth0; cd /etc/systemd/network
-            printf '%s\\n' '[Match]' Name=eth0 '[Link]' MTUBytes={mtu} '[Network]' Address={address}/32 \
+            printf '%s\\n' '[Match]' Name=eth0 '[Link]' MTUBytes={mtu} '[Network]' LinkLocalAddressing=no Address={address}/32 \
                 '[Route]' Gateway={GATEWAY} GatewayOnLink=yes >eth0.network
-            printf '%s\\n' '[Match]' Name=eth1 '[Network]' Address=10.0.2.15/24 >eth1.network
-            systemctl enable --now systemd-networkd; sync; /lib/systemd/systemd-networkd-wait-online -i eth0:routable"
+            printf '%s\\n' '[Match]' Name=eth1 '[Network]' LinkLocalAddressing=no Address=10.0.2.15/24 >eth1.network
+            # The machines have no udev, for whose records networkd waits.
+            printf 'f /run/udev/data/n%s - - - - I:1\\\\n\\n' 1 2 3 >/etc/tmpfiles.d/links.conf
+            mkdir ../system/systemd-networkd.service.d
+            printf '%s\\n' '[Service]' 'ExecStartPre=+systemd-tmpfiles --create links.conf' \
+                >../system/systemd-networkd.service.d/links.conf
+            systemctl enable --now systemd-networkd; sync
+            until ip route | grep -q default; do sleep 0.2; done"
         ));
     }
     let first = sites.0.machine(1);
