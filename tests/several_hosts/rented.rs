@@ -2,15 +2,20 @@
 
 use std::{
     net::SocketAddr,
+    process::Command,
     time::{Duration, Instant},
 };
 
 use tests::{
     Hosts,
-    application::{Pace, compose::PORT},
-    cli::Cli,
+    application::{
+        Pace, Payments,
+        compose::{self, BASE_IMAGE, PORT, succeed},
+    },
+    http,
     project::Project,
-    rented::{self, LINKS, SERVER, Sites},
+    rented::{self, LINKS, SERVER},
+    wait_for,
 };
 
 /// A web server on each node.
@@ -143,34 +148,55 @@ fn servers_swap_their_addresses() {
     hosts.end();
 }
 
-struct InNamespaces(Hosts);
-
-impl Sites for InNamespaces {
-    const NODES: [&str; 3] = ["host-1", "host-2", "host-3"];
-    const PACE: Pace = Pace::FAST;
-
-    fn cli(&self) -> Cli {
-        Cli::at_socket(&self.0.socket(1))
-    }
-
-    fn entrance(&self) -> SocketAddr {
-        ([198, 51, 100, 2], PORT).into()
-    }
-
-    fn on_router(&self, script: &str) {
-        rented::on_router(script);
-    }
-
-    fn cut_power_and_boot(&self) {
-        self.0.all().for_each(|number| self.0.host(number).lose_power());
-        self.0.all().for_each(|number| self.0.host(number).boot());
-    }
-}
-
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn outside_client_loses_no_payment_on_hosts_at_three_providers() {
-    rented::check_application(&InNamespaces(sites(3)));
+    let (hosts, project, entrance) =
+        (sites(3), compose::Project::copy(), SocketAddr::from(([198, 51, 100, 2], PORT)));
+    let ok = |line: &str| {
+        let mut command = hosts.cluster.command(&Vec::from_iter(line.split(' ')));
+        succeed(project.isolate_builders(command.current_dir(project.folder())))
+    };
+    let paid = || {
+        wait_for("the application", Duration::from_secs(600), || {
+            http::get_within(Pace::FAST.timeout, entrance, "/paid")
+        })
+    };
+    let move_database = |node| drop(ok(&format!("volume move postgres-data {node} -n shop --wait")));
+    succeed(
+        project
+            .isolate_builders(&mut Command::new("podman"))
+            .arg("import")
+            .arg(project.base_files())
+            .arg(BASE_IMAGE),
+    );
+    ok(&format!("image push -n shop {}", project.images().display()));
+    project.edit("compose.yaml", "retries: 30", "retries: 300");
+    // So that the database has to move there, away from its clients.
+    ok("node cordon host-3");
+    ok("up -d");
+    ok("node uncordon host-3");
+
+    let payments = Payments::start(entrance, Pace::FAST);
+    payments.during("a move of the database to the office", || move_database("host-3"));
+    project.edit(".env", "GREETING=hello", "GREETING=welcome");
+    let failed = payments.during("a rollout", || drop(ok("up -d")));
+    assert!(failed.is_empty(), "{failed:#?}");
+    payments.during("a new address of the router", || {
+        rented::on_router(&rented::office_at(33));
+        wait_for("the node", Duration::from_secs(120), || {
+            let node = ok("describe node host-3");
+            if node.contains("198.51.100.33") { Ok(paid()) } else { Err(node) }
+        });
+    });
+    payments.during("a power failure of all hosts", || {
+        hosts.all().for_each(|number| hosts.host(number).lose_power());
+        hosts.all().for_each(|number| hosts.host(number).boot());
+        paid();
+    });
+    assert!(ok("logs postgres -n shop").contains("ready to accept connections"));
+    payments.during("a move of the database to the cloud", || move_database("host-1"));
+    payments.end().verify(&paid());
 }
 
 /// Writes for ten minutes, and then compares the roles that the servers have logged.

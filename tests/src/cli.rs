@@ -31,13 +31,8 @@ impl Cli {
     }
 
     pub fn run_with_stdin(&self, args: &[&str], stdin: Stdio) -> CommandOutput {
-        output_with_stdin(&mut self.command(args), stdin)
-    }
-
-    pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(program());
-        command.args(args).env(self.cluster.0, &self.cluster.1);
-        command
+        let (variable, value) = &self.cluster;
+        output_with_stdin(Command::new(program()).args(args).env(variable, value), stdin)
     }
 
     /// Runs a command that must succeed, and returns its output.

@@ -1,19 +1,11 @@
 //! Hosts at different providers, for namespaces and for virtual machines. All their packets pass one router.
 //!
-//! Host 1 is in a cloud with 1:1 NAT, and host 2 has a public /32 address. The others are in an office whose router
-//! masquerades with random ports. The public address of the site N is 198.51.100.N.
+//! Host 1 is in a cloud with 1:1 NAT, and cannot reach its own public address. Host 2 has a public /32 address. The
+//! others are in an office whose router masquerades with random ports. The public address of the site N is 198.51.100.N.
 
-use std::{net::SocketAddr, process::Command, time::Duration};
+use std::process::Command;
 
-use crate::{
-    Hosts,
-    application::{
-        Pace, Payments,
-        compose::{BASE_IMAGE, Project, succeed},
-    },
-    cli::Cli,
-    http, wait_for,
-};
+use crate::{Hosts, application::compose::succeed};
 
 /// The address and the MTU of each host.
 pub const LINKS: [(&str, u16); 4] =
@@ -30,6 +22,7 @@ pub fn router() -> String {
         nft 'table ip sites {{
             chain hide {{ type filter hook prerouting priority -300
                 ip saddr 192.168.1.0/24 ip daddr 192.168.1.0/24 notrack accept
+                ip saddr 172.31.5.2 ip daddr 198.51.100.1 drop
                 ip daddr {{ 172.31.5.2, 192.168.1.0/24 }} drop; }}
             chain arrive {{ type nat hook prerouting priority -100; ip daddr 198.51.100.1 dnat to 172.31.5.2; }}
             chain leave {{ type nat hook postrouting priority 100; ip saddr 172.31.5.2 snat to 198.51.100.1; }}
@@ -73,64 +66,4 @@ pub fn wire(hosts: &Hosts, links: &[(&str, u16)], round_trip_ms: f32, loss_perce
             ip route replace default via {GATEWAY} dev eth0 onlink' >/etc/network.sh; sh -e /etc/network.sh"
         ));
     }
-}
-
-/// A cluster of the first three hosts.
-pub trait Sites {
-    const NODES: [&str; 3];
-    const PACE: Pace;
-
-    fn cli(&self) -> Cli;
-    /// The published port of the application on host 2.
-    fn entrance(&self) -> SocketAddr;
-    fn on_router(&self, script: &str);
-    fn cut_power_and_boot(&self);
-}
-
-/// Deploys the Compose application, and disturbs it while clients pay.
-pub fn check_application<S: Sites>(sites: &S) {
-    let (cli, project) = (sites.cli(), Project::copy());
-    let ok = |line: &str| {
-        let mut command = cli.command(&Vec::from_iter(line.split(' ')));
-        succeed(project.isolate_builders(command.current_dir(project.folder())))
-    };
-    let paid = || {
-        wait_for("the application", Duration::from_secs(600), || {
-            http::get_within(S::PACE.timeout, sites.entrance(), "/paid")
-        })
-    };
-    let move_database = |node| drop(ok(&format!("volume move postgres-data {node} -n shop --wait")));
-    succeed(
-        project
-            .isolate_builders(&mut Command::new("podman"))
-            .arg("import")
-            .arg(project.base_files())
-            .arg(BASE_IMAGE),
-    );
-    ok(&format!("image push -n shop {}", project.images().display()));
-    project.edit("compose.yaml", "retries: 30", "retries: 300");
-    // So that the database has to move there, away from its clients.
-    ok(&format!("node cordon {}", S::NODES[2]));
-    ok("up -d");
-    ok(&format!("node uncordon {}", S::NODES[2]));
-
-    let payments = Payments::start(sites.entrance(), S::PACE);
-    payments.during("a move of the database to the office", || move_database(S::NODES[2]));
-    project.edit(".env", "GREETING=hello", "GREETING=welcome");
-    let failed = payments.during("a rollout", || drop(ok("up -d")));
-    assert!(failed.is_empty(), "{failed:#?}");
-    payments.during("a new address of the router", || {
-        sites.on_router(&office_at(33));
-        wait_for("the node", Duration::from_secs(120), || {
-            let node = ok(&format!("describe node {}", S::NODES[2]));
-            if node.contains("198.51.100.33") { Ok(paid()) } else { Err(node) }
-        });
-    });
-    payments.during("a power failure of all hosts", || {
-        sites.cut_power_and_boot();
-        paid();
-    });
-    assert!(ok("logs postgres -n shop").contains("ready to accept connections"));
-    payments.during("a move of the database to the cloud", || move_database(S::NODES[0]));
-    payments.end().verify(&paid());
 }

@@ -48,7 +48,7 @@ fn linux_5_10_runs_services_and_names_the_remedy_for_the_role_ci() {
     assert_eq!(deployed.code, 0, "{}", deployed.output);
     assert!(host.machine.ok("wget -qO- 127.0.0.1:8080").contains("hello from"));
     host.machine.ok("wharf token create ci --role ci --namespace shop >/root/token");
-    let as_ci = "sed 's/publish: 8080//' /root/hello.yaml | WHARF_TOKEN=$(cat /root/token) wharf apply -n shop --wait --timeout 10s -f -";
+    let as_ci = "sed 's/publish: 8080//; s/hello.localhost/shop.localhost/' /root/hello.yaml | WHARF_TOKEN=$(cat /root/token) wharf apply -n shop --wait --timeout 10s -f -";
     let refused = host.machine.run(as_ci);
     assert!(refused.code != 0 && refused.output.contains("install Linux 5.19"), "{}", refused.output);
 }

@@ -1,6 +1,11 @@
 //! Finds the addresses at which other nodes may reach this one, and follows their changes. `peer_paths` tries them.
 
-use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddrV4},
+    sync::Arc,
+    time::Instant,
+};
 
 use dial::addresses::{EXCHANGE_INTERVAL, LOCAL_INTERVAL};
 use model::HostFacts;
@@ -31,14 +36,14 @@ pub(crate) async fn follow(host: Host, tls: Option<Arc<HostTls>>) {
             }
             (last, asked_at) = (situation, Instant::now());
             if host.config.address.is_none() {
-                update(&host, &local, &seen).await;
+                update(&host, &local, &seen, &servers).await;
             }
         }
         sleep(LOCAL_INTERVAL).await;
     }
 }
 
-async fn update(host: &Host, local: &[Ipv4Addr], seen: &BTreeSet<Ipv4Addr>) {
+async fn update(host: &Host, local: &[Ipv4Addr], seen: &BTreeSet<Ipv4Addr>, servers: &[String]) {
     let mut main = host.address();
     // A new address may be that of a VPN which leads to the servers.
     let is_known = |address: &Ipv4Addr| *address == main || host.addresses.borrow().others.contains(address);
@@ -46,12 +51,20 @@ async fn update(host: &Host, local: &[Ipv4Addr], seen: &BTreeSet<Ipv4Addr>) {
         let found = host.blocking(|host| main_address(&host.config)).await;
         main = found.ok().filter(|it| !it.is_loopback()).unwrap_or(main);
     }
-    let others =
-        seen.iter().chain(local).copied().filter(|it| *it != main).take(HostFacts::MAX_ADDRESSES).collect();
+    let all = seen.iter().chain(local).copied().chain(of_own_server(servers, local));
+    let others = all.filter(|it| *it != main).take(HostFacts::MAX_ADDRESSES).collect();
     let nat = if seen.iter().all(|it| local.contains(it)) { Nat::None } else { Nat::Present };
     let new = OwnAddresses { main, others, nat };
     if *host.addresses.borrow() != new {
         tracing::info!(%main, others = ?new.others, "the addresses of this host have changed");
         host.addresses.send_replace(new);
     }
+}
+
+/// Returns the addresses of the server on this host. Its agent may be unable to call the public one.
+fn of_own_server(servers: &[String], local: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+    let hosts = |server: &String| {
+        Vec::from_iter(server.split(',').filter_map(|it| Some(*it.parse::<SocketAddrV4>().ok()?.ip())))
+    };
+    servers.iter().map(hosts).find(|all| all.iter().any(|it| local.contains(it))).unwrap_or_default()
 }

@@ -66,7 +66,7 @@ impl Host {
             .unwrap_or_default()
     }
 
-    /// Returns the addresses of another node's agent, for [`crate::tls::HostTls::dial`]. Its gateway leads through the tunnel.
+    /// Returns the addresses of another node's agent. Its gateway leads through the tunnel.
     pub(crate) fn agent_addresses(&self, node: NodeId, listed: SocketAddr) -> String {
         let Some(peer) = self.peers.lock().get(&node).cloned() else { return listed.to_string() };
         let (gateway, port) = (peer.subnet.gateway(), listed.port());
