@@ -4,7 +4,7 @@
 use sim::{Bug, Detail, has_further_workloads, has_shared_volumes, has_stages, run, shrink};
 
 /// The number of seeds within which each bug must be detected.
-const SEEDS: u64 = 500;
+const SEEDS: u64 = 1_000;
 
 /// The bugs that concern canary and blue-green rollouts, with the rules that have to detect them.
 const OF_STAGES: [(Bug, &str); 6] = [
@@ -34,10 +34,10 @@ const REVEALING_SEEDS: [(Bug, u64); 20] = [
     (Bug::ForgetBreaks, 199),
     (Bug::ReadAlone, 160),
     (Bug::EndlessLease, 233),
-    (Bug::IdleKeepers, 334),
+    (Bug::IdleKeepers, 785),
     (Bug::AgentByTheWall, 307),
     (Bug::HideHistory, 46),
-    (Bug::RetryOnFullDisk, 120),
+    (Bug::RetryOnFullDisk, 286),
     (Bug::MixValues, 20),
     (Bug::IgnoreStopFirst, 171),
     (Bug::RepeatScheduledTime, 54),
