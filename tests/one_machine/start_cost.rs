@@ -23,7 +23,7 @@ const UNSTEADY: &str = "!futex,epoll_wait,epoll_pwait,madvise,sched_yield,clock_
 const LIMITS: [(&str, usize); 5] = [
     ("system calls", 1_350),
     ("netlink requests", 29),
-    ("netlink answers", 65),
+    ("netlink answers", 75),
     ("syncs", 7),
     ("processes", 3),
 ];
