@@ -43,7 +43,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("trust", &["model", "durable_file"]),
     ("oidc", &["model"]),
     ("certificates", &["error_chain", "backoff", "model", "store", "trust"]),
-    ("problems", &["model", "store", "manager", "trust", "certificates"]),
+    ("backups", &["backoff", "model", "store", "scheduler"]),
+    ("problems", &["backups", "model", "store", "manager", "trust", "certificates"]),
     ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
     ("supervision", &[]),
     ("metrics", &[]),
@@ -55,6 +56,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("volume_archive", &["tarball", "file_tree"]),
     ("volumes", &["durable_file", "tarball", "volume_archive", "file_tree"]),
     ("registry", &["backoff", "error_chain", "reference", "subnet"]),
+    ("repository", &["backoff", "durable_file", "error_chain", "registry", "volumes"]),
     ("network", &["error_chain", "subnet"]),
     ("names", &["supervision", "error_chain", "model"]),
     ("proxy", &["error_chain", "model", "supervision"]),
@@ -63,6 +65,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
+            "repository",
             "backoff",
             "agent_core",
             "error_chain",
@@ -86,6 +89,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "backups",
             "backoff",
             "error_chain",
             "reference",
@@ -150,6 +154,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "sim",
         &[
+            "backups",
             "error_chain",
             "model",
             "manifest",
@@ -182,6 +187,7 @@ const PURE: &[&str] = &[
     "certificates/src",
     "problems/src",
     "notifications/src",
+    "backups/src",
     "agent_core/src",
     "names/src/core",
     "proxy/src/core",
@@ -253,6 +259,7 @@ const LINUX_CRATES: &[&str] = &[
     "names",
     "image",
     "volumes",
+    "repository",
     "supervision",
     "metrics",
 ];
@@ -452,6 +459,7 @@ const USES_MONOTONIC_CLOCK: &[&str] = &[
     "control/volumes.rs",
     "monitoring/cluster.rs",
     "leader/notifications/courier.rs",
+    "leader/backups/mod.rs",
     "leader/image_copies.rs",
     "leader/preview_expiry.rs",
     "problem_finder/mod.rs",

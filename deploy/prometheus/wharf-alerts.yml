@@ -220,6 +220,14 @@ groups:
 
   - name: wharf-jobs
     rules:
+      - alert: WharfBackupFailed
+        expr: max without (instance, role) (wharf_backup_failed) == 1
+        keep_firing_for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup task {{ $labels.subject }} has failed or is overdue"
+          description: "`wharf backup status` has the reason."
+
       - alert: WharfJobFailed
         expr: max without (instance, role) (wharf_job_last_run_failed) == 1
         keep_firing_for: 2m

@@ -77,6 +77,7 @@ impl Agent {
             }],
             level: 0,
             tunnel_key: None,
+            running: None,
         }
     }
 

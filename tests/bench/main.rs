@@ -8,6 +8,7 @@
 //! Run it as root on an idle host. Errors cause a panic, after which all started processes are stopped.
 
 mod agent;
+mod backups;
 mod cases;
 mod compose;
 mod dashboard;
@@ -38,7 +39,7 @@ use image::Image;
 use swarm::Swarm;
 use wharf::Wharf;
 
-const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves|proxy|compose|dashboard] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
+const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves|backups|proxy|compose|dashboard] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
 
 /// The benchmark to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,6 +52,7 @@ enum Mode {
     Network,
     Readiness,
     Moves,
+    Backups,
     Proxy,
     Compose,
     Dashboard,
@@ -81,7 +83,7 @@ fn main() -> ExitCode {
 
 fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
     needs("wharf", &tests::cluster::program())?;
-    if matches!(mode, Mode::Proxy | Mode::Compose | Mode::Dashboard) {
+    if matches!(mode, Mode::Backups | Mode::Proxy | Mode::Compose | Mode::Dashboard) {
         proxy::enter_private_host()?;
     }
     print_host();
@@ -94,6 +96,8 @@ fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
         Mode::Network => network::run(rounds.unwrap_or(5)),
         Mode::Readiness => readiness::run(rounds.unwrap_or(50)),
         Mode::Moves => moves::run(rounds),
+        Mode::Backups if rounds.is_some() => Err("`backups` has no --rounds".to_owned()),
+        Mode::Backups => backups::run(),
         Mode::Proxy => proxy::run(rounds.unwrap_or(15)),
         Mode::Compose => compose::run(rounds.unwrap_or(3)),
         Mode::Dashboard => dashboard::run(rounds.unwrap_or(5)),
@@ -137,6 +141,7 @@ fn read(args: &[String]) -> Result<Args, String> {
         Some((mode, rest)) if mode == "network" => (Mode::Network, rest),
         Some((mode, rest)) if mode == "readiness" => (Mode::Readiness, rest),
         Some((mode, rest)) if mode == "moves" => (Mode::Moves, rest),
+        Some((mode, rest)) if mode == "backups" => (Mode::Backups, rest),
         Some((mode, rest)) if mode == "proxy" => (Mode::Proxy, rest),
         Some((mode, rest)) if mode == "compose" => (Mode::Compose, rest),
         Some((mode, rest)) if mode == "dashboard" => (Mode::Dashboard, rest),

@@ -111,15 +111,20 @@ fn previews_are_limited_and_deleted_by_a_command_or_after_their_time() {
     wait_for_no_volumes(&cluster);
 
     job.deploy("shop-pr-2");
+    job.ok("exec shop-pr-2/db -- busybox touch /data/order");
     assert_eq!(cluster.apply("parent", &parent("{max: 1, deleteAfter: 1s}")).code, 0);
-    wait_for_no_volumes(&cluster);
-    assert!(job.ok("delete namespace shop-pr-2 --all --dry-run").contains("there is nothing to delete"));
+    wait_for("the expiry", DEADLINE, || {
+        let said = job.ok("delete namespace shop-pr-2 --all --dry-run");
+        if said.contains("there is nothing to delete") { Ok(()) } else { Err(said) }
+    });
     assert!(cluster.ok(&["events", "-A"]).contains("preview shop-pr-2 has expired"));
     wait_for("the line in the audit log", DEADLINE, || {
         let audit = cluster.log("server/audit.log");
         if audit.contains("previews.deleteAfter") { Ok(()) } else { Err(audit) }
     });
     assert!(cluster.ok(&["delete", "namespace", "shop-pr", "--all"]).contains("deleted its settings"));
+    cluster.ok(&["volume", "adopt", "shop-pr-2/rows"]);
+    assert!(cluster.ok(&["volume", "files", "shop-pr-2/rows"]).contains("order"));
     cluster.end();
 }
 

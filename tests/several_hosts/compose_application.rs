@@ -28,6 +28,21 @@ struct Shop {
 }
 
 impl Shop {
+    fn deploy() -> Shop {
+        let shop = Shop { hosts: Hosts::start(3), project: Project::copy() };
+        let project = &shop.project;
+        succeed(
+            project
+                .isolate_builders(&mut Command::new("podman"))
+                .arg("import")
+                .arg(project.base_files())
+                .arg(BASE_IMAGE),
+        );
+        shop.ok(&["image", "push", "-n", "shop", project.images().to_str().expect("UTF-8")]);
+        assert_eq!(shop.apply(), SERVICES);
+        shop
+    }
+
     /// Runs a command in the folder of the project.
     #[track_caller]
     fn ok(&self, args: &[&str]) -> String {
@@ -76,17 +91,8 @@ impl Shop {
 #[test]
 #[ignore = "its packages and images take three minutes: tests/run long"]
 fn compose_file_runs_unchanged_on_three_hosts() {
-    let shop = Shop { hosts: Hosts::start(3), project: Project::copy() };
+    let shop = Shop::deploy();
     let Shop { hosts, project } = &shop;
-    succeed(
-        project
-            .isolate_builders(&mut Command::new("podman"))
-            .arg("import")
-            .arg(project.base_files())
-            .arg(BASE_IMAGE),
-    );
-    shop.ok(&["image", "push", "-n", "shop", project.images().to_str().expect("UTF-8")]);
-    assert_eq!(shop.apply(), SERVICES);
 
     let authority = project.folder().join("../ca.pem");
     std::fs::write(&authority, hosts.cluster.ok(&["proxy", "ca"])).expect("a file");
@@ -132,6 +138,49 @@ fn compose_file_runs_unchanged_on_three_hosts() {
     acknowledged.verify(&shop.get("/paid").expect("the payments"));
     assert_eq!(shop.get("/uploads/first").as_deref(), Ok("hello"), "`down` keeps the volumes");
     shop.ok(&["down"]);
+    shop.hosts.end();
+}
+
+#[test]
+#[ignore = "its packages and images take three minutes: tests/run long"]
+fn three_new_hosts_bring_the_application_back_from_minio() {
+    let mut shop = Shop::deploy();
+    let bucket = storage::Server::minio(SocketAddr::from(([10, 77, 0, 1], 9000)));
+    let backup = |verb: &str| {
+        format!("{} wharf backup {verb} {}/wharf --key $TMPDIR/key", storage::credentials(), bucket.url())
+    };
+    let authority = shop.project.folder().join("../ca.pem");
+    std::fs::write(&authority, shop.ok(&["proxy", "ca"])).expect("a file");
+    let payments = Payments::start(SocketAddr::new(shop.hosts.address(1), PORT), Pace::FAST);
+    let failed = payments.during("the first backup", || drop(shop.hosts.host(1).sh(&backup("setup"))));
+    assert!(failed.is_empty(), "{failed:#?}");
+    let acknowledged = payments.end();
+    shop.upload("first");
+    shop.ok(&["backup", "now"]);
+
+    for lost in 1..=3 {
+        shop.hosts.host(lost).lose_power();
+        shop.hosts.boot_next();
+    }
+    let first = shop.hosts.host(4);
+    first.found_cluster();
+    for (host, role) in [(5, "server"), (5, "agent"), (6, "server"), (6, "agent")] {
+        let token = first.ok(&["cluster", "token", "create", "--role", role]);
+        shop.hosts.host(host).ok(&["join", "--token", token.trim(), "10.77.0.14:7400"]);
+        shop.hosts.host(host).start(role);
+    }
+    first.wait_for_nodes(3);
+    print!("{}", first.sh(&backup("recover-cluster --yes")));
+    wait_for("the application", 3 * SOON, || {
+        get_at([10, 77, 0, 14].into(), PORT, "/").map_err(|_| first.sh("wharf status; wharf get services -A"))
+    });
+    let get = |host, path| {
+        Curl::at([10, 77, 0, host].into(), &authority).get(&format!("{URL}{path}")).expect(200).to_owned()
+    };
+    acknowledged.verify(&get(14, "/paid"));
+    (14..=16).for_each(|host| assert_eq!(get(host, "/uploads/first"), "hello"));
+    first.ok(&["backup", "now"]);
+    first.ok(&["status"]);
     shop.hosts.end();
 }
 

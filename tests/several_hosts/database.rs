@@ -5,6 +5,7 @@
 
 mod clients;
 mod disks;
+mod scheduled;
 
 use std::{
     net::SocketAddr,
@@ -31,6 +32,10 @@ const SOON: Duration = Duration::from_secs(300);
 const PORT: u16 = 15_432;
 /// The port of the service that runs with a restored backup.
 const RESTORED_PORT: u16 = 15_433;
+
+fn setting(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
 
 fn manifest(name: &str, port: u16) -> String {
     format!(
@@ -69,11 +74,8 @@ struct Run {
 #[test]
 #[ignore = "takes a quarter of an hour: tests/run long"]
 fn postgresql_survives_backups_and_moves_with_faults() {
-    let setting = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let rounds = setting("WHARF_ROUNDS").unwrap_or(30);
-    let seed = setting("WHARF_SEED").unwrap_or_else(|| UNIX_EPOCH.elapsed().expect("a time").as_secs());
-    println!("WHARF_SEED={seed}");
-    let mut run = Run::start(seed);
+    let mut run = Run::start();
 
     let (load, pids) = (Load::start(run.database.clone()), run.hosts.cluster.pids("db"));
     let mut backup_time = Duration::ZERO;
@@ -115,7 +117,10 @@ fn postgresql_survives_backups_and_moves_with_faults() {
         left if left.is_empty() => Ok(()),
         left => Err(left),
     });
-    run.verify_backups();
+    for (file, acknowledged) in &run.backups {
+        run.hosts.cluster.ok(&["volume", "restore", "restored-data.1", file, "--node", "host-1"]);
+        run.verify_restored(file, acknowledged);
+    }
     let (transactions, receipts) = (acknowledged.transactions, acknowledged.receipts.len());
     println!(
         "{} backups restored; {transactions} transactions and {receipts} receipts kept",
@@ -125,7 +130,9 @@ fn postgresql_survives_backups_and_moves_with_faults() {
 }
 
 impl Run {
-    fn start(seed: u64) -> Run {
+    fn start() -> Run {
+        let seed = setting("WHARF_SEED").unwrap_or_else(|| UNIX_EPOCH.elapsed().expect("a time").as_secs());
+        println!("WHARF_SEED={seed}");
         let hosts = Hosts::start(3);
         let disks = Disks::mount(&hosts);
         let (archive, root) =
@@ -209,20 +216,17 @@ impl Run {
         })
     }
 
-    /// Restores each backup for a second service.
-    fn verify_backups(&self) {
+    /// Checks the volume `restored-data` with a second service, and removes both.
+    fn verify_restored(&self, backup: &str, acknowledged: &Acknowledged) {
         let cluster = &self.hosts.cluster;
         let mut restored = self.database.clone();
         restored.address.set_port(RESTORED_PORT);
-        for (file, acknowledged) in &self.backups {
-            cluster.ok(&["volume", "restore", "restored-data.1", file, "--node", "host-1"]);
-            let applied = cluster.apply("restored", &manifest("restored", RESTORED_PORT));
-            assert_eq!(applied.code, 0, "{file}: {applied:#?} {:#?}", cluster.wharf(&["logs", "restored"]));
-            wait_for("the restored database", SOON, || restored.sql("SELECT 1"));
-            restored.verify(file, acknowledged);
-            cluster.ok(&["delete", "restored", "--wait"]);
-            cluster.ok(&["volume", "rm", "restored-data.1"]);
-        }
+        let applied = cluster.apply("restored", &manifest("restored", RESTORED_PORT));
+        assert_eq!(applied.code, 0, "{backup}: {applied:#?} {:#?}", cluster.wharf(&["logs", "restored"]));
+        wait_for("the restored database", SOON, || restored.sql("SELECT 1"));
+        restored.verify(backup, acknowledged);
+        cluster.ok(&["delete", "restored", "--wait"]);
+        cluster.ok(&["volume", "rm", "restored-data.1"]);
     }
 
     fn end(self) {

@@ -2,6 +2,7 @@
 
 mod affinity;
 mod applications;
+mod backups;
 mod certificates;
 mod compose_application;
 mod compose_page;

@@ -149,6 +149,21 @@ impl Host {
         assert!(earlier.is_none(), "the {daemon} of host {} was started twice", self.number);
     }
 
+    /// Makes this host a cluster of its own, and waits for its node.
+    pub fn found_cluster(&self) {
+        self.ok(&["cluster", "init"]);
+        DAEMONS.into_iter().for_each(|daemon| self.start(daemon));
+        self.wait_for_nodes(1);
+    }
+
+    /// Waits until the server of this host knows so many ready nodes.
+    pub fn wait_for_nodes(&self, count: usize) {
+        wait_for("the nodes", Duration::from_secs(60), || {
+            let nodes = self.sh("wharf get nodes 2>&1 || true");
+            if nodes.matches("  ready").count() == count { Ok(()) } else { Err(nodes) }
+        });
+    }
+
     /// Stops a daemon gracefully until [`Host::start`]. The containers of an agent continue.
     pub fn stop(&self, daemon: &str) {
         self.stop_with(daemon, Signal::TERM);

@@ -61,7 +61,8 @@ impl Hosts {
         hosts
     }
 
-    fn boot_next(&mut self) {
+    /// Boots a further host, which does not join.
+    pub fn boot_next(&mut self) {
         self.count += 1;
         let number = self.count;
         self.separate.push(Host::create(number, &self.cluster, self.folder(number), &self.socket(number)));

@@ -49,6 +49,7 @@ pub use agent_core::ShutdownReason as Shutdown;
 pub use config::{Config, Registries, ServerAddress};
 pub use error::Error;
 pub use host::{HostError, addresses::host_address};
+pub use relay::backups::worker::{ARGUMENT as BACKUP_WORKER, run as run_backup_worker};
 pub use session::{EndpointsError, write_servers};
 pub use state::{
     identity::{IdentityError, known_node, known_subnet},

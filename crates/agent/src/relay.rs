@@ -5,6 +5,7 @@
 
 mod access_log;
 mod attach;
+pub(crate) mod backups;
 mod connect;
 pub(crate) mod exec;
 pub(crate) mod images;
@@ -144,6 +145,7 @@ async fn answer_request(
         Some(Request::CopyImage(request)) => pushes::copy(request, events).await,
         Some(Request::ReadVolume(request)) => volumes::read(host, request, stream).await,
         Some(Request::WriteVolume(request)) => volumes::write(host, request, stream).await,
+        Some(Request::Backup(job)) => backups::serve(host, job, stream, events).await,
         Some(Request::ListLogs(request)) => kept::serve(host, request, stream).await,
         Some(Request::Measure(v1::open::Measure {})) => measure::serve(host, stream).await,
         Some(Request::GetMetrics(v1::open::GetMetrics {})) => metrics::serve(host, stream, events).await,

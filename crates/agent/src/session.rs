@@ -24,7 +24,7 @@ use dial::{DialError, Timeouts, dial};
 use error_chain::chain;
 use model::{
     DirectoryUpdate, FeatureLevel, HeartbeatReply, HostFacts, HostTrust, IdSource, NodeInfo, Observed,
-    ProxyReport, Timestamp, Usage, VolumeOrders,
+    ProxyReport, RunningReplica, Timestamp, Usage, VolumeOrders,
 };
 use proto::{
     CLUSTER_HEADER, PROTOCOL_VERSION,
@@ -82,7 +82,7 @@ const QUEUED_MESSAGES: usize = 64;
 #[derive(Debug)]
 pub(crate) enum ToServer {
     /// The answer to [`LoopEvent::SessionOpening`]. It includes all earlier reports.
-    Hello(Vec<Observed>),
+    Hello(Vec<Observed>, Vec<RunningReplica>),
     Report(Vec<Observed>),
     Exits(Vec<ContainerExit>),
     /// A message that is sent at once, and dropped while there is no session.
@@ -291,7 +291,7 @@ impl Session {
         }
         let channel = dial(self.endpoints.next(), DIAL_TIMEOUTS).await.map_err(SessionEnd::Dial)?;
         let volumes = crate::volumes::list(&self.host).await?;
-        let observed = self.collect_observed().await?;
+        let (observed, running) = self.collect_observed().await?;
         let tls = self.endpoints.tls().filter(|_| self.host.network.can_encrypt());
         self.tunnel_key = tls.map(|tls| tls.tunnel_key.subscribe());
         let announced = self.tunnel_key.as_mut().map(|key| key.borrow_and_update().clone());
@@ -306,6 +306,7 @@ impl Session {
             sent_at: Some(self.host.clock.now()),
             tunnel_key,
             volumes,
+            running: Some(running),
         };
         let first = [AgentMessage::Hello(hello)].into_iter().chain(self.pending.proxy_state());
         let (outbound, inbound) = call(channel.clone(), first, &mut self.endpoints, &self.identity).await?;
@@ -314,13 +315,13 @@ impl Session {
 
     /// Requests the state of all replicas from the event loop. Earlier reports are dropped, because the answer includes
     /// them.
-    async fn collect_observed(&mut self) -> Result<Vec<Observed>, SessionEnd> {
+    async fn collect_observed(&mut self) -> Result<(Vec<Observed>, Vec<RunningReplica>), SessionEnd> {
         self.events.send(LoopEvent::SessionOpening).map_err(|_| SessionEnd::AgentEnds)?;
         loop {
             match self.inbox.recv().await.ok_or(SessionEnd::AgentEnds)? {
-                ToServer::Hello(observed) => {
+                ToServer::Hello(observed, running) => {
                     self.pending.forget_reports();
-                    return Ok(observed);
+                    return Ok((observed, running));
                 }
                 ToServer::Exits(exits) => self.pending.add_exits(exits),
                 ToServer::Proxy(report) => self.pending.note_proxy(&report),
@@ -424,7 +425,7 @@ impl Session {
             }
             ToServer::Reopen => return Err(SessionEnd::Gap),
             // The answer for a session that could not be opened.
-            ToServer::Hello(observed) => self.pending.add_reports(observed),
+            ToServer::Hello(observed, _) => self.pending.add_reports(observed),
         }
         Ok(None)
     }

@@ -171,6 +171,21 @@ impl Core {
         }
     }
 
+    /// Returns the replicas of services that the node was last told to run, for a leader whose state may be older.
+    pub fn running(&self) -> Vec<model::RunningReplica> {
+        let assigned = self.replicas.values().map(|replica| &replica.record.assignment);
+        let running = assigned.filter(|it| it.desired == model::Desired::Running && it.attempt.is_none());
+        running
+            .map(|it| model::RunningReplica {
+                id: it.replica,
+                service: it.service.clone(),
+                slot: it.slot,
+                revision: it.revision,
+                volumes: it.volumes.clone(),
+            })
+            .collect()
+    }
+
     /// Returns the observed state of all replicas, for the hello of a new session.
     ///
     /// Empty before the host was inspected: the ledger has the state that an earlier agent saw, and containers may have

@@ -76,7 +76,8 @@ pub struct Wanted {
 pub fn wanted(state: &State) -> BTreeMap<HostName, Wanted> {
     let settings = state.routing().settings();
     let wanted = state.routes().filter_map(|(key, route)| {
-        let issuer = route.issuer(settings)?;
+        let issuer =
+            route.issuer(settings).filter(|it| *it == Issuer::Local || !state.backups().is_drill())?;
         Some((route.host, Wanted { namespace: key.namespace.clone(), issuer }))
     });
     wanted.collect()

@@ -81,3 +81,15 @@ pub async fn get(client: &mut Client, name: &Name) -> Result<(NamespaceView, Tim
     let failure = Error::new(format!("namespace {name} has no services and no settings"));
     Err(failure.suggest(name.as_str(), known.iter().map(|known| known.name.as_str())))
 }
+
+/// Returns a sentence about the expiry of a namespace. A name alone makes a preview, so the user may not have meant one.
+pub async fn expiry_note(client: &mut Client, name: &Name) -> Option<String> {
+    if !name.as_str().contains('-') {
+        return None;
+    }
+    let found = list(client, Some(name)).await.ok()?.found.into_iter().find(|it| it.name == name.as_str())?;
+    let (parent, at) = (found.parent?.name, crate::display::utc(found.expires_at?));
+    Some(format!(
+        "namespace {name} is a preview of {parent}, and is deleted with all its data when it expires at {at}: see `wharf describe namespace/{name}`"
+    ))
+}

@@ -5,10 +5,18 @@ use std::{
     time::Duration,
 };
 
-use model::{CopyId, CopyProgress, Name, NodeId, ServiceKey, Transfer, TransferPhase, Volume, VolumeKey};
+use model::{
+    CopyId, CopyProgress, Name, NodeId, ServiceKey, Timestamp, Transfer, TransferPhase, Volume, VolumeKey,
+};
 use proto::{DecodeError, v1};
 
-use crate::{connect::Client, display::size, error::Error, levels::or_empty, status::all};
+use crate::{
+    connect::Client,
+    display::{size, utc},
+    error::Error,
+    levels::or_empty,
+    status::all,
+};
 
 /// The pause between two listings of volumes that are expected to change.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,6 +44,10 @@ pub struct VolumeView {
     pub is_moved_by_drain: bool,
     /// `None` until its node has measured it.
     pub used_bytes: Option<u64>,
+    /// The time of its last off-site backup.
+    pub backed_up_at: Option<Timestamp>,
+    /// When it is deleted with its preview.
+    pub expires_at: Option<Timestamp>,
     /// The service that uses the volume again when it is scaled up.
     pub scaled_down: Option<String>,
     progress: Option<CopyProgress>,
@@ -50,6 +62,8 @@ pub struct UnknownCopy {
     pub node: String,
     pub is_partial: bool,
     pub is_newer: bool,
+    /// Set for the data of an expired preview.
+    pub expires_at: Option<Timestamp>,
 }
 
 impl Listing {
@@ -99,6 +113,8 @@ impl VolumeView {
             transfer_to: wire.transfer_to.unwrap_or_default(),
             conflict: wire.conflict,
             used_bytes: wire.used_bytes,
+            backed_up_at: wire.backed_up_at_unix_ms.map(Timestamp),
+            expires_at: wire.expires_at_unix_ms.map(Timestamp),
             is_moved_by_drain: wire.is_moved_by_drain,
             progress: wire.progress.map(CopyProgress::try_from).transpose()?,
             nodes,
@@ -164,12 +180,22 @@ fn name(nodes: &BTreeMap<u64, String>, id: NodeId) -> String {
 
 impl UnknownCopy {
     fn read(wire: v1::UnknownCopy) -> Result<UnknownCopy, DecodeError> {
-        let v1::UnknownCopy { volume, id, node_name, is_partial, is_newer } = wire;
+        let v1::UnknownCopy { volume, id, node_name, is_partial, is_newer, expires_at_unix_ms } = wire;
         let volume = volume.unwrap_or_default().try_into()?;
-        Ok(UnknownCopy { volume, id: CopyId(id), node: node_name, is_partial, is_newer })
+        Ok(UnknownCopy {
+            volume,
+            id: CopyId(id),
+            node: node_name,
+            is_partial,
+            is_newer,
+            expires_at: expires_at_unix_ms.map(Timestamp),
+        })
     }
 
     pub fn state(&self) -> String {
+        if let Some(at) = self.expires_at {
+            return format!("copy {} of an expired preview, kept until {}", self.id, utc(at));
+        }
         match (self.is_partial, self.is_newer) {
             (true, _) => format!("unknown copy {}, incomplete", self.id),
             (false, true) => format!("unknown copy {}, with the newest data", self.id),

@@ -85,6 +85,18 @@ impl Page {
         Page::new(Section::of_path(&visit.path), title, body).status(status).every(Duration::from_secs(1))
     }
 
+    /// Adds a warning to the pages of a preview that expires.
+    async fn with_expiry(mut self, visit: &Visit) -> Page {
+        let namespace = visit.key().map(|key| key.namespace).ok().or(visit.namespace().ok().flatten());
+        if let Some(name) = namespace.filter(|_| self.section.is_some())
+            && let Some(note) = client::namespaces::expiry_note(&mut visit.client(), &name).await
+        {
+            self.body =
+                html! { (widgets::notice(widgets::Tone::Warning, widgets::message(&note))) (self.body) };
+        }
+        self
+    }
+
     pub fn into_response(self, visit: &Visit) -> Response {
         self.respond(visit, &HeaderMap::new())
     }
@@ -125,10 +137,14 @@ where
     Shown: Future<Output = Result<Page, Error>> + Send + 'static,
 {
     get(move |visit: Visit, headers: HeaderMap| async move {
-        let shown = tokio::time::timeout(TIMEOUT, show(visit.clone())).await.unwrap_or_else(|_| {
-            let help = "`wharf status` shows whether the servers have a leader";
-            Err(Error::new(format!("the cluster has not answered for {} s", TIMEOUT.as_secs())).help(help))
-        });
+        let shown =
+            tokio::time::timeout(TIMEOUT, async { Ok(show(visit.clone()).await?.with_expiry(&visit).await) })
+                .await
+                .unwrap_or_else(|_| {
+                    let help = "`wharf status` shows whether the servers have a leader";
+                    Err(Error::new(format!("the cluster has not answered for {} s", TIMEOUT.as_secs()))
+                        .help(help))
+                });
         shown.unwrap_or_else(|error| Page::failed(&visit, &error)).respond(&visit, &headers)
     })
 }

@@ -5,7 +5,7 @@
 
 use std::{error::Error, fs, path::Path};
 
-const FILES: [&str; 23] = [
+const FILES: [&str; 24] = [
     "wharf/v1/spec.proto",
     "wharf/v1/state.proto",
     "wharf/v1/values.proto",
@@ -28,6 +28,7 @@ const FILES: [&str; 23] = [
     "wharf/v1/join.proto",
     "wharf/v1/oidc.proto",
     "wharf/v1/outbox.proto",
+    "wharf/v1/backups.proto",
     "wharf/v1/metrics.proto",
 ];
 
@@ -47,6 +48,13 @@ pub fn wire_types(root: &Path) -> Result<String, Box<dyn Error>> {
             ".wharf.v1.LogInResponse",
             ".wharf.v1.ValueSetContent",
             ".wharf.v1.IssuerAccount",
+            ".wharf.v1.BackupStorage",
+            ".wharf.v1.BackupDestination",
+            ".wharf.v1.BackupChange",
+            ".wharf.v1.BackupJob",
+            ".wharf.v1.BackupReport",
+            ".wharf.v1.BackupAccess",
+            ".wharf.v1.ChangeBackupsResponse",
             ".wharf.v1.Receiver",
             ".wharf.v1.ReceiverFormat.Webhook",
             ".wharf.v1.ReceiverFormat.Ntfy",

@@ -16,11 +16,18 @@ mod services;
 
 use std::process::ExitCode;
 
+use cli::OrFail as _;
+
 /// Runs the program `wharf` with all its commands.
 pub fn main() -> ExitCode {
     // The program of the demo image is not a user command, so the grammar does not have it.
     if std::env::args_os().nth(1).is_some_and(|verb| verb == "hello") {
         return demo::hello::run();
+    }
+    if std::env::args_os().nth(1).is_some_and(|verb| verb == agent::BACKUP_WORKER) {
+        return agent::run_backup_worker()
+            .or_fail("only agents start this process")
+            .unwrap_or_else(cli::fail);
     }
     if verbs::proxy::is_requested() {
         return verbs::proxy::run().unwrap_or_else(cli::fail);

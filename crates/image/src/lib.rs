@@ -30,6 +30,7 @@
 mod content;
 mod durable;
 mod error;
+mod export;
 mod garbage;
 mod held;
 mod index;

@@ -96,10 +96,10 @@ impl Store {
 }
 
 /// The blobs of a store as the files of an image.
-struct Stored<'a>(&'a Blobs);
+pub(crate) struct Stored<'a>(pub(crate) &'a Blobs);
 
 impl Stored<'_> {
-    fn find(&self, digest: &Digest) -> Option<Staged> {
+    pub(crate) fn find(&self, digest: &Digest) -> Option<Staged> {
         let path = self.0.path(digest);
         Some(Staged { digest: digest.clone(), size: fs::metadata(&path).ok()?.len(), path })
     }

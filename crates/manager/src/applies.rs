@@ -139,3 +139,22 @@ pub(crate) fn network_warnings(state: &State, key: &ServiceKey) -> Vec<String> {
     };
     denied.map(warning).collect()
 }
+
+/// Returns sentences about the backup settings of a service that have no effect.
+pub(crate) fn backup_warnings(state: &State, key: &ServiceKey) -> Vec<String> {
+    let Some(spec) = state.service(key).filter(|it| it.deleting_since.is_none()).map(|it| &it.spec) else {
+        return Vec::new();
+    };
+    if spec.backup.enabled && spec.backup != Default::default() && state.backups().destination().is_none() {
+        return vec![
+            "`backup` has no effect until `wharf backup setup` gives the cluster a destination".to_owned(),
+        ];
+    }
+    let unknown =
+        spec.backup.exclude.iter().filter(|text| !spec.template.mounts().any(|it| it.is_volume_called(text)));
+    unknown
+        .map(|text| {
+            format!("`backup.exclude` has {text:?}, which is neither the name nor the path of a whole volume")
+        })
+        .collect()
+}

@@ -191,6 +191,8 @@ pub struct Hello {
     /// The key with which the node encrypts packets to others. `None` if it cannot encrypt.
     pub tunnel_key: Option<TunnelKey>,
     pub volumes: VolumeInventory,
+    /// `None` from agents of versions that do not send it.
+    pub running: Option<Vec<model::RunningReplica>>,
 }
 
 /// The changes on a node since its last message. Entries about replicas of other nodes are ignored.

@@ -61,6 +61,7 @@ pub fn single_member_snapshot<C: Codec>(
         let _ = state.apply(Version(index), command);
     }
     state.renew_previews();
+    state.mark_restored();
     // One index further, so that no existing log contains an entry at the position of the snapshot.
     let meta = SnapshotMeta { index: index + 1, term: term + 1, membership: Membership::single(id.0) };
     Snapshot { meta, data: codec.encode_snapshot(&state).into() }

@@ -68,7 +68,10 @@ impl<'a> GrantCheck<'a> {
     pub fn content_of(&self, key: &VolumeKey) -> Result<(), GrantError> {
         let templates = self.state.services_in(&key.namespace).flat_map(|user| self.in_use(user));
         let is_pinned = templates.flat_map(ReplicaTemplate::host_folders).any(|it| *it.volume == key.name);
-        if !is_pinned && self.state.volumes().get(key).is_some_and(|it| it.current.id.is_host_folder()) {
+        // The backups of a folder outlive its volume.
+        let was_folder = model::volume_names::is_host_path(&key.name);
+        if !is_pinned && self.state.volumes().get(key).map_or(was_folder, |it| it.current.id.is_host_folder())
+        {
             return Err(GrantError::HostFolder(key.clone()));
         }
         self.volume(key)

@@ -71,7 +71,7 @@ use consensus::{Consensus, MemberId, Recovered, Status};
 use model::{FeatureLevel, IdSource, Millis, Name, Timestamp};
 use store::{Observations, State};
 
-pub use admission::{DependencyError, check_restore, others_in_group};
+pub use admission::{DependencyError, check_lost, check_restore, others_in_group};
 pub use clock::ClockMapping;
 pub use codec::{Codec, CodecError};
 pub use event::{

@@ -192,6 +192,7 @@ impl<C: Codec> Manager<C> {
             Request::Volume(request) => {
                 Command::Volumes { change: self.volume_change(at, request)?, at }.into()
             }
+            Request::Backup(change) => Command::Backups { change, at }.into(),
             Request::Routing(change) => Command::Routing { change, at }.into(),
             Request::PutOutbox(outbox) => Command::PutOutbox(outbox).into(),
             Request::Rebalance(request) => self.rebalancing(at, request)?,
@@ -367,7 +368,10 @@ fn applied_service(
     let value_warnings =
         current.iter().flat_map(|current| value_warnings::of(&command.after, current)).collect();
     let of_data = located.warnings.iter().filter(|(key, _)| *key == service).map(|(_, text)| text.clone());
-    let warnings = of_data.chain(applies::network_warnings(&command.after, &service)).collect();
+    let warnings = of_data
+        .chain(applies::network_warnings(&command.after, &service))
+        .chain(applies::backup_warnings(&command.after, &service))
+        .collect();
     Applied::Service(AppliedService {
         service,
         outcome,

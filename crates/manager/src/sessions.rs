@@ -81,6 +81,15 @@ impl<C: Codec> Manager<C> {
         } else if let Err(reason) = self.register_node(now, hello.info) {
             return self.end_session(session, reason);
         }
+        if !is_removed
+            && self.proposed_state().after_restore().unchecked.contains(&node)
+            && let Err(error) = self.propose_command(
+                Command::CheckNode { node, running: hello.running, at: now },
+                Origin::Internal,
+            )
+        {
+            return self.end_session(session, error.to_string());
+        }
         if let Some(old) = self.sessions.by_node.insert(node, session) {
             self.sessions.open.remove(&old);
             self.end_session(old, "the node opened another session".to_owned());

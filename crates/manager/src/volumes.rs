@@ -59,10 +59,12 @@ impl<C: Codec> Manager<C> {
     /// Removes copies that were kept long enough, and moves volumes away from draining nodes.
     pub(crate) fn check_volumes(&mut self, now: Timestamp) {
         let state = self.proposed_state();
-        if !self.leader.leads() || state.volumes().iter().next().is_none() {
+        if !self.leader.leads()
+            || state.volumes().iter().next().is_none() && !state.volumes().have_deadlines()
+        {
             return;
         }
-        let kept = state.volumes().iter().flat_map(|volume| &volume.kept);
+        let kept = state.volumes().iter().flat_map(|volume| &volume.kept).chain(state.volumes().expiring());
         // The copy on a node that is down can have the newest data of a restored volume.
         let is_down = |id| state.node(id).is_some_and(|node| node.down_since.is_some());
         let is_over = |kept: &&KeptCopy| kept.until <= now && !is_down(kept.copy.node);

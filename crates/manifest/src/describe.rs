@@ -4,6 +4,7 @@
 //! schema shows and the short form omits.
 
 pub(crate) mod allow_from;
+mod backup;
 pub(crate) mod container;
 mod grants;
 mod host_access;

@@ -137,6 +137,8 @@ impl FeatureLevel {
     pub const RELEASES: FeatureLevel = FeatureLevel(22);
     /// [`crate::HostFacts`] of nodes, and further addresses of servers.
     pub const HOST_FACTS: FeatureLevel = FeatureLevel(22);
+    /// Off-site backups, [`crate::AfterRestore`], and the copies that outlive an expired preview.
+    pub const BACKUPS: FeatureLevel = FeatureLevel(22);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

@@ -6,8 +6,10 @@
 //! Start reading at [`service`], then [`replica`] (the desired state) and [`observed`] (the state that agents report).
 //! These are separate types because each has exactly one writer.
 
+mod after_restore;
 pub mod assignment;
 mod author;
+mod backup;
 pub mod basic_auth;
 pub mod certificate;
 pub mod container;
@@ -68,8 +70,13 @@ mod volume_mounts;
 pub mod volume_names;
 pub mod waiting;
 
+pub use after_restore::{AfterRestore, RunningReplica};
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
+pub use backup::{
+    BackupDestination, BackupFailure, BackupPolicy, BackupRecord, BackupStorage, BackupSubject,
+    BackupSubjectError, PendingRestore, RestoreCause, Retention, StoredBackup,
+};
 pub use certificate::{
     Certificate, Challenge, Issued, Issuer, IssuerAccount, Order, OrderFailure, OrderFailureCause,
 };

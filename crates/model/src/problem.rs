@@ -78,6 +78,9 @@ impl Problem {
         let reason = match self.kind {
             // Only these reasons can name objects of other namespaces.
             ProblemKind::ProxyFailed => "requests to routes can fail; administrators see why".to_owned(),
+            ProblemKind::BackupFailed if self.subject == Subject::Cluster => {
+                "backups fail; administrators see why".to_owned()
+            }
             ProblemKind::Overloaded => "its memory or its processors are nearly exhausted".to_owned(),
             _ => self.reason.clone(),
         };
@@ -133,6 +136,8 @@ kinds! {
     Unencrypted = "unencrypted", "Traffic not encrypted";
     /// The data of a volume is missing, or it is unclear which copy has it.
     VolumeData = "volume-data", "Volume data in doubt";
+    /// Nodes run a later deploy of a service than the restored state has.
+    StateOutdated = "state-outdated", "Restored state is outdated";
     ProxyFailed = "proxy-failed", "Proxy failed";
     /// The rollout rolls back, has rolled back, or is paused after a failure.
     RolloutFailed = "rollout-failed", "Rollout failed";
@@ -152,7 +157,9 @@ kinds! {
     Maintenance = "maintenance", "Maintenance mode";
     /// A certificate is missing, expires soon, or has expired.
     Certificate = "certificate", "Certificate needs attention";
-    TokenExpiring = "token-expiring", "Token expires";
+    /// Also a backup that is overdue, and damage of the destination.
+    BackupFailed = "backup-failed", "Backup failed";
+    TokenExpiring =  "token-expiring", "Token expires";
     ReceiverFailed = "receiver-failed", "Notifications fail";
     /// A kind that only newer versions know.
     Other = "other", "Problem";

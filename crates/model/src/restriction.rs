@@ -21,6 +21,8 @@ pub struct Restriction {
     pub folders: BTreeSet<FolderGrant>,
     /// Whether the role `ci` has deployed this revision of the service or an earlier one, from which it may derive.
     pub is_of_ci: bool,
+    /// In a drill, the only addresses to which the replica can connect.
+    pub only_reaches: Option<crate::Subnet>,
 }
 
 impl Restriction {

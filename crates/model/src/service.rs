@@ -6,9 +6,10 @@ use std::{
 };
 
 use crate::{
-    AllowRule, AwaitedRun, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis, Mode, Name,
-    NodeLoss, OnDrain, Overlap, PlacementRules, Release, ReplicaTemplate, RevisionNumber, Rollout, Route,
-    RunCause, RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp, Trigger, Version,
+    AllowRule, AwaitedRun, BackupPolicy, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis,
+    Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release, ReplicaTemplate, RevisionNumber,
+    Rollout, Route, RunCause, RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp,
+    Trigger, Version,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -41,6 +42,7 @@ pub struct ServiceSpec {
     pub aliases: Vec<String>,
     /// Services of any namespace with a common network may connect to each other, and find each other by name.
     pub networks: Vec<Name>,
+    pub backup: BackupPolicy,
     /// A change to the template creates a new revision. Changes to other fields do not.
     pub template: ReplicaTemplate,
 }
@@ -69,6 +71,7 @@ impl ServiceSpec {
             routes: Vec::new(),
             aliases: Vec::new(),
             networks: Vec::new(),
+            backup: BackupPolicy::default(),
             template,
         }
     }
@@ -122,6 +125,7 @@ impl ServiceSpec {
             routes,
             aliases,
             networks,
+            backup,
             template: _,
         } = self;
         let settings = [
@@ -141,6 +145,7 @@ impl ServiceSpec {
             (*serve_unready != new.serve_unready, "`serveUnready`"),
             (*image_volumes != new.image_volumes, "`imageVolumes`"),
             (*networks != new.networks, "networks"),
+            (*backup != new.backup, "backups"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -167,6 +172,7 @@ impl ServiceSpec {
             routes,
             aliases,
             networks,
+            backup,
             template,
         } = self;
         let access = allow_from.as_deref().map_or(FeatureLevel::FIRST, AllowRule::all_need);
@@ -190,6 +196,7 @@ impl ServiceSpec {
             (routes.iter().any(|route| route.max_errors.is_some()), FeatureLevel::RELEASES),
             (!aliases.is_empty(), FeatureLevel::ALIASES),
             (!networks.is_empty(), FeatureLevel::NETWORKS),
+            (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
         ];
         let used = features.into_iter().filter_map(|(is_used, level)| is_used.then_some(level));

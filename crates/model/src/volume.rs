@@ -82,6 +82,14 @@ impl Volume {
     /// How long the earlier copy is kept after a move or a restore, and at most a snapshot for a backup.
     pub const KEPT_FOR: Millis = Millis::from_secs(24 * 3_600);
 
+    /// Returns the ways to get the data of a volume back after its node was removed.
+    pub fn recovery_advice(key: impl fmt::Display) -> String {
+        format!(
+            "`wharf backup restore {key}` or `wharf volume restore {key} FILE --node NODE` restores a backup, and \
+             `wharf join --again` on that host brings back its data"
+        )
+    }
+
     /// Iterates over the current copy and the kept ones.
     pub fn copies(&self) -> impl Iterator<Item = VolumeCopy> {
         [self.current].into_iter().chain(self.kept.iter().map(|kept| kept.copy))

@@ -16,6 +16,10 @@ pub fn anonymous(owner: &str, target: &str) -> Name {
     joined("anon", &format!("{owner}{target}"))
 }
 
+pub fn is_host_path(volume: &Name) -> bool {
+    volume.as_str().starts_with("host--")
+}
+
 pub fn is_anonymous(volume: &Name) -> bool {
     volume.as_str().starts_with("anon--")
 }

@@ -176,11 +176,7 @@ impl Unplaceable {
         }
         write!(f, "its volume {volume} is on node {node}, which ")?;
         if self.nodes == 0 {
-            return write!(
-                f,
-                "was removed from the cluster; `wharf volume restore {volume} FILE --node NODE` restores a backup, and \
-                 `wharf join --again` on that host brings back its data"
-            );
+            return write!(f, "was removed from the cluster; {}", crate::Volume::recovery_advice(volume));
         }
         f.write_str(&self.of_one_node())?;
         let by_rules = (self.lacking.len() + self.excluded.len() + self.other_platform.len()) as u32;

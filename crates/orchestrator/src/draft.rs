@@ -182,6 +182,7 @@ impl<'a> Draft<'a> {
             Dependencies::Ready { .. } => true,
             Dependencies::Awaited { .. }
             | Dependencies::Failed { .. }
+            | Dependencies::Backup
             | Dependencies::Run
             | Dependencies::RunFailed { .. } => false,
         }

@@ -94,7 +94,10 @@ fn failed_dependency(draft: &Draft<'_>) -> Option<String> {
             Some(format!("{noun} {service}, which it depends on, failed: {reason}"))
         }
         Dependencies::RunFailed { reason } => Some(reason.clone()),
-        Dependencies::Ready { .. } | Dependencies::Awaited { .. } | Dependencies::Run => None,
+        Dependencies::Ready { .. }
+        | Dependencies::Awaited { .. }
+        | Dependencies::Backup
+        | Dependencies::Run => None,
     }
 }
 

@@ -42,7 +42,9 @@ pub(crate) enum Dependencies {
     },
     /// The services are ready, but the run that the rollout waits for has not ended.
     Run,
-    /// The run that the rollout waits for has ended without success.
+    /// The backup that precedes the rollout has not ended.
+    Backup,
+    /// The run or the backup that the rollout waits for has ended without success.
     RunFailed {
         reason: String,
     },
@@ -50,6 +52,17 @@ pub(crate) enum Dependencies {
 
 /// Returns the progress of everything that has to happen before a new replica starts.
 pub(crate) fn dependencies(draft: &Draft<'_>) -> Dependencies {
+    let backups = || draft.state.awaited_backups(draft.service);
+    let mut ended = backups().filter(|(_, record)| record.requested.is_none());
+    if let Some((volume, failure)) =
+        ended.find_map(|(volume, record)| Some((volume, record.failure.as_ref()?)))
+    {
+        let reason =
+            format!("the backup of volume {volume} for `backup.beforeDeploy` failed: {}", failure.reason);
+        return Dependencies::RunFailed { reason };
+    } else if backups().next().is_some() {
+        return Dependencies::Backup;
+    }
     let Some(awaited) = draft.rollout.awaited_run else { return of_services(draft) };
     let run = match awaited {
         AwaitedRun::Due => None,

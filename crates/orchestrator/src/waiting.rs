@@ -58,6 +58,9 @@ fn waiting_on(draft: &Draft<'_>) -> Vec<WaitingOn> {
         Dependencies::Awaited { service } | Dependencies::Failed { service, .. } if goes_forward => {
             waiting.push(WaitingOn::Dependency { service: service.clone() });
         }
+        Dependencies::Backup => {
+            waiting.push(WaitingOn::Run { state: "the volumes are backed up first".to_owned() })
+        }
         Dependencies::Awaited { .. }
         | Dependencies::Failed { .. }
         | Dependencies::Ready { .. }

@@ -50,7 +50,11 @@ pub(super) fn lost_nodes(view: &View, now: Timestamp, wall: Timestamp) -> LostNo
             && view.state.replicas_on(node.info.id).next().is_none();
         let cause =
             node.info.facts.certificate_end.filter(|end| *end < wall).map_or(silence.to_string(), expired);
-        let reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
+        let mut reason = format!("{}: {cause}", if is_down { "down" } else { "unreachable" });
+        if is_down && view.state.backups().are_on() {
+            reason +=
+                &format!("; if it is lost for good, run `wharf backup recover-host {}`", node.info.name);
+        }
         let since = Some(node.down_since.map_or(report.since, |down| down.min(report.since)));
         Some(Problem { since, ..of_node(node, ProblemKind::NodeLost, critical_if(!is_drained), reason) })
     };

@@ -7,9 +7,10 @@
 //!   listed as affected by that problem.
 //!
 //! Start reading at [`find`]; then `workloads` (rollouts and runs), `replicas`, `requests`, `hosts`, `symptoms`,
-//! `volumes` and `tokens`.
+//! `volumes`, `backups` and `tokens`.
 //! `server/src/problem_finder` collects the [`Facts`], with the results of [`routes`] and [`of_server`].
 
+mod backups;
 mod hosts;
 mod replicas;
 mod requests;
@@ -66,6 +67,12 @@ pub fn find(view: &View, facts: Facts) -> Findings {
         .chain(others);
     let mut all = all.collect();
     requests::add(view, &mut all, now);
+    // These explain no failed requests.
+    all.extend(
+        backups::problems(view, ::backups::Now { cluster: now, wall })
+            .into_iter()
+            .chain(backups::outdated_services(view)),
+    );
     Findings { problems: merged(all.into_iter()), is_complete: hosts::have_reported(view, now) }
 }
 

@@ -32,10 +32,17 @@ fn missing_data(view: &View, volume: &Volume) -> Option<String> {
         return Some(conflict);
     }
     let Some(node) = view.state.node(current.node) else {
-        return Some(format!(
-            "its node was removed from the cluster; `wharf volume restore {key} FILE --node NODE` restores a backup, \
-             and `wharf join --again` on that host brings back its data"
-        ));
+        if let Some(restore) = view.state.backups().restore(&model::BackupSubject::Volume(key.clone())) {
+            let failure = restore
+                .failure
+                .as_ref()
+                .map(|it| format!("its restore has failed, and is repeated: {}", it.reason));
+            return Some(
+                failure
+                    .unwrap_or("it is being restored; `wharf backup status` shows the progress".to_owned()),
+            );
+        }
+        return Some(format!("its node was removed from the cluster; {}", Volume::recovery_advice(key)));
     };
     let copies = view.observed.inventory(current.node)?.copies.get(key)?;
     let problem = copies.iter().find(|held| held.id == current.id)?.problem.as_ref()?;

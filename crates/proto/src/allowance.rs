@@ -37,6 +37,7 @@ table::conversions! {
 
     Restriction as v1::Restriction {
         allows_link_local: same,
+        only_reaches: with(|range| range.map(Into::into), |wire| crate::field::optional(wire, "only_reaches")?),
         allows_host_users: same,
         folders: each(message),
         is_of_ci: same,

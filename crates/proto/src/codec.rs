@@ -122,6 +122,13 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::Certificate(certificate) => Record::Certificate(certificate.into()),
         Stored::IssuerAccount(account) => Record::IssuerAccount(account.into()),
         Stored::Outbox(outbox) => Record::Outbox(outbox.into()),
+        Stored::BackupDestination(destination) => Record::BackupDestination(destination.into()),
+        Stored::BackupRecord(subject, record) => Record::BackupRecord(v1::SubjectRecord {
+            subject: subject.to_string(),
+            record: Some(record.into()),
+        }),
+        Stored::AfterRestore(after) => Record::AfterRestore(after.into()),
+        Stored::ExpiringCopy(kept) => Record::ExpiringCopy(kept.into()),
     }
 }
 
@@ -171,6 +178,14 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
         Record::OidcIssuer(one) => objects.oidc_issuers.push(one.try_into().within("oidc_issuer")?),
         Record::Receiver(one) => objects.receivers.push(one.try_into().within("receiver")?),
         Record::Outbox(outbox) => objects.outboxes.push(outbox.try_into().within("outbox")?),
+        Record::BackupDestination(one) => {
+            objects.backup_destination = Some(one.try_into().within("backup_destination")?)
+        }
+        Record::BackupRecord(one) => objects
+            .backup_records
+            .push((field::parsed(&one.subject, "subject")?, field::required(one.record, "backup_record")?)),
+        Record::AfterRestore(after) => objects.after_restore = after.try_into().within("after_restore")?,
+        Record::ExpiringCopy(kept) => objects.expiring_copies.push(kept.try_into().within("expiring_copy")?),
         Record::Level(in_use) => objects.level = field::level(in_use.level)?,
         Record::Begin(_) | Record::End(_) => return Err(Problem::Repeated).within("begin"),
     }

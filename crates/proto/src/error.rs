@@ -42,6 +42,8 @@ pub enum Problem {
     Platform(#[from] model::PlatformError),
     #[error(transparent)]
     Host(#[from] HostNameError),
+    #[error(transparent)]
+    BackupSubject(#[from] model::BackupSubjectError),
     #[error("is not protobuf of the expected type: {0}")]
     Malformed(#[from] prost::DecodeError),
     #[error("is empty, without even a format version")]

@@ -18,6 +18,7 @@ pub mod v1 {
 
 mod allowance;
 mod author;
+mod backups;
 mod certificate;
 pub mod codec;
 mod container;

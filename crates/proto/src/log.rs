@@ -84,6 +84,15 @@ table::oneofs! {
             at as at_unix_ms: newtype(Timestamp),
         } => ChangeVolumes(v1::VolumeChange) in "change_volumes",
         PutOutbox(outbox: message) => PutOutbox in "put_outbox",
+        Backups {
+            change as kind: oneof,
+            at as at_unix_ms: newtype(Timestamp),
+        } => ChangeBackups(v1::BackupChange) in "change_backups",
+        CheckNode {
+            node: newtype(NodeId),
+            running: optional,
+            at as at_unix_ms: newtype(Timestamp),
+        } => CheckNode(v1::CheckNode) in "check_node",
         Routing {
             change as kind: oneof,
             at as at_unix_ms: newtype(Timestamp),

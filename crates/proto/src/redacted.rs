@@ -15,6 +15,15 @@ macro_rules! shows_only {
 
 shows_only! {
     v1::IssuerAccount as "IssuerAccount" { issuer }
+    v1::BackupStorage as "BackupStorage" {}
+    v1::BackupDestination as "BackupDestination" {}
+    v1::BackupChange as "BackupChange" {}
+    v1::BackupJob as "BackupJob" {}
+    v1::BackupReport as "BackupReport" {}
+    v1::backup_report::Progress as "Progress" { done_bytes, total_bytes }
+    v1::backup_job::Nothing as "Nothing" {}
+    v1::BackupAccess as "BackupAccess" {}
+    v1::ChangeBackupsResponse as "ChangeBackupsResponse" {}
     v1::route_certificate::Issued as "Issued" { content }
     v1::route_certificate::Order as "Order" { url }
     v1::LogInRequest as "LogInRequest" { namespace }

@@ -50,6 +50,7 @@ table::conversions! {
         session_affinity: value(v1::SessionAffinity),
         dual_stack: same,
         prefer_local: same,
+        backup: unless_default,
         serve_unready: same,
         routes: list,
         aliases: same,

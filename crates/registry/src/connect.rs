@@ -110,6 +110,9 @@ impl Connector {
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_keepalive(Some(Duration::from_secs(30)));
+        // Ends an upload whose data the server no longer accepts, long before the limit for slow uplinks.
+        #[cfg(target_os = "linux")]
+        tcp.set_tcp_user_timeout(Some(Duration::from_secs(60)));
         // The connector divides this time between the addresses of a host, so one unreachable address does not use all
         // of it.
         tcp.set_connect_timeout(Some(limit));

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::{Config, ConfigError, Problem, body, transport::Transport};
 
-/// A client of HTTP/1.1 for small messages. It follows no redirects, and knows neither logins nor mirrors.
+/// A client of HTTP/1.1. It follows no redirects, and knows neither logins nor mirrors.
 #[derive(Debug)]
 pub struct Http(Transport);
 
@@ -23,5 +23,16 @@ impl Http {
         let limit = self.0.timeouts.stall;
         let body = timeout(limit, body::collect(body, max_bytes, limit)).await;
         Ok(Response::from_parts(head, body.map_err(|_| Problem::Stalled(limit))??))
+    }
+
+    /// Like [`Http::send`], for large responses: the body may take any time while it makes progress.
+    pub async fn transfer(
+        &self,
+        request: Request<Bytes>,
+        max_bytes: usize,
+    ) -> Result<Response<Bytes>, Problem> {
+        let (head, body) = request.into_parts();
+        let (head, body) = self.0.send(head.method, &head.uri, head.headers, body).await?.into_parts();
+        Ok(Response::from_parts(head, body::collect(body, max_bytes, self.0.timeouts.stall).await?))
     }
 }

@@ -32,6 +32,8 @@ use crate::{
 
 const MAX_REDIRECTS: usize = 5;
 const MAX_ERROR_BYTES: usize = 64 << 10;
+/// The speed of the slowest supported uplink: a quarter of 1 Mbit/s.
+const MIN_UPLOAD_BYTES_PER_SECOND: u64 = 32 << 10;
 /// The time after which idle connections are closed. Load balancers close them after a minute.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const USER_AGENT_VALUE: HeaderValue = HeaderValue::from_static(concat!("wharf/", env!("CARGO_PKG_VERSION")));
@@ -101,6 +103,7 @@ impl Transport {
         body: Bytes,
     ) -> Result<Response<Incoming>, Problem> {
         let server = origin::name(uri);
+        let upload = Duration::from_secs(body.len() as u64 / MIN_UPLOAD_BYTES_PER_SECOND);
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
         *request.uri_mut() = uri.clone();
@@ -113,7 +116,7 @@ impl Transport {
         {
             request.headers_mut().insert(PROXY_AUTHORIZATION, authorization);
         }
-        let limit = self.timeouts.connect + self.timeouts.response;
+        let limit = self.timeouts.connect + upload + self.timeouts.response;
         let repeated = request.method().is_safe().then(|| request.clone());
         let respond = async {
             match (self.client.request(request).await, repeated) {

@@ -178,6 +178,7 @@ async fn open_session(channel: &Channel) -> Result<impl Sized + use<>, Failure> 
         level: model::FeatureLevel::FIRST,
         sent_at: None,
         tunnel_key: None,
+        running: None,
     };
     let (says, messages) = mpsc::channel(1);
     says.send((&AgentMessage::Hello(hello)).into()).await?;

@@ -132,7 +132,7 @@ fn rejection(rejected: &Rejected) -> Reason {
         Rejected::NodeInUse { .. } => Reason::NodeInUse,
         Rejected::Deleting(_) | Rejected::NamespaceClearing(_) => Reason::Deleting,
         Rejected::TooManyPreviews { .. } => Reason::LimitExceeded,
-        Rejected::NotExpired(_) => Reason::Invalid,
+        Rejected::NotExpired(_) | Rejected::RestoreEnded | Rejected::NotEmpty(_) => Reason::Invalid,
         Rejected::NoRevision { .. } => Reason::NoRevision,
         Rejected::PortTaken { .. } => Reason::PortTaken,
         Rejected::TooManyPushedImages | Rejected::TooManyNamespaces | Rejected::TooManyReceivers => {

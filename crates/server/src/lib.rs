@@ -180,7 +180,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
     let _stops = StopOnDrop(event_loop.clone());
     let relays = Relays::default();
     let finder = Finder::new(event_loop.clone(), relays.clone(), member.as_ref(), data_dir.clone());
-    let leader = Leader::new(event_loop.clone(), relays, audit, finder);
+    let leader = Leader::new(event_loop.clone(), relays, audit, finder, cluster);
     let mut tasks = start_lasting_tasks(&leader, member.as_ref());
     if member.as_ref().is_some_and(|member| matches!(member.config.start_mode, StartMode::Bootstrap)) {
         tokio::spawn(cluster::bootstrap::commit_initial_state(data_dir.clone(), event_loop.clone()));

@@ -32,7 +32,11 @@ impl World {
         // A schedule that is behind stays active, and keeps the cluster from converging.
         let job = view.state.services().find(|job| self.cx.calm && schedules::is_current(job, wall));
         let suspension = job.and_then(|job| self.suspension(job));
-        let request = self.removal(view).or(suspension).or_else(|| self.cancellation(view));
+        let request = self
+            .removal(view)
+            .or_else(|| decision_after_restore(view))
+            .or(suspension)
+            .or_else(|| self.cancellation(view));
         if let Some(request) = request.or_else(|| self.due_promotion(view)) {
             self.user_asks_now(request);
         }
@@ -43,6 +47,9 @@ impl World {
             node.removed_from.is_some_and(|from| from <= self.cx.now)
                 && view.state.node(node.info.id).is_some()
         })?;
+        if view.state.backups().are_on() {
+            return Some(self.host_recovery(view, self.nodes[node].info.id));
+        }
         Some(UserRequest::Node(node, NodeAction::Remove))
     }
 
@@ -89,4 +96,11 @@ impl World {
         draft.spec.depends_on_start.clear();
         Some(UserRequest::Apply(vec![(job.key.clone(), draft)]))
     }
+}
+
+/// Accepts the older version of a service that was deployed after the restored backup.
+fn decision_after_restore(view: &View) -> Option<UserRequest> {
+    let outdated =
+        view.state.services().find(|it| view.state.explain_outdated(&it.key, it.revision).is_some())?;
+    Some(UserRequest::Restart(outdated.key.clone()))
 }

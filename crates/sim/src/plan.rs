@@ -171,6 +171,8 @@ pub(crate) enum Fault {
     DatabasePartition {
         lasts: Millis,
     },
+    /// The host with that volume is switched off for good.
+    DatabaseHostLost,
     /// Fills the disk of the node that makes the next such pass of a transfer.
     DiskFills {
         pass: Pass,

@@ -47,7 +47,7 @@ impl World {
             return self.cx.after_between(100, 1_000, SimEvent::AgentConnects { node, incarnation });
         };
         let Some(agent) = self.nodes[node].agent_of(incarnation) else { return };
-        let mut observed = agent.core.observed();
+        let (mut observed, running) = (agent.core.observed(), Some(agent.core.running()));
         if self.cx.has(Bug::SilentHello) {
             observed.clear();
         }
@@ -83,6 +83,7 @@ impl World {
             images: images(),
             level: FeatureLevel::NEWEST,
             tunnel_key: None,
+            running,
         };
         if let Some(agent) = self.nodes[node].agent_of(incarnation) {
             agent.session = Some(session);

@@ -4,8 +4,9 @@
 //! complete if it contains the last number that any replica has written to the volume.
 //!
 //! `orders` executes the orders of the leader, and `recovery` follows what happens after a failure or a restore.
-//! `requests` follows the users who replace or delete data.
+//! `requests` follows the users who replace or delete data, and `offsite` makes and restores backups.
 
+pub(crate) mod offsite;
 mod orders;
 mod recovery;
 mod requests;
@@ -54,6 +55,7 @@ pub(crate) struct Volumes {
     asked_to_remove: BTreeSet<VolumeKey>,
     pub(crate) next_fill: Option<DiskFill>,
     last: u64,
+    offsite: offsite::Offsite,
 }
 
 /// A copy of a volume on the disk of a node.

@@ -286,6 +286,7 @@ impl World {
                 self.proxies_report();
                 self.user_follows_advice();
                 self.user_looks_at_cluster();
+                self.run_backups();
                 self.cx.after(CHECK_INTERVAL, SimEvent::Check);
             }
         }
@@ -348,6 +349,9 @@ impl World {
                 if let Some(node) = self.node_of_database() {
                     self.partition(node, lasts);
                 }
+            }
+            Fault::DatabaseHostLost => {
+                self.node_of_database().into_iter().for_each(|node| self.lose_host(node, Millis::ZERO))
             }
             Fault::Backup => self.back_up(),
             Fault::BackupInTransfer { reports } => self.backups.due_after_reports = Some(reports),

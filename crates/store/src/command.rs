@@ -64,6 +64,10 @@ pub enum Command {
     Routing { change: RoutingChange, at: Timestamp },
     /// The leader replaces the outbox of a receiver.
     PutOutbox(model::Outbox),
+    /// A user or the leader changes the destination, or requests or records backups and restores.
+    Backups { change: crate::BackupChange, at: Timestamp },
+    /// A node connects for the first time since the state was restored. See [`model::AfterRestore`].
+    CheckNode { node: NodeId, running: Option<Vec<model::RunningReplica>>, at: Timestamp },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,6 +156,7 @@ impl Command {
             Command::ClearNamespace { .. } => FeatureLevel::RESTRICTED_NAMESPACES,
             Command::Volumes { change, .. } => change.needs(),
             Command::PutOutbox(_) => FeatureLevel::NOTIFICATIONS,
+            Command::Backups { .. } | Command::CheckNode { .. } => FeatureLevel::BACKUPS,
         }
     }
 }
@@ -176,6 +181,8 @@ impl Command {
             | Command::ClearNamespace { at, .. }
             | Command::Volumes { at, .. }
             | Command::Routing { at, .. }
+            | Command::Backups { at, .. }
+            | Command::CheckNode { at, .. }
             | Command::DeleteNamespace { at, .. } => Some(*at),
             Command::Record { .. }
             | Command::PutMember { .. }

@@ -11,6 +11,7 @@
 //! Start reading at [`command`], then [`state`], then `apply`.
 
 mod apply;
+mod backups;
 pub mod command;
 mod grants;
 mod image_holders;
@@ -43,6 +44,7 @@ mod volume_users;
 mod volumes;
 
 pub use apply::{AFTER_STAGES, Changes, Outcome, Rejected, baseline, has_switched};
+pub use backups::{BackupChange, Backups};
 pub use command::{
     Apply, Command, NodeChange, PushChange, PutNamespace, PutValueSet, ReplicaPlacement, Step, TrustChange,
 };

@@ -40,7 +40,8 @@ impl<'a> ReportedCopies<'a> {
         let is_former = |copy: &VolumeCopy| Some(copy.id) == current && self.is_lost(copy.node);
         let unknown = self
             .held(volume)
-            .filter(|(copy, _)| !self.state.volumes().knows(volume, *copy) && !is_former(copy));
+            .filter(|(copy, _)| !self.state.volumes().knows(volume, *copy) && !is_former(copy))
+            .filter(|(copy, _)| self.state.backups.restored_copy(volume, copy.node) != Some(copy.id));
         unknown
             .map(|(copy, held)| UnknownCopy { volume: volume.clone(), copy, is_partial: held.is_partial })
             .collect()
@@ -87,6 +88,8 @@ impl<'a> ReportedCopies<'a> {
         complete
             .map(|unknown| unknown.copy)
             .filter(|copy| current.is_none_or(|current| current.id == copy.id))
+            // A preview that is deployed again begins without data.
+            .filter(|copy| self.state.volumes.expiry_of(copy.id).is_none())
             .collect()
     }
 

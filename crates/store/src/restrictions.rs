@@ -56,7 +56,7 @@ impl State {
     /// Returns the rules that nodes enforce for the replicas of a revision. `None` if its namespace is not restricted.
     pub fn restriction(&self, service: &ServiceKey, revision: RevisionNumber) -> Option<Restriction> {
         let grants = self.grants_in(&service.namespace);
-        if grants.is_none() && !self.is_used_by_ci(&service.namespace) {
+        if grants.is_none() && !self.is_used_by_ci(&service.namespace) && !self.backups.is_drill() {
             return None;
         }
         let template = self.revision(service, revision).map(|revision| &*revision.template);
@@ -65,6 +65,7 @@ impl State {
             allows_host_users: grants.is_some_and(|grants| grants.privileged),
             folders: template.map(|one| self.folders_around(&service.namespace, one)).unwrap_or_default(),
             is_of_ci: self.first_revision_of_ci(service).is_some_and(|first| first <= revision),
+            only_reaches: self.backups.is_drill().then(|| self.settings.replica_range.range()),
         })
     }
 
@@ -76,6 +77,9 @@ impl State {
         revision: RevisionNumber,
     ) -> Option<String> {
         let template = &self.revision(service, revision)?.template;
+        if let Some(field) = self.backups.is_drill().then(|| way_out(template)).flatten() {
+            return Some(format!("part of a drill, in which {field} could reach the outside"));
+        }
         let is_needed =
             |it: &&HostFeature| it.is_needed_by(template, self.restriction(service, revision).as_ref());
         template
@@ -236,6 +240,19 @@ impl State {
 /// Whether the existence of a token with this binding restricts the namespace.
 fn restricts(binding: &RoleBinding, namespace: &Name) -> bool {
     binding.role == AccessRole::Ci && binding.scope != Scope::Everywhere && binding.scope.contains(namespace)
+}
+
+/// Names a setting with which a replica gets past the firewall of its sandbox.
+fn way_out(template: &ReplicaTemplate) -> Option<&'static str> {
+    let is_shared = |mount: &Mount| {
+        matches!(mount, Mount::Nfs { .. } | Mount::HostPath { pin: None, read_only: false, .. })
+    };
+    let ways = [
+        (template.host_network, "`hostNetwork`"),
+        (template.containers().any(|it| it.host.privileged), "a privileged container"),
+        (template.mounts().any(is_shared), "a mount of NFS or of a shared path"),
+    ];
+    ways.into_iter().find_map(|(is_used, name)| is_used.then_some(name))
 }
 
 /// Returns the host paths and the paths of devices.

@@ -47,6 +47,10 @@ pub enum Stored<'a> {
     Certificate(&'a Certificate),
     IssuerAccount(&'a IssuerAccount),
     Outbox(&'a model::Outbox),
+    BackupDestination(&'a model::BackupDestination),
+    BackupRecord(&'a model::BackupSubject, &'a model::BackupRecord),
+    AfterRestore(&'a model::AfterRestore),
+    ExpiringCopy(&'a model::KeptCopy),
 }
 
 /// The content of a state without its indexes, as in a snapshot.
@@ -84,6 +88,10 @@ pub struct Objects {
     pub certificates: Vec<Certificate>,
     pub issuer_accounts: Vec<IssuerAccount>,
     pub outboxes: Vec<model::Outbox>,
+    pub backup_destination: Option<model::BackupDestination>,
+    pub backup_records: Vec<(model::BackupSubject, model::BackupRecord)>,
+    pub after_restore: model::AfterRestore,
+    pub expiring_copies: Vec<model::KeptCopy>,
     pub decided_at: Option<Timestamp>,
 }
 
@@ -116,6 +124,8 @@ impl State {
             volumes,
             routing: Routing { settings: proxy, certificates, accounts },
             outboxes,
+            backups,
+            after_restore,
             // The header of a snapshot contains these.
             version: _,
             decided_at: _,
@@ -159,6 +169,10 @@ impl State {
             .chain(certificates.values().map(|certificate| Stored::Certificate(certificate)))
             .chain(accounts.values().map(|account| Stored::IssuerAccount(account)))
             .chain(outboxes.values().map(|outbox| Stored::Outbox(outbox)))
+            .chain(backups.destination().map(Stored::BackupDestination))
+            .chain(backups.records().map(|(subject, record)| Stored::BackupRecord(subject, record)))
+            .chain((**after_restore != Default::default()).then_some(Stored::AfterRestore(after_restore)))
+            .chain(volumes.expiring().map(Stored::ExpiringCopy))
     }
 
     /// Restores a state from the objects of a snapshot and builds the indexes.
@@ -195,6 +209,10 @@ impl State {
             certificates,
             issuer_accounts,
             outboxes,
+            backup_destination,
+            backup_records,
+            after_restore,
+            expiring_copies,
             decided_at,
         } = objects;
         let mut state = State { version, settings, level, decided_at, ..State::default() };
@@ -226,6 +244,7 @@ impl State {
             all: volumes.into_iter().map(|volume| (volume.key.clone(), Arc::new(volume))).collect(),
             transfers: transfers.into_iter().map(transfer).collect(),
             unwanted: unwanted_copies.into_iter().map(|copy| (copy.id, copy.node)).collect(),
+            expiring: expiring_copies.into_iter().map(|kept| (kept.copy.id, kept)).collect(),
         };
         state.routing = Routing {
             settings: Arc::new(proxy_settings),
@@ -240,6 +259,14 @@ impl State {
         state.receivers = receivers.into_iter().map(|one| (one.key.clone(), Arc::new(one))).collect();
         state.outboxes = outboxes.into_iter().map(|one| (one.receiver.clone(), Arc::new(one))).collect();
         state.trust = trust.map(Arc::new);
+        state.backups = crate::Backups {
+            destination: backup_destination.map(Arc::new),
+            records: backup_records
+                .into_iter()
+                .map(|(subject, record)| (subject, Arc::new(record)))
+                .collect(),
+        };
+        state.after_restore = Arc::new(after_restore);
         registry_logins.into_iter().for_each(|login| state.put_registry_login(login));
         state.join_tokens = join_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();
         state.access_tokens = access_tokens.into_iter().map(|token| (token.id, Arc::new(token))).collect();

@@ -44,6 +44,8 @@ pub struct State {
     pub(crate) clearing: OrdSet<Name>,
     pub(crate) volumes: Volumes,
     pub(crate) routing: Routing,
+    pub(crate) backups: crate::Backups,
+    pub(crate) after_restore: Arc<model::AfterRestore>,
     pub(crate) outboxes: OrdMap<model::ReceiverKey, Arc<model::Outbox>>,
     pub(crate) decided_at: Option<Timestamp>,
     // Indexes, derived from the fields above. Only the functions that write replicas and services update them.
@@ -267,6 +269,7 @@ impl State {
     pub(crate) fn drop_service(&mut self, key: &ServiceKey) {
         self.unpublish(key);
         self.drop_transfers(key);
+        self.forget_outdated(key);
         if let Some(service) = self.services.remove(key) {
             self.release_virtual_address(&service);
         }

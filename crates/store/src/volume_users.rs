@@ -46,9 +46,8 @@ impl State {
                     && template.volume_key(&service.key, key.slot, &key.name) == *key
             })
         };
-        self.services().filter(move |service| {
-            service.key.namespace == key.namespace && service.deleting_since.is_none() && mounts(service)
-        })
+        self.services_in(&key.namespace)
+            .filter(move |service| service.deleting_since.is_none() && mounts(service))
     }
 
     /// Whether any user of a volume shares it.

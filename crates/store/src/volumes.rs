@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    CopyId, Desired, FeatureLevel, Name, Node, NodeId, Replica, ReplicaTemplate, Scheduling, ServiceKey,
-    Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume, VolumeCopy, VolumeGeneration, VolumeKey,
-    VolumeUse,
+    CopyId, Desired, FeatureLevel, KeptCopy, Name, Node, NodeId, Replica, ReplicaTemplate, Scheduling,
+    ServiceKey, Slot, Timestamp, Transfer, TransferKey, TransferPhase, Volume, VolumeCopy, VolumeGeneration,
+    VolumeKey, VolumeUse,
 };
 
 use crate::State;
@@ -18,6 +18,8 @@ pub struct Volumes {
     pub(crate) transfers: OrdMap<TransferKey, Arc<Transfer>>,
     /// Copies that their nodes have to delete.
     pub(crate) unwanted: OrdMap<CopyId, NodeId>,
+    /// The copies of volumes that wharf has deleted by itself. Users can adopt them like unknown copies for a while.
+    pub(crate) expiring: OrdMap<CopyId, KeptCopy>,
 }
 
 /// A change of volumes by a user or the leader.
@@ -119,13 +121,24 @@ impl Volumes {
             || self.is_unwanted(copy)
     }
 
+    pub fn expiring(&self) -> impl Iterator<Item = &KeptCopy> {
+        self.expiring.values()
+    }
+
+    /// Returns when the copy of a volume that wharf has deleted is removed.
+    pub fn expiry_of(&self, copy: CopyId) -> Option<Timestamp> {
+        Some(self.expiring.get(&copy)?.until)
+    }
+
     pub fn is_unwanted(&self, copy: VolumeCopy) -> bool {
         self.unwanted.get(&copy.id) == Some(&copy.node)
     }
 
     /// Whether there are times that [`VolumeChange::ShiftTime`] changes.
     pub fn have_deadlines(&self) -> bool {
-        !self.transfers.is_empty() || self.iter().any(|volume| !volume.kept.is_empty())
+        !self.transfers.is_empty()
+            || !self.expiring.is_empty()
+            || self.iter().any(|volume| !volume.kept.is_empty())
     }
 
     pub fn transfers(&self) -> impl Iterator<Item = &Arc<Transfer>> {

@@ -34,7 +34,8 @@
 //! # Space
 //!
 //! A pass fails before it copies any content if the changed files do not fit, and whenever a write would use part
-//! of the reserve (see `space`).
+//! of the reserve (see `space`). Temporary copies of local files use reflinks where the file system has them, which
+//! need neither space nor a comparison.
 //!
 //! # Costs
 //!
@@ -55,10 +56,11 @@ use std::time::{Duration, Instant};
 use volume_archive::entry::Entry;
 
 use crate::checks::check_entry;
-use crate::error::Error;
+use crate::error::{At, Error};
 use crate::source::{Source, Writers};
 use crate::store::Temporary;
 use crate::target::Target;
+use crate::tree::version_of;
 use hashes::Hashes;
 use known::Known;
 
@@ -72,6 +74,8 @@ pub struct Copying {
     progress: Arc<Progress>,
     /// Whether the copy has to survive a crash of the host.
     is_durable: bool,
+    /// Whether files are cloned. The first refusal of the file system ends it.
+    tries_reflinks: bool,
 }
 
 /// The work of one pass. Repeat passes until one is cheap, then stop the service and run the final one.
@@ -129,12 +133,18 @@ impl Copying {
             hashes: HashMap::new(),
             progress: Arc::default(),
             is_durable: true,
+            tries_reflinks: false,
         })
     }
 
     /// Like [`Copying::new`], for a copy that need not survive a crash. Its passes do not wait for the disk.
     pub fn temporary(target: &Temporary) -> Result<Copying, Error> {
-        Ok(Copying { is_durable: false, ..Copying::new(target.path())? })
+        Copying::temporary_in(target.path())
+    }
+
+    /// Like [`Copying::temporary`], in a directory that the caller removes.
+    pub fn temporary_in(target: &Path) -> Result<Copying, Error> {
+        Ok(Copying { is_durable: false, tries_reflinks: true, ..Copying::new(target)? })
     }
 
     pub fn progress(&self) -> Arc<Progress> {
@@ -152,7 +162,17 @@ impl Copying {
         let listing = receive(source, writers)?;
         let changed = self.known.compare(&listing);
         self.arrange(&listing, &changed)?;
-        let mut jobs = jobs::plan(&listing, &changed);
+        let mut jobs = Vec::new();
+        for job in jobs::plan(&listing, &changed) {
+            if self.tries_reflinks && job.size() > 0 {
+                // Even a failed attempt empties the target's file.
+                hashes.remove(&job.entry().path);
+                if self.reflink(source, writers, &job)? {
+                    continue;
+                }
+            }
+            jobs.push(job);
+        }
         // Hashes are reused only for files with one name: a path with hard links may be linked to another file now.
         for job in jobs.iter_mut().filter(|job| job.names.len() == 1) {
             job.hashes = hashes.remove(&job.entry().path).unwrap_or_default();
@@ -189,6 +209,28 @@ impl Copying {
             }
         }
         Ok(())
+    }
+
+    /// Clones a file (ioctl_ficlone(2)); `false` if its blocks have to be copied instead.
+    fn reflink(&mut self, source: &dyn Source, writers: Writers, job: &jobs::Job<'_>) -> Result<bool, Error> {
+        let entry = job.entry();
+        let path = self.target.shown(&entry.path);
+        let Some(original) = source.file(&entry.path)? else { return Ok(false) };
+        self.target.claim(&job.names)?;
+        let copy = self.target.file(&entry.path)?;
+        // A clone cannot end in the middle of a block of a longer file.
+        copy.set_len(0).at("set the size of", &path)?;
+        if rustix::fs::ioctl_ficlone(&copy, &original).is_err() {
+            self.tries_reflinks = false;
+            return Ok(false);
+        }
+        self.target.finish(entry)?;
+        if version_of(&original).at("look at the original of", &path)? == entry.version {
+            job.names.iter().for_each(|name| self.known.finish(name));
+        } else if writers == Writers::Stopped {
+            return Err(Error::StillChanging { path });
+        }
+        Ok(true)
     }
 
     /// Returns the bytes by which the target grows.

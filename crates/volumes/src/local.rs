@@ -1,7 +1,9 @@
 //! A local directory as a source of copies.
 
+use std::fs::File;
 use std::ops::Range;
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FileType, OFlags};
@@ -20,6 +22,8 @@ use crate::tree::{self, Handle, Tree};
 /// It covers file systems that store whole seconds, the kernel's coarse clock, and writes in progress: write(2) sets
 /// the ctime before it copies the data.
 const MARGIN_SECONDS: i64 = 2;
+/// The time without changes after which a file is settled.
+pub const SETTLING_TIME: Duration = Duration::from_millis(MARGIN_SECONDS as u64 * 1000 + 1100);
 /// The size after which a message is sent. A message exceeds it by at most one entry or block.
 const MESSAGE_BYTES: usize = 512 << 10;
 /// The time after which a message is sent, even an empty one, so that the receiver can tell work from a hang.
@@ -48,6 +52,11 @@ impl LocalVolume {
     pub fn only(self, path: &str) -> Result<LocalVolume, Error> {
         check_path(path.as_bytes())?;
         Ok(LocalVolume { top: path.into(), is_part: true, ..self })
+    }
+
+    /// Returns a path by which a child process reaches this very directory, while it is open.
+    pub fn path_for_children(&self) -> PathBuf {
+        format!("/proc/{}/fd/{}", std::process::id(), self.tree.root().as_raw_fd()).into()
     }
 
     pub(crate) fn is_part(&self) -> bool {
@@ -198,6 +207,11 @@ impl Source for LocalVolume {
             self.read_range(index, range, &mut outbox)?;
         }
         outbox.flush()
+    }
+
+    fn file(&self, path: &[u8]) -> Result<Option<File>, Error> {
+        check_path(path)?;
+        self.tree.file(path, OFlags::RDONLY)
     }
 }
 

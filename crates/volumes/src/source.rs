@@ -4,6 +4,8 @@
 //! requests that are answered by streams, and serves them there from a [`crate::LocalVolume`]. Each message is below 2
 //! MiB.
 
+use std::fs::File;
+
 use volume_archive::blocks::BlockHash;
 use volume_archive::entry::{Entry, Version};
 
@@ -61,13 +63,18 @@ pub trait Source: Sync {
         receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), Error>,
     ) -> Result<(), Error>;
 
-    /// Passes the blocks that differ to `receive`, in the order of `wanted`. A request has at most 256 ranges and 512
-    /// blocks.
+    /// Passes the blocks that differ to `receive`, preferably in the order of `wanted`. A request has at most 256
+    /// ranges and 512 blocks.
     fn read(
         &self,
         wanted: &[Wanted],
         receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), Error>,
     ) -> Result<(), Error>;
+
+    /// Opens a regular file for reading; `None` if there is none at this path, or if the source is not on this host.
+    fn file(&self, _path: &[u8]) -> Result<Option<File>, Error> {
+        Ok(None)
+    }
 }
 
 /// A step of a pass that [`Watched`] announces.
@@ -112,5 +119,10 @@ impl Source for Watched<'_> {
             (self.watch)(if pieces.is_empty() { Activity::Comparing } else { Activity::Writing })?;
             receive(pieces)
         })
+    }
+
+    fn file(&self, path: &[u8]) -> Result<Option<File>, Error> {
+        (self.watch)(Activity::Comparing)?;
+        self.source.file(path)
     }
 }

@@ -182,6 +182,11 @@ pub(crate) fn allocated_bytes(stat: &Statx) -> u64 {
     stat.stx_blocks.saturating_mul(512).min(stat.stx_size.next_multiple_of(4096))
 }
 
+/// Returns the current version of an open file.
+pub fn version_of(file: &File) -> std::io::Result<Version> {
+    Ok(version(&stat(file)?))
+}
+
 pub(crate) fn version(stat: &Statx) -> Version {
     let ctime = Time { seconds: stat.stx_ctime.tv_sec, nanoseconds: stat.stx_ctime.tv_nsec };
     Version { inode: stat.stx_ino, size: stat.stx_size, ctime }

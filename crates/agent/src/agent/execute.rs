@@ -18,7 +18,9 @@ use crate::{
 impl Agent {
     pub(super) fn release(&mut self, deferred: Deferred) {
         match deferred {
-            Deferred::Hello(observed) => self.send_to_server(ToServer::Hello(self.add_notes(observed))),
+            Deferred::Hello(observed) => {
+                self.send_to_server(ToServer::Hello(self.add_notes(observed), self.core.running()))
+            }
             Deferred::Acknowledge(sequence) => {
                 self.send_to_server(ToServer::Message(AgentMessage::Acknowledged { sequence }))
             }

@@ -44,11 +44,16 @@ pub(crate) struct Frozen<'a> {
 }
 
 impl Host {
-    /// Freezes all running containers with a copy, after other freezes have ended. The caller holds
+    /// Freezes all running containers with these copies, after other freezes have ended. The caller holds
     /// [`Host::lock_exclusively`].
-    pub(crate) fn freeze_users(&self, id: CopyId) -> Result<Frozen<'_>, FreezeError> {
+    pub(crate) fn freeze_users(&self, ids: &[CopyId]) -> Result<Frozen<'_>, FreezeError> {
         let turn = self.freezes.turn.lock();
-        let containers = self.containers_with(id)?;
+        let mut containers = Vec::new();
+        for id in ids {
+            containers.extend(self.containers_with(*id)?);
+        }
+        containers.sort();
+        containers.dedup();
         let replicas = containers.iter().filter_map(|id| id.as_str().parse::<ContainerId>().ok());
         let announcement = self.freezes.announce(replicas.map(|id| id.replica).collect());
         Ok(Frozen {

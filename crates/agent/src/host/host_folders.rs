@@ -46,7 +46,7 @@ impl Host {
     }
 
     /// Returns the folder for which a copy stands. `None` for other copies.
-    pub(super) fn folder_of(&self, id: CopyId) -> Option<PathBuf> {
+    pub(crate) fn folder_of(&self, id: CopyId) -> Option<PathBuf> {
         let (all, end) = (id.is_host_folder().then(|| self.list_copies())?.ok()?, format!(".{id}"));
         let copy = all.iter().find(|copy| copy.name.as_str().ends_with(&end))?;
         self.volumes.path(&copy.name).join(LINK).read_link().ok()

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
 use agent_core::ActionError;
-use model::{ReplicaId, Restriction};
+use model::{ReplicaId, ReplicaRange, Restriction, Subnet};
 use network::LinkLocal;
 use tokio::{sync::watch, time::timeout};
 
@@ -44,8 +44,10 @@ impl Host {
         {
             return Ok(());
         }
-        if restriction.is_some_and(|restriction| !restriction.allows_link_local) {
-            self.network.set_link_local(&id, LinkLocal::Refused)?;
+        if restriction.is_some_and(|it| !it.allows_link_local || it.only_reaches.is_some()) {
+            let only = restriction.and_then(|restriction| restriction.only_reaches).map(used_parts);
+            self.network
+                .set_link_local(&id, only.map_or(LinkLocal::Refused, LinkLocal::RefusedWithAllBut))?;
             make_dir(&mark)?;
         } else if mark.exists() {
             self.network.set_link_local(&id, LinkLocal::Reachable)?;
@@ -87,4 +89,11 @@ impl Sandbox {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the subnets of the first nodes, and the virtual addresses. Private networks can lie between the two.
+fn used_parts(range: Subnet) -> [Subnet; 2] {
+    let of_services = ReplicaRange::new(range).ok().and_then(ReplicaRange::virtual_addresses);
+    [Subnet::containing(range.network(), range.prefix().max(19)), of_services]
+        .map(|part| part.unwrap_or(range))
 }

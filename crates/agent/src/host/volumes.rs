@@ -162,6 +162,11 @@ impl Host {
         }
     }
 
+    /// Returns `false` only if it is certain that no replica has created the copy yet.
+    pub(crate) fn has_had_copy(&self, key: &VolumeKey, id: CopyId) -> bool {
+        copy_name(key, id).and_then(|name| self.volumes.exists(&name)).unwrap_or(true)
+    }
+
     fn lock_copy(&self, key: &VolumeKey, id: CopyId, access: Access) -> Result<CopyLock<'_>, Error> {
         let path = self.volumes.path(&copy_name(key, id)?);
         self.copy_locks.lock(id, access, LOCK_TIMEOUT).ok_or(Error::Busy { path })

@@ -1,6 +1,6 @@
 //! Relay streams for backups and restores of volumes.
 
-mod backup;
+pub(super) mod backup;
 
 use std::io::{self, Write};
 
@@ -33,15 +33,25 @@ pub(super) async fn read(
     stream: &mut RelayStream,
 ) -> Result<(), StreamError> {
     let (host, key, id) = (host.clone(), key(request.volume)?, CopyId(request.copy));
-    let (_is_wanted, wanted) = watch::channel(());
-    let output = FrameWriter { frames: stream.sender(), wanted: wanted.clone(), runtime: Handle::current() };
-    let written = on_thread("volume-backup", move || {
-        let backup = Backup { host: &host, key: &key, id, is_cancelled: &|| wanted.has_changed().is_err() };
+    while_open("volume-backup", stream, move |output| {
+        let backup = Backup { host: &host, key: &key, id, is_cancelled: &|| output.is_closed() };
         match &request.part {
-            Some(part) => write_part(&backup, part, output).map_err(|error| StreamError::from(&*error)),
-            None => Ok(backup.write(output)?),
+            Some(part) => write_part(&backup, part, &output).map_err(|error| StreamError::from(&*error)),
+            None => Ok(backup.write(&output)?),
         }
-    });
+    })
+    .await
+}
+
+/// Runs work on a thread with this name, and waits until it ends or the server closes the stream.
+pub(super) async fn while_open(
+    name: &str,
+    stream: &mut RelayStream,
+    work: impl FnOnce(FrameWriter) -> Result<(), StreamError> + Send + 'static,
+) -> Result<(), StreamError> {
+    let (_is_wanted, wanted) = watch::channel(());
+    let output = FrameWriter { frames: stream.sender(), wanted, runtime: Handle::current() };
+    let written = on_thread(name, move || work(output));
     tokio::select! {
         written = written => written,
         () = async { while stream.receive().await.is_ok() {} } => Err(StreamError::Closed),
@@ -52,13 +62,21 @@ pub(super) async fn read(
 fn write_part(
     of: &Backup<'_>,
     part: &v1::VolumePart,
-    mut output: impl Write,
+    output: impl Write,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let (volume, _lock) = of.host.lock_for_reading(of.key, of.id)?;
     let volume = volume.only(&part.path)?;
     if !part.only_list {
         return Ok(volumes::write_archive(&volume, Writers::Running, Compression::None, output)?);
     }
+    Ok(write_list(&file_list(volume.top_entries()?), output)?)
+}
+
+pub(super) fn write_list(list: &v1::VolumeFiles, mut output: impl Write) -> io::Result<()> {
+    prost::Message::encode_to_vec(list).chunks(64 << 10).try_for_each(|chunk| output.write_all(chunk))
+}
+
+pub(super) fn file_list(entries: Vec<Entry>) -> v1::VolumeFiles {
     let file = |Entry { path, kind, attributes, version, .. }| v1::volume_files::File {
         path: format!("{}{}", String::from_utf8_lossy(&path), if kind == Kind::Directory { "/" } else { "" }),
         size_bytes: version.size,
@@ -67,8 +85,7 @@ fn write_part(
         mode: attributes.mode,
         modified_at_unix_s: attributes.mtime.seconds,
     };
-    let list = v1::VolumeFiles { files: volume.top_entries()?.into_iter().map(file).collect() };
-    Ok(prost::Message::encode_to_vec(&list).chunks(64 << 10).try_for_each(|chunk| output.write_all(chunk))?)
+    v1::VolumeFiles { files: entries.into_iter().map(file).collect() }
 }
 
 /// Sends those paths of the host that have content.
@@ -90,24 +107,33 @@ pub(super) async fn survey(
 }
 
 /// Sends everything that is written as frames.
-struct FrameWriter {
+pub(super) struct FrameWriter {
     frames: mpsc::Sender<v1::RelayFrame>,
     /// Closed when the stream has ended.
     wanted: watch::Receiver<()>,
     runtime: Handle,
 }
 
-impl Write for FrameWriter {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let frame = v1::RelayFrame { frame: Some(Frame::LoadChunk(Bytes::copy_from_slice(bytes))) };
-        let FrameWriter { frames, wanted, runtime } = self;
-        let is_sent = runtime.block_on(async {
+impl FrameWriter {
+    pub(super) fn is_closed(&self) -> bool {
+        self.wanted.has_changed().is_err()
+    }
+
+    pub(super) fn send(&self, frame: Frame) -> io::Result<()> {
+        let mut wanted = self.wanted.clone();
+        let is_sent = self.runtime.block_on(async {
             tokio::select! {
-                sent = frames.send(frame) => sent.is_ok(),
+                sent = self.frames.send(v1::RelayFrame { frame: Some(frame) }) => sent.is_ok(),
                 _ = wanted.changed() => false,
             }
         });
-        if is_sent { Ok(bytes.len()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+        if is_sent { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+    }
+}
+
+impl Write for &FrameWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.send(Frame::LoadChunk(Bytes::copy_from_slice(bytes))).map(|()| bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -5,6 +5,7 @@
 
 mod access;
 mod audit;
+pub mod backups;
 mod change;
 mod cluster;
 mod cluster_selection;
@@ -341,6 +342,8 @@ pub enum Verb {
     /// Manage volumes: list, move, back up, restore and import the data of services
     #[command(subcommand)]
     Volume(Volume),
+    /// Manage off-site backups, and recover from the loss of data, a host or the cluster
+    Backup(backups::Backups),
     /// Manage images
     #[command(subcommand)]
     Image(Image),

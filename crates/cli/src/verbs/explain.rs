@@ -113,7 +113,8 @@ fn unknown(schema: &Schema<'_>, path: &str, name: &str, fields: Option<&Map<Stri
         return failure.help(format!("did you mean {path}.{near}?"));
     }
     let kinds = schema.kinds();
-    let elsewhere = kinds.iter().find_map(|(kind, root)| find(schema, root, name, kind, 4));
+    let elsewhere =
+        (0..=4).find_map(|depth| kinds.iter().find_map(|(kind, root)| find(schema, root, name, kind, depth)));
     match elsewhere {
         Some(place) => failure.help(format!("did you mean {place}?")),
         None if names.is_empty() => failure,

@@ -4,6 +4,7 @@ pub mod apply;
 mod audit;
 mod authority;
 mod backup;
+mod backups;
 mod cluster;
 pub mod completion;
 mod context;
@@ -67,6 +68,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
     }
     let in_folder = project::folder::options(global, &verb).await;
     let global = in_folder.as_ref().unwrap_or(global);
+    let is_in_namespace = project::folder::names_objects(&verb) || matches!(verb, Verb::Status(_));
     let code = match verb {
         Verb::Apply(args) => apply::run(global, args).await?,
         Verb::Diff(args) => diff::run(global, args).await?,
@@ -125,6 +127,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Config(verb) => value_set::run(global, ValueSetKind::Config, verb).await?,
         Verb::Secret(verb) => value_set::run(global, ValueSetKind::Secret, verb).await?,
         Verb::Volume(verb) => volume::run(global, verb).await?,
+        Verb::Backup(args) => backups::run(global, args).await?,
         Verb::Image(args) => image::run(global, args).await?,
         Verb::Registry(verb) => registry::run(global, verb).await?,
         Verb::Node(args) => node::run(&mut connect(global).await?, args).await?,
@@ -155,6 +158,9 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         | Verb::Doctor(_)
         | Verb::Support(_) => return Err(needs_linux()),
     };
+    if is_in_namespace {
+        previews::note_expiry_of_arguments(global).await;
+    }
     Ok(code.into())
 }
 

@@ -1,26 +1,40 @@
-//! Notes about previews in other commands: the expiry after a deploy, and patterns that no `previews` limit.
+//! Notes about previews in other commands: their expiry, and patterns that no `previews` limit.
 //!
-//! They follow a change that has succeeded, so a failed lookup only omits them.
+//! They follow a command that has succeeded, so a failed lookup only omits them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Mutex};
 
-use client::{Client, namespaces};
+use client::{Client, Consistency, namespaces};
 use model::{Name, NamespacePattern, Scope};
 
 use super::apply::warn_of;
-use crate::output::eprint;
+use crate::{
+    args::Global,
+    connect::connect_now,
+    output::{is_quiet, report},
+};
 
-/// States which of the namespaces expire. A name alone makes a preview, so the user may not have meant one.
-pub(super) async fn note_expiry(client: &mut Client, deployed: BTreeSet<Name>) {
-    for name in deployed.iter().filter(|name| name.as_str().contains('-')) {
-        let Ok(answer) = namespaces::list(client, Some(name)).await else { return };
-        for parent in answer.found.iter().filter(|it| it.expires_at.is_some()).flat_map(|it| &it.parent) {
-            eprint(&format!(
-                "note: namespace {name} is a preview of {}, and is deleted with all its data when it expires: see \
-                 `wharf describe namespace/{name}`\n",
-                parent.name
-            ));
+/// States which of the namespaces expire, once in each run of the program.
+pub(super) async fn note_expiry(client: &mut Client, used: BTreeSet<Name>) {
+    static NOTED: Mutex<BTreeSet<Name>> = Mutex::new(BTreeSet::new());
+    for name in used.iter().filter(|name| NOTED.lock().is_ok_and(|mut noted| noted.insert((*name).clone()))) {
+        if let Some(note) = namespaces::expiry_note(client, name).await {
+            report(&format!("note: {note}\n"));
         }
+    }
+}
+
+/// Like [`note_expiry`], for the namespaces in the arguments of a command.
+pub(super) async fn note_expiry_of_arguments(global: &Global) {
+    let named = global.operands.words.iter().filter_map(|word| Name::new(word.split_once('/')?.0).ok());
+    let used: BTreeSet<Name> =
+        named.chain([global.namespace.clone()]).filter(|it| it.as_str().contains('-')).collect();
+    if !used.is_empty()
+        && !global.operands.is_stale
+        && !is_quiet()
+        && let Ok(mut client) = connect_now(global, Consistency::Linearizable).await
+    {
+        note_expiry(&mut client, used).await;
     }
 }
 

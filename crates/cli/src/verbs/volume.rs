@@ -2,7 +2,7 @@
 
 mod archive;
 mod copies;
-mod files;
+pub(super) mod files;
 mod import;
 mod moves;
 mod preparation;
@@ -61,11 +61,11 @@ pub async fn run(global: &Global, verb: Volume) -> Result<Code, Failure> {
         }
         Volume::Files { name, path, list: options } => {
             let key = find(client, global, &name).await?.volume.key;
-            files::list(client, &key, &path, &options).await?;
+            files::list(client, files::Files(&key, None), &path, &options).await?;
         }
         Volume::Cp { name, path, folder } => {
             let key = find(client, global, &name).await?.volume.key;
-            files::copy(client, &key, &path, &folder).await?;
+            files::copy(client, files::Files(&key, None), &path, &folder).await?;
         }
         Volume::Convert { name } => {
             let found = find(client, global, &name).await?;
@@ -153,7 +153,11 @@ fn existing(listing: &Listing, wanted: &ServiceKey, slot: Option<u32>) -> Result
 }
 
 /// Returns the volume to restore, which need not exist.
-async fn restored_key(client: &mut Client, global: &Global, name: &Target) -> Result<VolumeKey, Failure> {
+pub(super) async fn restored_key(
+    client: &mut Client,
+    global: &Global,
+    name: &Target,
+) -> Result<VolumeKey, Failure> {
     let key = name.key(&global.namespace);
     if let Some(found) = existing(&list(client, Some(&key.namespace)).await?, &key, name.slot)? {
         return Ok(found);

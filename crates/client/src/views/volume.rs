@@ -23,6 +23,10 @@ pub struct Volume {
     pub created_at: Option<Time>,
     pub earlier_copies: Vec<EarlierCopy>,
     pub unknown_copies: Vec<UnknownCopy>,
+    pub backed_up_at: Option<Time>,
+    /// When it is deleted with its preview.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Time>,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -74,5 +78,7 @@ pub fn volume(key: &VolumeKey, listing: &Listing) -> Volume {
         created_at: known.map(|known| Time(known.volume.created_at)),
         earlier_copies: earlier.collect(),
         unknown_copies: unknown.collect(),
+        backed_up_at: known.and_then(|known| known.backed_up_at.map(Time)),
+        expires_at: known.and_then(|known| known.expires_at.map(Time)),
     }
 }

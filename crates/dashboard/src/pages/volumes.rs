@@ -43,7 +43,7 @@ pub fn table<'a>(volumes: impl IntoIterator<Item = &'a VolumeView>) -> Markup {
         let key = &found.volume.key;
         let user = |name| Some(ServiceKey { namespace: key.namespace.clone(), name: Name::new(name).ok()? });
         [
-            html! { strong { (key) } },
+            html! { strong { (key) } @if let Some(at) = found.expires_at { small { "preview, expires " (widgets::time(at)) } } },
             if found.is_on_removed_node() {
                 html! { "a removed node" }
             } else {
@@ -53,9 +53,13 @@ pub fn table<'a>(volumes: impl IntoIterator<Item = &'a VolumeView>) -> Markup {
             state(found),
             widgets::time(found.volume.created_at),
             widgets::or_dash(found.used_bytes.map(client::display::size)),
+            found.backed_up_at.map_or(html! { "none" }, |at| widgets::age(at, client::clock::now())),
         ]
     };
-    widgets::table(["Volume", "Node", "Used by", "State", "Created", "Size"], volumes.into_iter().map(row))
+    widgets::table(
+        ["Volume", "Node", "Used by", "State", "Created", "Size", "Backup"],
+        volumes.into_iter().map(row),
+    )
 }
 
 fn state(found: &VolumeView) -> Markup {

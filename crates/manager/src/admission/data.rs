@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use model::{Name, Node, NodeId, VolumeKey};
-use store::{Rejected, ReportedCopies, State, sole_copies};
+use model::{BackupSubject, Name, Node, NodeId, VolumeKey};
+use store::{BackupChange, Rejected, ReportedCopies, State, sole_copies};
 
 use crate::{RequestError, VolumeError};
 
@@ -20,6 +20,53 @@ pub(super) fn check_clearing(state: &State, name: &Name) -> Result<(), RequestEr
     }
     Err(RequestError::VolumeInUse(format!(
         "namespace {name} has volumes and is not a preview; add --volumes to delete them with their data"
+    )))
+}
+
+/// Refuses to give up a node that works, to end a drill, and restored data that cannot be used now.
+pub(super) fn check_backup_change(
+    copies: ReportedCopies<'_>,
+    change: &BackupChange,
+) -> Result<(), RequestError> {
+    let state = copies.state;
+    match change {
+        BackupChange::Restore { lost: Some(node), .. } => check_lost(copies, *node),
+        BackupChange::Restored { ids, node, failure: None, .. } => {
+            state.node(*node).ok_or(RequestError::Rejected(vec![Rejected::NoNode(*node)]))?;
+            ids.keys().filter_map(BackupSubject::volume).try_for_each(|key| check_no_run(copies, key))
+        }
+        BackupChange::Configure { .. } if state.backups().is_drill() => {
+            Err(RequestError::VolumeInUse("this cluster is a drill, which keeps its destination".to_owned()))
+        }
+        BackupChange::Configure { destination }
+            if destination.as_ref().map(|it| &it.master_key)
+                != state.backups().destination().map(|it| &it.master_key) =>
+        {
+            let Some(volume) = state.backups().restores().find_map(|(it, _)| it.volume()) else {
+                return Ok(());
+            };
+            Err(RequestError::VolumeInUse(format!(
+                "{volume} is being restored; wait, or run `wharf backup cancel {volume}`"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub fn check_lost(copies: ReportedCopies<'_>, node: NodeId) -> Result<(), RequestError> {
+    if copies.state.node(node).is_none_or(|it| it.down_since.is_some()) && !copies.observed.is_ready(node) {
+        return Ok(());
+    }
+    let name = copies.state.node_name(node);
+    Err(RequestError::NodeInUse(format!(
+        "node {name} is not down yet; if it works, `wharf volume move` takes its present data to other nodes"
+    )))
+}
+
+fn check_no_run(copies: ReportedCopies<'_>, key: &VolumeKey) -> Result<(), RequestError> {
+    let Some(run) = copies.active_run([key]).filter(|_| copies.state.is_shared(key)) else { return Ok(()) };
+    Err(RequestError::VolumeInUse(format!(
+        "{run} uses volume {key}, and a restore stops all its users: try again when the run has ended, or cancel it"
     )))
 }
 
@@ -40,7 +87,10 @@ fn check_images(copies: ReportedCopies<'_>, node: NodeId, name: &str) -> Result<
 fn check_volumes(copies: ReportedCopies<'_>, node: NodeId, name: &str) -> Result<(), RequestError> {
     let volumes = copies.state.volumes().iter().filter(|volume| volume.current.node == node);
     let unknown = copies.all_unknown();
-    let unknown = unknown.iter().filter(|unknown| unknown.copy.node == node && !unknown.is_partial);
+    let unknown = unknown
+        .iter()
+        .filter(|unknown| unknown.copy.node == node && !unknown.is_partial)
+        .filter(|unknown| copies.state.volumes().expiry_of(unknown.copy.id).is_none());
     let unknown: Vec<String> =
         unknown.map(|unknown| format!("{} --copy {}", unknown.volume, unknown.copy.id)).collect();
     let volumes: Vec<String> = volumes.map(|volume| volume.key.to_string()).collect();
@@ -72,13 +122,7 @@ pub fn check_restore(copies: ReportedCopies<'_>, key: &VolumeKey, node: NodeId) 
             format!("node {name} takes no replicas: it is cordoned or being drained; name another one");
         return Err(RequestError::VolumeInUse(message));
     }
-    let run = copies.active_run([key]);
-    if let Some(run) = run.filter(|_| state.is_shared(key)) {
-        let message = format!(
-            "{run} uses volume {key}, and a restore stops all its users: try again when the run has ended, or cancel it"
-        );
-        return Err(RequestError::VolumeInUse(message));
-    }
+    check_no_run(copies, key)?;
     let group = state.volume_group([key]);
     if state.volumes().get(key).is_none_or(|volume| volume.current.node != node.info.id) {
         VolumeError::check_fit(state, copies.observed, &group, node.info.id)?;

@@ -19,7 +19,7 @@ use model::{Declaration, ObjectKey};
 use store::State;
 
 pub use self::{
-    data::{check_restore, others_in_group},
+    data::{check_lost, check_restore, others_in_group},
     dependencies::DependencyError,
 };
 use crate::{
@@ -45,6 +45,10 @@ impl<C: Codec> Manager<C> {
             }
             Request::Trust(change) => self.check_grants_of_login(change)?,
             Request::PushImage(change) => self.check_grants_of_push(change)?,
+            Request::Backup(change) => {
+                self.check_grants_of_backup(change)?;
+                data::check_backup_change(self.proposed_copies(), change)?;
+            }
             Request::Volume(request) => {
                 self.check_grants_of_volume(request)?;
                 if let VolumeRequest::Restore { volume, copy } = request {

@@ -96,6 +96,7 @@ pub enum Request {
     /// Names a pushed image, or removes such a name.
     PushImage(PushChange),
     Volume(VolumeRequest),
+    Backup(store::BackupChange),
 }
 
 /// A request of a user that concerns one node.

@@ -92,6 +92,16 @@ impl<C: Codec> Manager<C> {
         }
     }
 
+    pub(crate) fn check_grants_of_backup(&self, change: &store::BackupChange) -> Result<(), GrantError> {
+        let (Some(check), store::BackupChange::Restore { restores, .. }) =
+            (self.grant_check(self.proposed_state()), change)
+        else {
+            return Ok(());
+        };
+        let subjects = restores.iter().flat_map(|(target, restore)| [target, &restore.source]);
+        subjects.filter_map(model::BackupSubject::volume).try_for_each(|volume| check.content_of(volume))
+    }
+
     /// Checks that only administrators of the whole cluster change the settings that protect other namespaces.
     pub(crate) fn check_protected_settings<'a>(
         &self,

@@ -116,6 +116,7 @@ pub(crate) fn growing_namespace(command: &Command) -> Option<&Name> {
     match command {
         Command::Trust(TrustChange::PutRegistryLogin { login }) => Some(&login.namespace),
         Command::PushImage(PushChange::Put(image)) => Some(&image.name.namespace),
+        Command::Backups { change, .. } => change.restored_volume().map(|volume| &volume.namespace),
         Command::Volumes {
             change: VolumeChange::Restore { volume, .. } | VolumeChange::Adopt { volume, .. },
             ..

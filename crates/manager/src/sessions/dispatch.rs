@@ -49,7 +49,9 @@ impl<C: Codec> Manager<C> {
             let is_outdated = |replica: &Arc<Replica>| {
                 replica.desired != Desired::Stopped && self.reported_copies().is_outdated(replica)
             };
-            if self.state.replicas_on(node).any(is_outdated) {
+            let is_unchecked =
+                self.state.after_restore().unchecked.contains(&node) && self.state.node(node).is_some();
+            if is_unchecked || self.state.replicas_on(node).any(is_outdated) {
                 continue;
             }
             let sent = |id: &ReplicaId| session.sent.as_ref()?.get(id).copied();

@@ -69,7 +69,10 @@ impl<C: Codec> Manager<C> {
             one.translate(|at| clock.cluster_time(at));
             // An agent may still report replicas that the state has forgotten. The next dispatch tells it to remove
             // them.
-            let Some(replica) = self.state.replica(one.replica).filter(|r| r.node == Some(node)) else {
+            let adopted = || self.proposals.state_after(&self.state).replica(one.replica);
+            let Some(replica) =
+                self.state.replica(one.replica).or_else(adopted).filter(|r| r.node == Some(node))
+            else {
                 continue;
             };
             let service = replica.service.clone();

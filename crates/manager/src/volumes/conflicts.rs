@@ -2,7 +2,7 @@
 //! decide that. `store::ReportedCopies` finds such copies.
 
 use model::{FeatureLevel, Replica, ServiceKey, Unplaceable, VolumeCopy, VolumeKey, VolumeUse};
-use store::ReportedCopies;
+use store::{ReportedCopies, State};
 
 /// Returns the reason why no replica may use a volume, with advice. `None` if its data is certain.
 pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Option<String> {
@@ -49,6 +49,21 @@ pub fn explain_conflict(copies: ReportedCopies<'_>, volume: &VolumeKey) -> Optio
 
 /// Returns the reason why a replica has to wait for a decision or a report about its volumes.
 pub(crate) fn slot_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplaceable> {
+    let state = copies.state;
+    let waiting =
+        |reason| Unplaceable { volume_conflict: Some(reason), not_ready: 1, ..Unplaceable::default() };
+    awaited_after_restore(state, replica).map(waiting).or_else(|| copy_conflict(copies, replica)).or_else(
+        || {
+            let mut unchecked = state.after_restore().unchecked.iter().filter_map(|node| state.node(*node));
+            let name = &unchecked.find(|node| node.down_since.is_none())?.info.name;
+            Some(waiting(format!(
+                "the cluster was restored, and node {name} has not reported its replicas yet"
+            )))
+        },
+    )
+}
+
+fn copy_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Option<Unplaceable> {
     let ReportedCopies { state, observed } = copies;
     state.volume_uses(replica).into_iter().find_map(|VolumeUse { key: volume, .. }| {
         // The replica is prepared for restored data, which ends the conflict.
@@ -68,6 +83,26 @@ pub(crate) fn slot_conflict(copies: ReportedCopies<'_>, replica: &Replica) -> Op
             format!("volume {volume} is created when node {silent} has reported its volumes, or is down");
         Some(Unplaceable { volume_conflict: Some(conflict), not_ready: 1, ..Unplaceable::default() })
     })
+}
+
+/// Returns the reason why a replica waits because data or the cluster's state is restored, or a part of its data is lost.
+fn awaited_after_restore(state: &State, replica: &Replica) -> Option<String> {
+    if let Some(volume) = state.awaited_restore(replica) {
+        return Some(format!("volume {volume} is restored first; `wharf backup status` shows the progress"));
+    }
+    let node_of = |used: &VolumeUse| {
+        Some(state.node(state.volumes().next_copy(&used.key)?.node).filter(|it| it.down_since.is_none()))
+    };
+    let uses = state.volume_uses(replica);
+    let lost = uses.iter().find(|used| node_of(used) == Some(None)).map(|used| &used.key);
+    let partly_lost = lost.zip(uses.iter().find_map(|used| node_of(used)?)).map(|(volume, node)| {
+        let name = &node.info.name;
+        format!(
+            "its volume {volume} is on a lost node: `wharf backup restore {volume}` or \
+             `wharf volume restore {volume} FILE --node {name}` brings it to the others"
+        )
+    });
+    partly_lost.or_else(|| state.explain_outdated(&replica.service, replica.revision))
 }
 
 /// Returns the reason why a replica waits for a [`store::State::rival`]. Without a node, it does not replace its

@@ -83,6 +83,7 @@ impl Agent {
             level: self.level,
             volumes: self.volumes.inventory.clone(),
             tunnel_key: Some(TunnelKey([self.node.0 as u8; 32])),
+            running: None,
         }
     }
 

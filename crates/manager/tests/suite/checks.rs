@@ -134,6 +134,7 @@ impl Checks {
             | Request::PushImage(_)
             | Request::ClearNamespace { .. }
             | Request::PutOutbox(_)
+            | Request::Backup(_)
             | Request::Volume(_) => Asked::ToWrite,
         };
         assert_eq!(self.asked.insert(id, (at, asked)), None, "every request has a number of its own");

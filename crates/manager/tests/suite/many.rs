@@ -150,6 +150,7 @@ impl LargeCluster {
                 images,
                 level: model::FeatureLevel::FIRST,
                 tunnel_key: None,
+                running: None,
             },
         }
     }

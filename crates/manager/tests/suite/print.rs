@@ -144,6 +144,8 @@ impl Printer {
         match command {
             Command::Apply(apply) => format!("apply {}", apply.service),
             Command::PutOutbox(outbox) => format!("outbox of {}", outbox.receiver),
+            Command::Backups { .. } => "backups".to_owned(),
+            Command::CheckNode { .. } => "check a node".to_owned(),
             Command::Routing { .. } => "proxy settings".to_owned(),
             Command::Delete { service, .. } => format!("delete {service}"),
             Command::Scale { service, replicas, .. } => format!("scale {service} to {replicas}"),

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use model::{ImagePolicy, ImageVolumes, Mode, PlacementRules, ServiceSpec, SessionAffinity};
 
-use super::{allow_from, job, placement, route, template};
+use super::{allow_from, backup, job, placement, route, template};
 use crate::leaf::system::ALIAS;
 use crate::leaf::word::NAME;
 use crate::leaf::{BOOLEAN, Int, OneOf};
@@ -126,7 +126,7 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
              image declares with `VOLUME`. `discard`: these files are lost with their replica.",
             OneOf(&[("discard", ImageVolumes::Discard), ("keep", ImageVolumes::Keep)]),
             lens!(image_volumes),
-        )
+        ).field("backup", "The [off-site backups](../deploy/backups.md) of the volumes.", backup::policy(), lens!(backup))
         .field(
             "networks",
             "Services of any namespace with [a common \

@@ -162,6 +162,7 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 aliases: ["my_db", "db.internal"].map(str::to_owned)[..replicas as usize % 3].to_vec(),
                 image_volumes: Default::default(),
                 networks: depends_on.iter().take(2).cloned().collect(),
+                backup: model::BackupPolicy::default(),
             })
         })
         .boxed()

@@ -67,6 +67,7 @@ impl ServiceSpec {
             session_affinity: _,
             dual_stack: _,
             prefer_local: _,
+            backup: _,
             serve_unready: _,
             routes,
             aliases: _,  // Only the own namespace sees them.

@@ -1,14 +1,14 @@
-//! Firewall rules that keep a sandbox from link-local addresses.
+//! Firewall rules that keep a sandbox from link-local addresses, or from everything outside of its cluster.
 //!
 //! The tables are inside the sandbox. They therefore also cover addresses of the host itself, last as long as the
 //! sandbox, and have no gap when another program flushes the rules of the host. Neighbour discovery needs no exception,
 //! because sandboxes have static neighbours.
 
-use ::subnet::link_local_ranges;
+use ::subnet::{Ipv6Subnet, Subnet, ipv6_address, link_local_ranges};
 
 use super::{
     base::FILTER,
-    rule::{Rule, Want},
+    rule::{Rule, Want, state},
     table::{Hook, OUTPUT, Table},
     transaction::commit_unconditionally,
 };
@@ -23,6 +23,8 @@ pub enum LinkLocal {
     Reachable,
     /// New and existing connections fail at once.
     Refused,
+    /// The sandbox opens connections only within these ranges. It still answers everybody.
+    RefusedWithAllBut([Subnet; 2]),
 }
 
 /// Writes the tables in the network namespace of the calling thread.
@@ -34,9 +36,30 @@ pub(crate) fn write(versions: &[IpVersion], access: LinkLocal) -> Result<(), Err
         match access {
             LinkLocal::Reachable => table.delete(),
             LinkLocal::Refused => refuse(&mut table, version),
+            LinkLocal::RefusedWithAllBut(ranges) => confine(&mut table, version, ranges),
         }
     }
     commit_unconditionally(table.batch)
+}
+
+fn confine(table: &mut Table<'_>, version: IpVersion, ranges: [Subnet; 2]) {
+    refuse(table, version);
+    let rule = || Rule::of(version);
+    let inside = |range: Subnet| match version {
+        IpVersion::V4 => Some(rule().destination(Want::Is, range)),
+        IpVersion::V6 => {
+            Ipv6Subnet::containing(ipv6_address(range.network()), 96).map(|all| rule().ipv6_destination(all))
+        }
+    };
+    let others =
+        [rule().out_link(Want::Is, "lo"), rule().connection_state(state::ESTABLISHED | state::RELATED)];
+    ranges
+        .into_iter()
+        .filter_map(inside)
+        .chain(others)
+        .for_each(|allowed| table.rule(CHAIN, allowed.accept()));
+    table.rule(CHAIN, rule().protocol(Protocol::Tcp).reject_with_reset());
+    table.rule(CHAIN, rule().reject_as_unreachable());
 }
 
 fn refuse(table: &mut Table<'_>, version: IpVersion) {

@@ -56,6 +56,9 @@ pub struct ServiceSpec {
     /// Services of any namespace with a common network may connect to each other.
     #[prost(string, repeated, tag = "21")]
     pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent for the default.
+    #[prost(message, optional, tag = "22")]
+    pub backup: ::core::option::Option<BackupPolicy>,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -909,6 +912,37 @@ pub struct RouteTimeouts {
 pub struct Domains {
     #[prost(string, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// See `model::BackupPolicy`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupPolicy {
+    #[prost(bool, tag = "1")]
+    pub enabled: bool,
+    #[prost(string, repeated, tag = "2")]
+    pub exclude: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub schedule: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub time_zone: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "5")]
+    pub keep: ::core::option::Option<Retention>,
+    #[prost(string, optional, tag = "6")]
+    pub command: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "7")]
+    pub before_deploy: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Retention {
+    #[prost(uint32, tag = "1")]
+    pub last: u32,
+    #[prost(uint32, tag = "2")]
+    pub hourly: u32,
+    #[prost(uint32, tag = "3")]
+    pub daily: u32,
+    #[prost(uint32, tag = "4")]
+    pub weekly: u32,
+    #[prost(uint32, tag = "5")]
+    pub monthly: u32,
 }
 /// Determines whether a run may start while another run of the same job is active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -3383,6 +3417,9 @@ pub struct UnknownCopy {
     /// It has replaced the current copy in a part of the cluster's history that was lost.
     #[prost(bool, tag = "5")]
     pub is_newer: bool,
+    /// When the copy of an expired preview is removed.
+    #[prost(uint64, optional, tag = "6")]
+    pub expires_at_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeStatus {
@@ -3421,6 +3458,12 @@ pub struct VolumeStatus {
     /// The disk space of the current copy at its last measurement.
     #[prost(uint64, optional, tag = "11")]
     pub used_bytes: ::core::option::Option<u64>,
+    /// Absent if it has no off-site backup.
+    #[prost(uint64, optional, tag = "12")]
+    pub backed_up_at_unix_ms: ::core::option::Option<u64>,
+    /// When its preview is deleted.
+    #[prost(uint64, optional, tag = "13")]
+    pub expires_at_unix_ms: ::core::option::Option<u64>,
 }
 /// Moves the data of a slot to another node: this volume and all others that the same replica uses.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3487,6 +3530,9 @@ pub struct BackupVolumeRequest {
     /// Absent: the whole volume, at one moment.
     #[prost(message, optional, tag = "3")]
     pub part: ::core::option::Option<VolumePart>,
+    /// Reads the part from an off-site backup.
+    #[prost(message, optional, tag = "4")]
+    pub backup: ::core::option::Option<BackupChoice>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupVolumeResponse {
@@ -3556,6 +3602,15 @@ pub mod volume_files {
         #[prost(int64, tag = "6")]
         pub modified_at_unix_s: i64,
     }
+}
+/// Selects the newest off-site backup that meets the conditions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupChoice {
+    /// The beginning of its id.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "2")]
+    pub not_after_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RebalanceRequest {
@@ -4909,6 +4964,581 @@ pub mod notifications_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupStorage {
+    #[prost(string, tag = "1")]
+    pub location: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub region: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, tag = "3")]
+    pub access_key: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub secret_key: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "5")]
+    pub ca: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupDestination {
+    #[prost(message, optional, tag = "1")]
+    pub storage: ::core::option::Option<BackupStorage>,
+    #[prost(string, tag = "2")]
+    pub recovery_key: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub master_key: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub is_drill: bool,
+    #[prost(uint64, tag = "5")]
+    pub since_unix_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredBackup {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "3")]
+    pub at_unix_ms: u64,
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    pub subjects: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    #[prost(message, optional, tag = "5")]
+    pub keep: ::core::option::Option<Retention>,
+    #[prost(string, repeated, tag = "6")]
+    pub needs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "7")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupFailure {
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub at_unix_ms: u64,
+    #[prost(uint32, tag = "3")]
+    pub count: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingRestore {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub backup: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(fixed64, optional, tag = "4")]
+    pub node: ::core::option::Option<u64>,
+    #[prost(enumeration = "RestoreCause", tag = "5")]
+    pub cause: i32,
+    #[prost(message, optional, tag = "6")]
+    pub failure: ::core::option::Option<BackupFailure>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupRecord {
+    #[prost(uint64, optional, tag = "1")]
+    pub done_at_unix_ms: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "2")]
+    pub last: ::core::option::Option<StoredBackup>,
+    #[prost(message, optional, tag = "3")]
+    pub failure: ::core::option::Option<BackupFailure>,
+    #[prost(uint64, optional, tag = "4")]
+    pub requested: ::core::option::Option<u64>,
+    #[prost(btree_map = "string, uint64", tag = "5")]
+    pub awaited_by: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    #[prost(bool, tag = "6")]
+    pub was_excluded: bool,
+    #[prost(message, optional, tag = "7")]
+    pub restore: ::core::option::Option<PendingRestore>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SubjectRecord {
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub record: ::core::option::Option<BackupRecord>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupSubjects {
+    #[prost(string, repeated, tag = "1")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A change in the log. See `store::BackupChange`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupChange {
+    #[prost(uint64, tag = "8")]
+    pub at_unix_ms: u64,
+    #[prost(oneof = "backup_change::Kind", tags = "1, 2, 3, 4, 5, 6, 7")]
+    pub kind: ::core::option::Option<backup_change::Kind>,
+}
+/// Nested message and enum types in `BackupChange`.
+pub mod backup_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Configure {
+        #[prost(message, optional, tag = "1")]
+        pub destination: ::core::option::Option<super::BackupDestination>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Ended {
+        #[prost(string, repeated, tag = "1")]
+        pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(uint64, tag = "2")]
+        pub began: u64,
+        #[prost(uint64, tag = "3")]
+        pub wall_unix_ms: u64,
+        #[prost(message, optional, tag = "4")]
+        pub backup: ::core::option::Option<super::StoredBackup>,
+        #[prost(string, optional, tag = "5")]
+        pub failure: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Restore {
+        #[prost(btree_map = "string, message", tag = "1")]
+        pub restores: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            super::PendingRestore,
+        >,
+        #[prost(fixed64, optional, tag = "2")]
+        pub lost: ::core::option::Option<u64>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Restored {
+        #[prost(btree_map = "string, fixed64", tag = "1")]
+        pub ids: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            u64,
+        >,
+        #[prost(fixed64, tag = "2")]
+        pub node: u64,
+        #[prost(uint64, tag = "3")]
+        pub wall_unix_ms: u64,
+        #[prost(string, optional, tag = "4")]
+        pub failure: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Configure(Configure),
+        #[prost(message, tag = "2")]
+        Request(super::BackupSubjects),
+        #[prost(message, tag = "3")]
+        Ended(Ended),
+        #[prost(message, tag = "4")]
+        Restore(Restore),
+        #[prost(message, tag = "5")]
+        Restored(Restored),
+        #[prost(message, tag = "6")]
+        CancelRestores(super::BackupSubjects),
+        /// A state in the format of snapshots.
+        #[prost(bytes, tag = "7")]
+        Import(::prost::bytes::Bytes),
+    }
+}
+/// See `model/src/after_restore.rs`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AfterRestore {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub unchecked: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "2")]
+    pub generations: ::prost::alloc::vec::Vec<after_restore::Numbered>,
+    #[prost(message, repeated, tag = "3")]
+    pub outdated: ::prost::alloc::vec::Vec<after_restore::Numbered>,
+}
+/// Nested message and enum types in `AfterRestore`.
+pub mod after_restore {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Numbered {
+        #[prost(message, optional, tag = "1")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+        #[prost(uint64, tag = "2")]
+        pub number: u64,
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunningReplicas {
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<running_replicas::Running>,
+}
+/// Nested message and enum types in `RunningReplicas`.
+pub mod running_replicas {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Running {
+        #[prost(fixed64, tag = "1")]
+        pub id: u64,
+        #[prost(message, optional, tag = "2")]
+        pub service: ::core::option::Option<super::ServiceKey>,
+        #[prost(uint32, tag = "3")]
+        pub slot: u32,
+        #[prost(uint64, tag = "4")]
+        pub revision: u64,
+        #[prost(btree_map = "string, fixed64", tag = "5")]
+        pub volumes: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            u64,
+        >,
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CheckNode {
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    #[prost(message, optional, tag = "2")]
+    pub running: ::core::option::Option<RunningReplicas>,
+    #[prost(uint64, tag = "3")]
+    pub at_unix_ms: u64,
+}
+/// Work at the destination. The leader sends it to an agent, and the agent to its worker process.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupJob {
+    #[prost(message, optional, tag = "1")]
+    pub storage: ::core::option::Option<BackupStorage>,
+    /// The recovery key for `unlock`, and otherwise the master key.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_read_only: bool,
+    /// Set by the agent.
+    #[prost(string, tag = "4")]
+    pub cache: ::prost::alloc::string::String,
+    #[prost(oneof = "backup_job::Work", tags = "5, 6, 7, 8, 9, 10, 11, 12, 13")]
+    pub work: ::core::option::Option<backup_job::Work>,
+}
+/// Nested message and enum types in `BackupJob`.
+pub mod backup_job {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Nothing {}
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Save {
+        #[prost(message, repeated, tag = "1")]
+        pub folders: ::prost::alloc::vec::Vec<Folder>,
+        #[prost(string, repeated, tag = "2")]
+        pub parents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(string, repeated, tag = "3")]
+        pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(uint64, tag = "4")]
+        pub begun_unix_ms: u64,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Folders {
+        #[prost(message, repeated, tag = "1")]
+        pub folders: ::prost::alloc::vec::Vec<Folder>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Folder {
+        #[prost(string, tag = "1")]
+        pub subject: ::prost::alloc::string::String,
+        /// The copy of a volume.
+        #[prost(fixed64, tag = "2")]
+        pub copy: u64,
+        /// The backup to restore or read, and the subject in it.
+        #[prost(string, tag = "3")]
+        pub backup: ::prost::alloc::string::String,
+        #[prost(string, tag = "4")]
+        pub source: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "5")]
+        pub part: ::core::option::Option<super::VolumePart>,
+        /// Set by the agent.
+        #[prost(string, tag = "6")]
+        pub directory: ::prost::alloc::string::String,
+        #[prost(string, tag = "7")]
+        pub staging: ::prost::alloc::string::String,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum Work {
+        /// Reports the `master_key`. If true, a missing repository is created.
+        #[prost(bool, tag = "5")]
+        Unlock(bool),
+        /// Opens the repository, and unless it is read-only, writes, reads and deletes an object.
+        #[prost(message, tag = "6")]
+        Probe(Nothing),
+        /// Reports each `snapshot`.
+        #[prost(message, tag = "7")]
+        List(Nothing),
+        /// Reports the new `snapshot`, and the `skipped` folders. The state follows in `load_chunk` frames.
+        #[prost(message, tag = "8")]
+        Save(Save),
+        #[prost(message, tag = "9")]
+        Restore(Folders),
+        /// The agent sends the state, or the `part` of a volume, in `load_chunk` frames.
+        #[prost(message, tag = "10")]
+        Read(Folder),
+        #[prost(message, tag = "11")]
+        Prune(super::BackupIds),
+        /// Reads the part with this number back.
+        #[prost(uint32, tag = "12")]
+        Check(u32),
+        /// Unlike `prune`, it frees no space, and can run beside backups.
+        #[prost(message, tag = "13")]
+        Forget(super::BackupIds),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupIds {
+    #[prost(string, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupReport {
+    #[prost(oneof = "backup_report::Report", tags = "1, 2, 3, 4, 5, 6, 7")]
+    pub report: ::core::option::Option<backup_report::Report>,
+}
+/// Nested message and enum types in `BackupReport`.
+pub mod backup_report {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Progress {
+        #[prost(uint64, tag = "1")]
+        pub done_bytes: u64,
+        #[prost(uint64, tag = "2")]
+        pub total_bytes: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Snapshot {
+        #[prost(string, tag = "1")]
+        pub id: ::prost::alloc::string::String,
+        #[prost(uint64, tag = "2")]
+        pub at_unix_ms: u64,
+        #[prost(string, repeated, tag = "3")]
+        pub paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(string, repeated, tag = "4")]
+        pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+        #[prost(uint64, tag = "5")]
+        pub bytes: u64,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    #[prost(skip_debug)]
+    pub struct Skipped {
+        #[prost(string, tag = "1")]
+        pub subject: ::prost::alloc::string::String,
+        /// Absent if no replica has created the volume yet.
+        #[prost(string, optional, tag = "2")]
+        pub failure: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum Report {
+        #[prost(message, tag = "1")]
+        Progress(Progress),
+        #[prost(string, tag = "2")]
+        MasterKey(::prost::alloc::string::String),
+        #[prost(message, tag = "3")]
+        Snapshot(Snapshot),
+        #[prost(message, tag = "4")]
+        Skipped(Skipped),
+        /// The worker process sends the others only to its agent.
+        #[prost(message, tag = "5")]
+        Files(super::VolumeFiles),
+        /// Freezes or thaws the users of the volumes. The agent answers with one byte, or ends the process.
+        #[prost(bool, tag = "6")]
+        Freeze(bool),
+        #[prost(string, tag = "7")]
+        Error(::prost::alloc::string::String),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetBackupsRequest {
+    /// Absent: all namespaces that the caller may read.
+    #[prost(string, optional, tag = "1")]
+    pub namespace: ::core::option::Option<::prost::alloc::string::String>,
+    /// Also asks the destination for all backups.
+    #[prost(bool, tag = "2")]
+    pub lists: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetBackupsResponse {
+    /// Absent without a destination.
+    #[prost(string, optional, tag = "1")]
+    pub location: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub is_drill: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub items: ::prost::alloc::vec::Vec<get_backups_response::Item>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub backups: ::prost::alloc::vec::Vec<StoredBackup>,
+}
+/// Nested message and enum types in `GetBackupsResponse`.
+pub mod get_backups_response {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Item {
+        #[prost(string, tag = "1")]
+        pub subject: ::prost::alloc::string::String,
+        #[prost(uint64, optional, tag = "2")]
+        pub last_at_unix_ms: ::core::option::Option<u64>,
+        #[prost(uint64, optional, tag = "3")]
+        pub next_at_unix_ms: ::core::option::Option<u64>,
+        #[prost(bool, tag = "4")]
+        pub is_excluded: bool,
+        /// Absent unless a backup is requested, runs or has failed.
+        #[prost(message, optional, tag = "5")]
+        pub backup: ::core::option::Option<Activity>,
+        #[prost(message, optional, tag = "6")]
+        pub restore: ::core::option::Option<Activity>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Activity {
+        /// False after a failure that ended the request.
+        #[prost(bool, tag = "1")]
+        pub is_pending: bool,
+        #[prost(string, optional, tag = "2")]
+        pub failure: ::core::option::Option<::prost::alloc::string::String>,
+        /// Present while a node works on it.
+        #[prost(message, optional, tag = "3")]
+        pub progress: ::core::option::Option<super::backup_report::Progress>,
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeBackupsRequest {
+    #[prost(oneof = "change_backups_request::Change", tags = "1, 2, 3, 4, 5")]
+    pub change: ::core::option::Option<change_backups_request::Change>,
+}
+/// Nested message and enum types in `ChangeBackupsRequest`.
+pub mod change_backups_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "1")]
+        SetUp(super::BackupAccess),
+        #[prost(message, tag = "2")]
+        TurnOff(super::backup_job::Nothing),
+        #[prost(message, tag = "3")]
+        Start(super::BackupSubjects),
+        #[prost(message, tag = "4")]
+        CancelRestores(super::BackupSubjects),
+        /// An id can be cut off after eight characters.
+        #[prost(message, tag = "5")]
+        Remove(super::BackupIds),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct BackupAccess {
+    #[prost(message, optional, tag = "1")]
+    pub storage: ::core::option::Option<BackupStorage>,
+    /// A setup ignores it if the cluster has a key for this location.
+    #[prost(string, tag = "2")]
+    pub recovery_key: ::prost::alloc::string::String,
+}
+/// The fields answer `set_up`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct ChangeBackupsResponse {
+    #[prost(string, tag = "1")]
+    pub recovery_key: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub tested_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub untested_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreBackupsRequest {
+    #[prost(message, optional, tag = "4")]
+    pub choice: ::core::option::Option<BackupChoice>,
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+    #[prost(oneof = "restore_backups_request::Scope", tags = "1, 2, 3")]
+    pub scope: ::core::option::Option<restore_backups_request::Scope>,
+}
+/// Nested message and enum types in `RestoreBackupsRequest`.
+pub mod restore_backups_request {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Volumes {
+        /// The subjects in the backup by the subjects that get their data.
+        #[prost(btree_map = "string, string", tag = "1")]
+        pub sources: ::prost::alloc::collections::BTreeMap<
+            ::prost::alloc::string::String,
+            ::prost::alloc::string::String,
+        >,
+        #[prost(string, optional, tag = "2")]
+        pub node: ::core::option::Option<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Cluster {
+        #[prost(message, optional, tag = "1")]
+        pub access: ::core::option::Option<super::BackupAccess>,
+        #[prost(bool, tag = "2")]
+        pub is_drill: bool,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Scope {
+        #[prost(message, tag = "1")]
+        Volumes(Volumes),
+        /// The name or id of a lost node.
+        #[prost(string, tag = "2")]
+        Host(::prost::alloc::string::String),
+        #[prost(message, tag = "3")]
+        Cluster(Cluster),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreBackupsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub items: ::prost::alloc::vec::Vec<restore_backups_response::Item>,
+    /// Sentences about further effects.
+    #[prost(string, repeated, tag = "2")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `RestoreBackupsResponse`.
+pub mod restore_backups_response {
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Item {
+        #[prost(string, tag = "1")]
+        pub subject: ::prost::alloc::string::String,
+        /// Absent if there is none.
+        #[prost(message, optional, tag = "2")]
+        pub backup: ::core::option::Option<super::StoredBackup>,
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RestoreCause {
+    Unspecified = 0,
+    Request = 1,
+    LostHost = 2,
+    LostCluster = 3,
+}
+impl RestoreCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RESTORE_CAUSE_UNSPECIFIED",
+            Self::Request => "RESTORE_CAUSE_REQUEST",
+            Self::LostHost => "RESTORE_CAUSE_LOST_HOST",
+            Self::LostCluster => "RESTORE_CAUSE_LOST_CLUSTER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RESTORE_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RESTORE_CAUSE_REQUEST" => Some(Self::Request),
+            "RESTORE_CAUSE_LOST_HOST" => Some(Self::LostHost),
+            "RESTORE_CAUSE_LOST_CLUSTER" => Some(Self::LostCluster),
+            _ => None,
+        }
+    }
+}
 /// What a receiver was told, and what it still has to get.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outbox {
@@ -5025,7 +5655,7 @@ impl NoticeEvent {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -5305,6 +5935,10 @@ pub mod command {
         ChangeRouting(super::RoutingChange),
         #[prost(message, tag = "37")]
         PutOutbox(super::Outbox),
+        #[prost(message, tag = "60")]
+        ChangeBackups(super::BackupChange),
+        #[prost(message, tag = "61")]
+        CheckNode(super::CheckNode),
     }
 }
 /// A normalized image name, and the images that nodes have under this name.
@@ -5639,7 +6273,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -5751,6 +6385,14 @@ pub mod snapshot_record {
         RestrictedNamespace(super::RestrictedNamespace),
         #[prost(message, tag = "51")]
         Outbox(super::Outbox),
+        #[prost(message, tag = "60")]
+        BackupDestination(super::BackupDestination),
+        #[prost(message, tag = "61")]
+        BackupRecord(super::SubjectRecord),
+        #[prost(message, tag = "62")]
+        AfterRestore(super::AfterRestore),
+        #[prost(message, tag = "63")]
+        ExpiringCopy(super::volume::KeptCopy),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -6105,6 +6747,9 @@ pub struct Restriction {
     /// Whether the role ci has deployed this revision of the service, or an earlier one.
     #[prost(bool, tag = "4")]
     pub is_of_ci: bool,
+    /// In a drill, the only range of addresses to which the replica can connect.
+    #[prost(message, optional, tag = "5")]
+    pub only_reaches: ::core::option::Option<Subnet>,
 }
 /// A namespace in which the role ci could act.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8598,6 +9243,79 @@ pub mod control_client {
                 .insert(GrpcMethod::new("wharf.v1.Control", "RestoreVolume"));
             self.inner.client_streaming(req, path, codec).await
         }
+        /// Off-site backups. The leader does the work after it has answered, and `GetBackups` shows the progress.
+        pub async fn get_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetBackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/GetBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "GetBackups"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn change_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeBackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/ChangeBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "ChangeBackups"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn restore_backups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreBackupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/RestoreBackups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("wharf.v1.Control", "RestoreBackups"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Cordons, drains, labels or removes a node.
         pub async fn change_node(
             &mut self,
@@ -9127,6 +9845,28 @@ pub mod control_server {
             request: tonic::Request<tonic::Streaming<super::RestoreVolumeRequest>>,
         ) -> std::result::Result<
             tonic::Response<super::RestoreVolumeResponse>,
+            tonic::Status,
+        >;
+        /// Off-site backups. The leader does the work after it has answered, and `GetBackups` shows the progress.
+        async fn get_backups(
+            &self,
+            request: tonic::Request<super::GetBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetBackupsResponse>,
+            tonic::Status,
+        >;
+        async fn change_backups(
+            &self,
+            request: tonic::Request<super::ChangeBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeBackupsResponse>,
+            tonic::Status,
+        >;
+        async fn restore_backups(
+            &self,
+            request: tonic::Request<super::RestoreBackupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreBackupsResponse>,
             tonic::Status,
         >;
         /// Cordons, drains, labels or removes a node.
@@ -10385,6 +11125,141 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/wharf.v1.Control/GetBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetBackupsSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::GetBackupsRequest>
+                    for GetBackupsSvc<T> {
+                        type Response = super::GetBackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::get_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/ChangeBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeBackupsSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::ChangeBackupsRequest>
+                    for ChangeBackupsSvc<T> {
+                        type Response = super::ChangeBackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::change_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/RestoreBackups" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreBackupsSvc<T: Control>(pub Arc<T>);
+                    impl<
+                        T: Control,
+                    > tonic::server::UnaryService<super::RestoreBackupsRequest>
+                    for RestoreBackupsSvc<T> {
+                        type Response = super::RestoreBackupsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreBackupsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::restore_backups(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreBackupsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/wharf.v1.Control/ChangeNode" => {
                     #[allow(non_camel_case_types)]
                     struct ChangeNodeSvc<T: Control>(pub Arc<T>);
@@ -11241,6 +12116,9 @@ pub struct Hello {
     /// Absent if it is empty, and for agents below feature level 15.
     #[prost(message, optional, tag = "8")]
     pub volumes: ::core::option::Option<VolumeInventory>,
+    /// Absent for agents below feature level 22.
+    #[prost(message, optional, tag = "9")]
+    pub running: ::core::option::Option<RunningReplicas>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Report {
@@ -11644,7 +12522,7 @@ pub struct Open {
     pub stream: u64,
     #[prost(
         oneof = "open::Request",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23, 24, 25, 26, 27, 28"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub request: ::core::option::Option<open::Request>,
 }
@@ -11914,6 +12792,9 @@ pub mod open {
         ListImageVolumes(ListImageVolumes),
         #[prost(message, tag = "28")]
         SurveyFolders(SurveyFolders),
+        /// The agent sends `backup` frames.
+        #[prost(message, tag = "29")]
+        Backup(super::BackupJob),
     }
 }
 /// A port of a host.
@@ -11928,7 +12809,7 @@ pub struct HostPort {
 pub struct RelayFrame {
     #[prost(
         oneof = "relay_frame::Frame",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub frame: ::core::option::Option<relay_frame::Frame>,
 }
@@ -12123,6 +13004,8 @@ pub mod relay_frame {
         History(super::NodeHistory),
         #[prost(message, tag = "18")]
         Paths(Paths),
+        #[prost(message, tag = "19")]
+        Backup(super::BackupReport),
     }
 }
 /// The configuration that an agent gives to its proxy. The two can have different versions.

@@ -62,6 +62,8 @@ pub struct Hello {
     /// `None` if the node cannot encrypt packets to others.
     pub tunnel_key: Option<TunnelKey>,
     pub volumes: VolumeInventory,
+    /// `None` for older agents.
+    pub running: Option<Vec<model::RunningReplica>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -189,6 +191,7 @@ table::conversions! {
     }
 
     Hello as v1::Hello {
+        running: optional,
         protocol_version: same,
         node: required,
         observed: list,

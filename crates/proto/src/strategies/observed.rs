@@ -165,7 +165,13 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
                     |number| model::FolderGrant { path: format!("/srv/{number}"), read_only: number == 1 };
                 let (folders, is_of_ci) = ((0..pick % 3).map(folder).collect(), pick % 4 == 0);
                 let (allows_link_local, allows_host_users) = (pick % 5 < 2, pick % 7 < 3);
-                Arc::new(model::Restriction { allows_link_local, allows_host_users, folders, is_of_ci })
+                Arc::new(model::Restriction {
+                    allows_link_local,
+                    allows_host_users,
+                    folders,
+                    is_of_ci,
+                    only_reaches: None,
+                })
             }),
             skips_scripts: pick % 5 == 0,
         };
@@ -223,6 +229,7 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
             level,
             sent_at,
             tunnel_key,
+            running: None,
         });
     let report = (observed(), vec(container_exit(), 0..3), sent_at(), tunnel_key())
         .prop_map(|(observed, exits, sent_at, tunnel_key)| Report { observed, exits, sent_at, tunnel_key });

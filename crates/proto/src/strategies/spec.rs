@@ -55,6 +55,13 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 on_drain: if replicas % 2 == 0 { OnDrain::Wait } else { OnDrain::Move },
                 dual_stack: replicas % 3 == 0,
                 prefer_local: replicas % 2 == 0,
+                backup: model::BackupPolicy {
+                    enabled: replicas % 3 != 0,
+                    schedule: (replicas % 2 == 0).then(|| "*/5 * * * *".to_owned()),
+                    keep: (replicas % 5 == 0).then(|| model::Retention::from_counts([0, 1, 2, 3, 4])),
+                    before_deploy: replicas % 7 == 0,
+                    ..Default::default()
+                },
                 serve_unready: replicas % 5 == 0,
                 routes,
                 ..ServiceSpec::new(template)

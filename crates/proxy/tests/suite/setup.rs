@@ -146,7 +146,8 @@ impl Setup {
     #[track_caller]
     pub fn expect_responses(&mut self, expected: &[(u64, u64, u64)]) {
         eventually(expected.to_vec(), || {
-            for report in self.proxy.take_responses() {
+            // A report without responses says that requests are running.
+            for report in self.proxy.take_responses().into_iter().filter(|report| report.total > 0) {
                 let sums = self.responses.entry(report.revision.0).or_default();
                 *sums = (sums.0 + report.total, sums.1 + report.failed);
             }

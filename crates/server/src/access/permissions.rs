@@ -11,6 +11,7 @@ use trust::permissions::Permission::{self, *};
 
 use crate::grpc_errors::invalid;
 
+mod backups;
 mod images;
 mod objects;
 mod oidc;

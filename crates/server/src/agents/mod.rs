@@ -296,12 +296,13 @@ fn read_first(first: Option<v1::AgentMessage>) -> Result<FirstMessage, Status> {
                 sent_at,
                 tunnel_key,
                 mut volumes,
+                running,
                 ..
             } = hello;
             text_limits::limit_inventory(&mut volumes);
             text_limits::limit_node(&mut info)?;
             text_limits::limit_observed(&mut observed);
-            let hello = Hello { info, sent_at, observed, images, level, tunnel_key, volumes };
+            let hello = Hello { info, sent_at, observed, images, level, tunnel_key, volumes, running };
             Ok(FirstMessage::Hello(Box::new(hello)))
         }
         AgentMessage::Introduction { mut node, .. } => {

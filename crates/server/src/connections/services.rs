@@ -125,7 +125,7 @@ impl Services<'_> {
 
     fn services(self) -> Routes {
         let Services { leader, cluster, keys, data_dir, member } = self;
-        let Leader { event_loop, relays, audit, finder, issuers, notifier, pushed } = leader;
+        let Leader { event_loop, relays, audit, finder, issuers, notifier, backups, pushed } = leader;
         let own = member.map(|member| MemberId(member.id()));
         let to_leader = || {
             ForwardToLeader(
@@ -163,7 +163,8 @@ impl Services<'_> {
         );
         let monitoring = MetricsServer::new(monitoring).max_encoding_message_size(MAX_MESSAGE_BYTES);
 
-        let control = Control::new(event_loop.clone(), relays.clone(), authorizer.clone(), own, finder);
+        let control =
+            Control::new(event_loop.clone(), relays.clone(), authorizer.clone(), own, finder, backups);
         let control = ControlServer::new(control);
         let control =
             control.max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);

@@ -4,6 +4,7 @@
 //! This file authorizes each call and records writes in the audit log, through [`Authorizer`]. The other files
 //! implement the calls, one kind each.
 
+mod backups;
 mod chosen;
 mod clear_namespace;
 mod exec;
@@ -56,6 +57,7 @@ pub(crate) struct Control {
     own: Option<MemberId>,
     answers: registries::Answers,
     finder: crate::problem_finder::Finder,
+    backups: crate::leader::backups::Running,
 }
 
 impl Control {
@@ -65,8 +67,9 @@ impl Control {
         authorizer: Authorizer,
         own: Option<MemberId>,
         finder: crate::problem_finder::Finder,
+        backups: crate::leader::backups::Running,
     ) -> Control {
-        Control { event_loop, relays, authorizer, own, finder, answers: Default::default() }
+        Control { event_loop, relays, authorizer, own, finder, backups, answers: Default::default() }
     }
 }
 
@@ -79,6 +82,7 @@ authorized_calls! {
         list_value_sets(v1::ListValueSetsRequest) -> v1::ListValueSetsResponse = do_list_value_sets;
         list_namespaces(v1::ListNamespacesRequest) -> v1::ListNamespacesResponse = do_list_namespaces;
         list_volumes(v1::ListVolumesRequest) -> v1::ListVolumesResponse = do_list_volumes;
+        get_backups(v1::GetBackupsRequest) -> v1::GetBackupsResponse = do_get_backups;
         get_overview(v1::GetOverviewRequest) -> v1::GetOverviewResponse = do_get_overview;
         status(v1::StatusRequest) -> v1::StatusResponse = do_status;
         watch(v1::StatusRequest) -> Self::WatchStream = do_watch;
@@ -108,6 +112,8 @@ authorized_calls! {
         move_volume(v1::MoveVolumeRequest) -> v1::MoveVolumeResponse = do_move_volume;
         change_volume(v1::ChangeVolumeRequest) -> v1::ChangeVolumeResponse = do_change_volume;
         remove_volume(v1::RemoveVolumeRequest) -> v1::RemoveVolumeResponse = do_remove_volume;
+        change_backups(v1::ChangeBackupsRequest) -> v1::ChangeBackupsResponse = do_change_backups;
+        restore_backups(v1::RestoreBackupsRequest) -> v1::RestoreBackupsResponse = do_restore_backups;
         change_node(v1::ChangeNodeRequest) -> v1::ChangeNodeResponse = do_change_node;
         pull_image(v1::PullImageRequest) -> v1::PullImageResponse = do_pull_image;
         remove_image(v1::RemoveImageRequest) -> v1::RemoveImageResponse = do_remove_image;

@@ -150,7 +150,7 @@ fn volume_key(wire: Option<v1::VolumeKey>) -> Result<VolumeKey, Status> {
     wire.ok_or_else(|| invalid("the request names no volume"))?.try_into().map_err(invalid)
 }
 
-fn reported(view: &View) -> ReportedCopies<'_> {
+pub(super) fn reported(view: &View) -> ReportedCopies<'_> {
     ReportedCopies { state: &view.state, observed: &view.observed }
 }
 
@@ -192,6 +192,15 @@ fn status(view: &View, volume: &Arc<Volume>) -> v1::VolumeStatus {
             .and_then(|it| Some(it.volume_sizes.get(&volume.current.id)?.0)),
         shared_by: if view.state.is_shared(&volume.key) { mounting } else { Vec::new() },
         is_moved_by_drain: view.state.is_moved_by_drain(volume),
+        backed_up_at_unix_ms: view
+            .state
+            .backups()
+            .of_volume(&volume.key)
+            .and_then(|it| Some(it.last.as_ref()?.at.0)),
+        expires_at_unix_ms: view
+            .state
+            .preview(&volume.key.namespace)
+            .and_then(|it| Some(view.state.expiry_of(it)?.0)),
     }
 }
 
@@ -201,6 +210,7 @@ fn unknown_status(view: &View, unknown: &UnknownCopy) -> v1::UnknownCopy {
         id: unknown.copy.id.0,
         node_name: view.state.node_name(unknown.copy.node),
         is_partial: unknown.is_partial,
+        expires_at_unix_ms: view.state.volumes().expiry_of(unknown.copy.id).map(|at| at.0),
         is_newer: reported(view).newer(&unknown.volume) == Some(unknown.copy.id),
     }
 }

@@ -1,6 +1,6 @@
 //! The loops that run while this server leads. [`Leader::run`] lists them, and `supervisor` runs them.
 //!
-//! A loop does only I/O. Its decisions are in the pure crates `certificates` and `notifications`, or in
+//! A loop does only I/O. Its decisions are in the pure crates `backups`, `certificates` and `notifications`, or in
 //! `manager::upkeep`. Rules for a loop:
 //! - It never returns, and does not watch the leadership.
 //! - It can be cancelled at each `await`, and begins again from the replicated state.
@@ -11,6 +11,7 @@
 mod supervisor;
 
 mod authority_rotation;
+pub(crate) mod backups;
 mod certificates;
 mod image_copies;
 mod login_upkeep;
@@ -35,6 +36,7 @@ pub(crate) struct Leader {
     pub(crate) finder: Finder,
     pub(crate) issuers: Issuers,
     pub(crate) notifier: Notifier,
+    pub(crate) backups: backups::Running,
     /// Images that were just pushed, and have a single copy.
     pub(crate) pushed: broadcast::Sender<Digest>,
 }
@@ -45,16 +47,19 @@ impl Leader {
         relays: Relays,
         audit: AuditLog,
         finder: Finder,
+        cluster: model::ClusterId,
     ) -> Leader {
+        let backups = backups::Running { cluster, progress: Default::default() };
         let (issuers, notifier) = (Issuers::new(event_loop.clone()), Notifier::new(event_loop.clone()));
         let pushed = broadcast::Sender::new(image_copies::MAX_QUEUED_PUSHES);
-        Leader { event_loop, relays, audit, finder, issuers, notifier, pushed }
+        Leader { event_loop, relays, audit, finder, issuers, notifier, backups, pushed }
     }
 
     /// Ends with the event loop.
     pub(crate) async fn run(self) {
         Supervisor::new(self.event_loop.term_led(), self)
             .with("authority rotation", authority_rotation::run)
+            .with("backups", backups::run)
             .with("certificates", certificates::run)
             .with("image copies", image_copies::run)
             .with("login upkeep", login_upkeep::run)

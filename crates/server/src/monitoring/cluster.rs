@@ -10,6 +10,7 @@ pub(super) fn describe(page: &mut Page, view: &View) {
     describe_nodes(page, view);
     describe_services(page, view);
     super::jobs::describe(page, view);
+    super::backups::describe(page, view);
 }
 
 fn describe_nodes(page: &mut Page, view: &View) {

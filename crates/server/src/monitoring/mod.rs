@@ -1,9 +1,10 @@
 //! The gRPC service that returns metrics in the text format of Prometheus.
 //!
 //! - `requests`: counts the calls of users.
-//! - `cluster`: metrics of nodes and services, only from the leader. `jobs` and `certificates` are similar.
+//! - `cluster`: metrics of nodes and services, only from the leader. `jobs`, `backups` and `certificates` are similar.
 //! - `http`: the same metrics over HTTP, and the list of scrape targets.
 
+mod backups;
 mod certificates;
 mod cluster;
 pub(crate) mod http;

@@ -68,6 +68,7 @@ pub(crate) fn hello(node: u64, observed: Vec<Observed>, images: Vec<NodeImage>) 
         level: model::FeatureLevel::FIRST,
         sent_at: None,
         tunnel_key: None,
+        running: None,
     }
 }
 

@@ -175,6 +175,8 @@ fn kind(command: &Command) -> String {
         Command::PutNamespace(put) => format!("put namespace {}", put.name),
         Command::ClearNamespace { name, .. } => format!("clear namespace {name}"),
         Command::DeleteNamespace { name, .. } => format!("delete namespace {name}"),
+        Command::Backups { change, .. } => format!("{change:?}"),
+        Command::CheckNode { node, .. } => format!("check node {}", node.0),
         Command::Volumes { change, .. } => format!("{change:?}"),
         Command::PutOutbox(outbox) => format!("outbox of {}", outbox.receiver),
         Command::Routing { change, .. } => format!("{change:?}"),

@@ -103,6 +103,7 @@ impl World {
         services
             .or_else(|| unplaced(view))
             .or_else(|| self.interrupted_volume())
+            .or_else(|| self.unsettled_backups(view))
             .or_else(|| self.nodes.iter().find_map(|node| self.unsettled_node(view, node)))
     }
 

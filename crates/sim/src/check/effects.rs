@@ -10,7 +10,7 @@ use std::{
 use consensus::format::Position;
 use manager::{MemberRequest, NodeRequest, Request, RequestId, RunRequest, VolumeRequest};
 use model::{Declaration, ObjectKey, RolloutPhase, Scheduling, Service, TransferPurpose, VolumeKey};
-use store::{OidcChange, PushChange, RoutingChange, State, TrustChange};
+use store::{BackupChange, OidcChange, PushChange, RoutingChange, State, TrustChange};
 
 use self::Sent::{Members, Write};
 use crate::world::World;
@@ -108,6 +108,19 @@ effects! {
         Request::Volume(VolumeRequest::RemoveCopy { copy, .. }) => state.volumes().unwanted().any(|it| it.id == *copy),
         Request::Volume(VolumeRequest::Discard { copy }) =>
             state.volumes().is_unwanted(*copy) || state.node(copy.node).is_none(),
+
+        Request::Backup(BackupChange::Configure { destination }) => state.backups().destination() == destination.as_ref(),
+        Request::Backup(BackupChange::Import { part }) => state.backups().are_on() || !part.backups().are_on(),
+        Request::Backup(BackupChange::Request { subjects }) => !state.backups().are_on()
+            || subjects.iter().all(|it| state.backups().record(it).is_some_and(|it| it.requested.is_some())),
+        Request::Backup(BackupChange::Ended { subjects, failure, .. }) =>
+            subjects.iter().filter_map(|it| state.backups().record(it)).all(|it| it.failure.is_some() == failure.is_some()),
+        Request::Backup(BackupChange::Restore { restores, lost }) => lost.is_none_or(|node| state.node(node).is_none())
+            && restores.iter().all(|(subject, restore)| state.backups().restore(subject) == Some(restore)),
+        Request::Backup(BackupChange::Restored { ids, failure, .. }) =>
+            failure.is_some() || ids.keys().filter_map(|it| it.volume()).all(|key| state.has_data(key)),
+        Request::Backup(BackupChange::CancelRestores { subjects }) =>
+            subjects.iter().all(|it| state.backups().restore(it).is_none()),
 
         Request::Configure { node_lost_after } => state.settings().node_lost_after == *node_lost_after,
         Request::SetReplicaRange { range } => state.settings().replica_range == *range,

@@ -1,10 +1,18 @@
 //! The parts of a plan that put the data of volumes at risk. Each is a sequence that independent draws would hardly ever
 //! produce, and follows the rest of the plan.
 
-use model::{Millis, Mode, OnDrain, PlacementRules, ServiceKey, Settings, Slot, Timestamp, VolumeKey};
+use manager::Request;
+use model::{
+    BackupDestination, BackupPolicy, BackupStorage, BackupSubject, Millis, Mode, OnDrain, PlacementRules,
+    Retention, SecretText, ServiceKey, Settings, Slot, Timestamp, VolumeKey,
+};
+use store::{BackupChange, State};
 
 use super::{Fault, Plan, ServiceDraft, UserRequest, VolumeAction, draw_node, moment};
-use crate::{behaviour::Behaviour, clocks::HOUR_MS, random::Random, trace::BEGINNING, volumes::Pass};
+use crate::{
+    behaviour::Behaviour, clocks::HOUR_MS, random::Random, trace::BEGINNING, volumes::Pass,
+    volumes::offsite::SCHEDULE,
+};
 
 /// Returns the volume that these sequences concern.
 pub(crate) fn first_volume(service: &ServiceKey) -> VolumeKey {
@@ -30,6 +38,7 @@ impl Plan {
             9 => Sequence::cancellation,
             10 => Sequence::move_while_unused,
             11 => Sequence::clock_spike,
+            12..=14 => Sequence::lost_host,
             _ => return,
         };
         // Older servers would refuse the volumes, and a move needs a second node.
@@ -157,6 +166,46 @@ impl Sequence<'_> {
             self.fault(Fault::LeaderCrash { effects });
         }
         self.pause(5_000, 6_000);
+    }
+
+    /// Makes and prunes backups under a wrong clock and a new leader, and then loses the host of the database.
+    fn lost_host(&mut self) {
+        let (secret, text) = (|| SecretText(String::new()), String::new);
+        let storage = BackupStorage {
+            location: text(),
+            region: None,
+            access_key: text(),
+            secret_key: secret(),
+            ca: None,
+        };
+        let destination = BackupDestination {
+            storage,
+            recovery_key: secret(),
+            master_key: secret(),
+            is_drill: false,
+            since: BEGINNING,
+        };
+        let request = |change| UserRequest::Plain(Request::Backup(change));
+        // The import of an empty cluster sets the destination, if it comes before the first service.
+        let parts =
+            State::default().import_parts(&self.service.name, destination.clone(), Default::default());
+        self.plan.requests.extend(
+            parts.into_iter().map(|part| (BEGINNING, request(BackupChange::Import { part: Box::new(part) }))),
+        );
+        self.ask(request(BackupChange::Configure { destination: Some(destination) }));
+        let (keep, before_deploy) =
+            (Some(Retention { last: 1, ..Retention::default() }), self.random.one_in(2));
+        self.draft.spec.backup =
+            BackupPolicy { schedule: Some(SCHEDULE.to_owned()), keep, before_deploy, ..Default::default() };
+        self.apply();
+        self.clock_spike();
+        self.ask(request(BackupChange::Request { subjects: vec![BackupSubject::Prune] }));
+        self.ask(request(BackupChange::CancelRestores { subjects: vec![BackupSubject::State] }));
+        self.pause(0, 10_000);
+        self.fault(Fault::DatabaseHostLost);
+        self.pause(14_000, 20_000);
+        self.fault(Fault::LeaderCrash { effects: 3 });
+        self.pause(1_000, 5_000);
     }
 
     fn fill_disk(&mut self) {

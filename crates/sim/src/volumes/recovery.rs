@@ -105,8 +105,17 @@ impl World {
                 volumes.find(|volume| advice.contains(&format!("`wharf volume adopt {volume}`")))
             })
         });
+        // The user gives up the earlier copy of a volume that a lost host had without a backup.
+        let copies = store::ReportedCopies { state: &view.state, observed: &view.observed };
+        let mut unknown = copies.all_unknown().into_iter().filter(|_| view.state.backups().are_on());
+        let of_lost_host = unknown.find(|it| {
+            view.state.volumes().get(&it.volume).is_none() && copies.to_adopt(&it.volume).is_none()
+        });
         if let Some(volume) = advised {
             self.user_asks_now(UserRequest::Adopt(volume));
+        } else if let Some(left) = of_lost_host {
+            let request = manager::VolumeRequest::RemoveCopy { volume: left.volume, copy: left.copy.id };
+            self.user_asks_now(UserRequest::Plain(manager::Request::Volume(request)));
         }
     }
 }

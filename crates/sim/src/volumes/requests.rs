@@ -52,6 +52,10 @@ impl World {
     pub(crate) fn follow_volumes(&mut self, before: &State, after: &State) {
         for old in before.volumes().iter() {
             let Some(new) = after.volumes().get(&old.key) else {
+                // The recovery of a host gives up its volumes without a backup.
+                if after.node(old.current.node).is_none() && !self.volumes.offsite.has_backup(old) {
+                    self.volumes.asked_to_remove.insert(old.key.clone());
+                }
                 self.volume_is_removed(old);
                 continue;
             };

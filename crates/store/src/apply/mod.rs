@@ -1,8 +1,11 @@
 //! Execution of commands: those of users ([`user`]), those of the leader ([`leader`]), changes of nodes by either
 //! ([`node`]), changes of the CA and of tokens ([`trust`]), of configs and secrets ([`value_sets`]), of volumes
 //! ([`volumes`], [`transfers`]), of namespaces ([`namespaces`], [`namespace_contents`]), of runs ([`runs`]), of stages
-//! ([`stages`]), and of proxies and certificates ([`routing`]).
+//! ([`stages`]), of proxies and certificates ([`routing`]), and of backups ([`backups`], [`import`], [`after_restore`]).
 
+mod after_restore;
+mod backups;
+mod import;
 mod leader;
 mod namespace_contents;
 mod namespaces;
@@ -151,6 +154,13 @@ pub enum Rejected {
         "volume {0} is being copied already; `wharf volume ls` shows the progress, and `wharf volume cancel {0}` ends it"
     )]
     VolumesTransferring(VolumeKey),
+    #[error("the restore was cancelled or replaced meanwhile")]
+    RestoreEnded,
+    #[error(
+        "a lost cluster is recovered into an empty one, and this one has {0}; check the context with `wharf whoami`. If \
+         the recovery has begun already, `wharf backup status` shows its progress"
+    )]
+    NotEmpty(String),
 }
 
 fn publisher(by: &Option<ServiceKey>) -> String {
@@ -183,7 +193,20 @@ impl State {
 
     fn execute(&mut self, command: Command) -> Result<(Outcome, Changes), Rejected> {
         match command {
-            Command::Apply(apply) => self.apply_service(apply),
+            Command::Apply(apply) => {
+                let key = apply.service.clone();
+                let before = self.service(&key).map(|service| service.revision);
+                self.apply_service(apply).inspect(|(outcome, _)| {
+                    if !matches!(outcome, Outcome::Unchanged { .. }) {
+                        self.await_backups(&key, before)
+                    }
+                    // The user has chosen another of the revisions that a restored state has.
+                    let chosen = self.service(&key).map(|it| it.revision).filter(|it| Some(*it) != before);
+                    if chosen.is_some_and(|revision| self.explain_outdated(&key, revision).is_some()) {
+                        self.forget_outdated(&key);
+                    }
+                })
+            }
             Command::Delete { service, at } => self.delete_service(service, at),
             Command::Scale { service, replicas, at } => self.scale(service, replicas, at),
             Command::Undo { service, to, skips_run, author, at } => {
@@ -236,6 +259,8 @@ impl State {
             Command::Volumes { change, at } => self.change_volumes(change, at),
             Command::Routing { change, at } => Ok(self.change_routing(change, at)),
             Command::PutOutbox(outbox) => Ok(self.put_outbox(outbox)),
+            Command::Backups { change, at } => self.change_backups(change, at),
+            Command::CheckNode { node, running, at } => Ok(self.check_node(node, running, at)),
         }
     }
 

@@ -3,7 +3,7 @@
 //! To clear a namespace, its services are deleted. The command that removes the last of them also removes all other
 //! objects, so no leader and no client has to remember a next step. Until then nothing can be added.
 
-use model::{Event, EventKind, Name, Preview, Timestamp};
+use model::{Event, EventKind, FeatureLevel, KeptCopy, Name, Preview, Timestamp, Volume};
 
 use super::{Changes, Outcome, Rejected};
 use crate::{Command, NamespaceContents, PushChange, State, Step, TrustChange, VolumeChange};
@@ -50,6 +50,9 @@ impl State {
                 change: VolumeChange::Restore { volume, .. } | VolumeChange::Adopt { volume, .. },
                 at,
             } => adds(&volume.namespace, at),
+            Command::Backups { change, at } => {
+                change.restored_volume().map_or(Effect::None, |volume| adds(&volume.namespace, at))
+            }
             Command::Progress { service, steps, .. } if steps.contains(&Step::Remove) => {
                 removes(&service.namespace)
             }
@@ -101,6 +104,12 @@ impl State {
         self.record(Event { at, service: None, kind: EventKind::SettingsChanged { change } });
         for service in self.contents_of(&name).services {
             changes.merge(self.delete_service(service, at)?.1);
+        }
+        if is_expired && self.level >= FeatureLevel::BACKUPS {
+            let copies: Vec<_> = self.volumes.of_namespace(&name).map(|volume| volume.current).collect();
+            self.volumes.expiring.extend(
+                copies.into_iter().map(|copy| (copy.id, KeptCopy { copy, until: at + Volume::KEPT_FOR })),
+            );
         }
         self.clearing.insert(name);
         Ok((Outcome::Deleted, changes))

@@ -250,6 +250,7 @@ impl State {
             return Ok((Outcome::Unchanged { revision: to }, Changes::default()));
         }
         next.advance_generation(to);
+        self.forget_outdated(&key);
         // Older servers adapt the routes too, and all servers must store the same text.
         let adapted = ServiceSpec { routes: next.spec.routes.clone(), ..service.spec.clone() }
             .changed_settings(&next.spec);
@@ -279,6 +280,7 @@ impl State {
         if service.deleting_since.is_none() {
             let version = self.version;
             self.record_service_event(at, &key, EventKind::Deleted);
+            self.remember_exclusions(&key);
             self.put_service(Service { deleting_since: Some(at), version, ..Service::clone(&service) });
         }
         Ok((Outcome::Deleted, Changes::of_service(&key)))

@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    CopyId, EventKind, FeatureLevel, IdSource, KeptCopy, Name, NodeId, Replica, ServiceKey, Timestamp,
-    Transfer, TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeGeneration, VolumeKey,
+    BackupSubject, CopyId, EventKind, FeatureLevel, IdSource, KeptCopy, Name, NodeId, Replica, ServiceKey,
+    Timestamp, Transfer, TransferKey, TransferPhase, TransferPurpose, Volume, VolumeCopy, VolumeGeneration,
+    VolumeKey,
 };
 
 use super::{Changes, Outcome, Rejected};
@@ -21,8 +22,13 @@ impl State {
             VolumeChange::Switch(key) => self.set_phase(&key, TransferPhase::Switching { since: at }),
             VolumeChange::Finish(key) => self.finish_transfer(&key, at),
             VolumeChange::Fail { transfer, reason } => self.fail_transfer(&transfer, reason, at),
-            VolumeChange::Restore { volume, copy } => self.restore_volume(volume, copy, at)?,
-            VolumeChange::Adopt { volume, copy, above } => self.adopt_copy(volume, copy, above, at),
+            VolumeChange::Restore { volume, copy } => {
+                self.restore_volumes([(volume, copy.id)].into(), copy.node, at)?
+            }
+            VolumeChange::Adopt { volume, copy, above } => {
+                self.request_backups(vec![model::BackupSubject::Volume(volume.clone())]);
+                self.adopt_copy(volume, copy, above, at)
+            }
             VolumeChange::Remove { volume } => self.remove_volume(&volume, at)?,
             VolumeChange::ShiftTime { from } => {
                 self.shift_deadlines(from, at);
@@ -92,6 +98,12 @@ impl State {
     /// Makes a copy the current one, in a new generation, and keeps the previous one for a while. Creates the volume if
     /// it does not exist.
     pub(super) fn set_current(&mut self, key: VolumeKey, copy: VolumeCopy, at: Timestamp) {
+        self.volumes.expiring.remove(&copy.id);
+        self.cancel_restore(
+            &BackupSubject::Volume(key.clone()),
+            "the volume has changed to another copy meanwhile",
+            at,
+        );
         let before = self.volumes.get(&key).map_or(0, |volume| volume.generation.0);
         let generation = match self.level >= FeatureLevel::COPY_REPORTS {
             true => VolumeGeneration(self.version.0.max(before.saturating_add(1))),
@@ -119,36 +131,43 @@ impl State {
         }
     }
 
-    /// Replaces the data of a volume. Running replicas stop before, through a transfer that has nothing to copy.
-    fn restore_volume(
+    /// Replaces the data of volumes of one group. Running replicas stop before, through a transfer that has nothing to copy.
+    pub(super) fn restore_volumes(
         &mut self,
-        key: VolumeKey,
-        copy: VolumeCopy,
+        copies: BTreeMap<VolumeKey, CopyId>,
+        node: NodeId,
         at: Timestamp,
     ) -> Result<Changes, Rejected> {
-        let users: Vec<ServiceKey> = self.slot_users(&key).cloned().collect();
-        let Some(service) = users.first().cloned().filter(|_| self.volumes.get(&key).is_some()) else {
-            let mut changes = self.drop_transfers_of(&key, "a backup was restored", at);
-            self.set_current(key.clone(), copy, at);
-            changes.services.extend(users);
+        let may_be_written = |key: &VolumeKey| match self.level >= FeatureLevel::BACKUPS {
+            true => self.has_data(key),
+            false => self.volumes.get(key).is_some(),
+        };
+        let (copies, idle): (BTreeMap<_, _>, _) = copies
+            .into_iter()
+            .partition(|(key, _)| self.slot_users(key).next().is_some() && may_be_written(key));
+        let subjects =
+            copies.keys().map(|key| match self.slot_users(key).next().filter(|_| !self.is_shared(key)) {
+                Some(service) => TransferKey::Slot { service: service.clone(), slot: key.slot },
+                None => TransferKey::Group(key.clone()),
+            });
+        let mut changes = Changes::default();
+        if let Some((first, subject)) = copies.keys().zip(subjects.clone()).next() {
+            let key = if subjects.clone().all(|other| other == subject) {
+                subject
+            } else {
+                TransferKey::Group(first.clone())
+            };
+            let (purpose, phase) = (TransferPurpose::Restore, TransferPhase::Switching { since: at });
+            changes =
+                self.start_transfer(Transfer { key, purpose, to: node, copies, phase, started_at: at }, at)?;
+        }
+        for (key, id) in idle {
+            changes.merge(self.drop_transfers_of(&key, "a backup was restored", at));
+            self.set_current(key.clone(), VolumeCopy { id, node }, at);
+            changes.services.extend(self.slot_users(&key).cloned());
             changes.nodes.extend(self.nodes_of(&key));
-            return Ok(changes);
-        };
-        let subject = match self.is_shared(&key) {
-            true => TransferKey::Group(key.clone()),
-            false => TransferKey::Slot { service, slot: key.slot },
-        };
-        self.start_transfer(
-            Transfer {
-                key: subject,
-                purpose: TransferPurpose::Restore,
-                to: copy.node,
-                copies: BTreeMap::from([(key, copy.id)]),
-                phase: TransferPhase::Switching { since: at },
-                started_at: at,
-            },
-            at,
-        )
+        }
+        Ok(changes)
     }
 
     /// Changes to an existing copy at once. The planner then replaces a replica that runs with another one.
@@ -192,7 +211,10 @@ impl State {
         let Some(volume) = self.volumes.get(key).cloned() else { return Changes::default() };
         let mut changes = self.drop_transfers_of(key, "the volume was deleted", at);
         self.volumes.all.remove(key);
-        changes.merge(self.discard_copies(volume.copies()));
+        self.backups.records.remove(&BackupSubject::Volume(key.clone()));
+        let copies: Vec<VolumeCopy> =
+            volume.copies().filter(|copy| self.volumes.expiry_of(copy.id).is_none()).collect();
+        changes.merge(self.discard_copies(copies));
         changes
     }
 
@@ -201,6 +223,10 @@ impl State {
         let shift = |time: &mut Timestamp| time.0 = time.0.saturating_add(to.0).saturating_sub(from.0);
         self.change_previews(|_| true, |time| Timestamp(time.0.saturating_add(to.0).saturating_sub(from.0)));
         self.change_kept(|_| true, |volume| volume.kept.iter_mut().for_each(|kept| shift(&mut kept.until)));
+        for (id, mut kept) in self.volumes.expiring.clone() {
+            shift(&mut kept.until);
+            self.volumes.expiring.insert(id, kept);
+        }
         for (key, mut transfer) in self.volumes.transfers.clone() {
             let Transfer { phase, started_at, .. } = Arc::make_mut(&mut transfer);
             shift(started_at);
@@ -242,6 +268,7 @@ impl State {
     pub(super) fn discard_copies(&mut self, copies: impl IntoIterator<Item = VolumeCopy>) -> Changes {
         let mut changes = Changes::default();
         for copy in copies {
+            self.volumes.expiring.remove(&copy.id);
             if !self.nodes.contains_key(&copy.node) {
                 continue;
             }

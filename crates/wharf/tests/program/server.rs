@@ -358,6 +358,24 @@ impl v1::control_server::Control for Control {
         Ok(Response::new(v1::RebalanceResponse::default()))
     }
 
+    async fn get_backups(&self, _: Request<v1::GetBackupsRequest>) -> Answer<v1::GetBackupsResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn change_backups(
+        &self,
+        _: Request<v1::ChangeBackupsRequest>,
+    ) -> Answer<v1::ChangeBackupsResponse> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn restore_backups(
+        &self,
+        _: Request<v1::RestoreBackupsRequest>,
+    ) -> Answer<v1::RestoreBackupsResponse> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn forecast_drain(
         &self,
         _: Request<v1::ForecastDrainRequest>,

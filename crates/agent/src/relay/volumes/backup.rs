@@ -42,14 +42,14 @@ pub(super) enum Error {
     Volume(#[from] volumes::Error),
 }
 
-pub(super) struct Backup<'a> {
-    pub(super) host: &'a Host,
-    pub(super) key: &'a VolumeKey,
-    pub(super) id: CopyId,
-    pub(super) is_cancelled: &'a (dyn Fn() -> bool + Sync),
+pub(crate) struct Backup<'a> {
+    pub(crate) host: &'a Host,
+    pub(crate) key: &'a VolumeKey,
+    pub(crate) id: CopyId,
+    pub(crate) is_cancelled: &'a (dyn Fn() -> bool + Sync),
 }
 
-impl Backup<'_> {
+impl<'a> Backup<'a> {
     pub(super) fn write(&self, output: impl Write) -> Result<(), Error> {
         let (source, lock) = self.host.lock_for_reading(self.key, self.id)?;
         if !self.host.uses_copy(self.id) {
@@ -89,7 +89,7 @@ impl Backup<'_> {
             return Err(Error::TooBusy(last));
         }
         let _no_starts = self.lock_exclusively()?;
-        let frozen = self.host.freeze_users(self.id)?;
+        let frozen = self.host.freeze_users(&[self.id])?;
         let begun = Instant::now();
         let watch =
             |_| if begun.elapsed() > MAX_FREEZE { Err(volumes::Error::Cancelled) } else { self.check() };
@@ -109,7 +109,7 @@ impl Backup<'_> {
     }
 
     /// Waits for starts of containers, and for the freezes of other backups.
-    fn lock_exclusively(&self) -> Result<CopyLock<'_>, volumes::Error> {
+    pub(crate) fn lock_exclusively(&self) -> Result<CopyLock<'a>, volumes::Error> {
         let begun = Instant::now();
         loop {
             match self.host.lock_exclusively(self.key, self.id) {

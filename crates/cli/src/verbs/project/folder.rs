@@ -56,6 +56,10 @@ pub async fn options(global: &Global, verb: &Verb) -> Option<Global> {
     })
 }
 
+pub fn names_objects(verb: &Verb) -> bool {
+    subject(verb).is_some()
+}
+
 /// Returns the kinds of objects that a command can name. `Services` includes jobs.
 fn subject(verb: &Verb) -> Option<(Vec<Kind>, Unnamed)> {
     let all = || vec![Kind::Services, Kind::Configs, Kind::Secrets, Kind::Volumes];
@@ -73,6 +77,7 @@ fn subject(verb: &Verb) -> Option<(Vec<Kind>, Unnamed)> {
         Verb::Top(top) => (vec![Kind::Services], list_if(!matches!(top.kind, args::TopKind::Nodes))),
         Verb::Events(_) => (vec![Kind::Services], Unnamed::List),
         Verb::Volume(verb) => (vec![Kind::Volumes], list_if(matches!(verb, args::Volume::Ls { .. }))),
+        Verb::Backup(_) => (vec![Kind::Volumes], Unnamed::Default),
         Verb::Config(verb) => (vec![Kind::Configs], list_if(matches!(verb, args::ValueSet::Ls { .. }))),
         Verb::Secret(verb) => (vec![Kind::Secrets], list_if(matches!(verb, args::ValueSet::Ls { .. }))),
         Verb::Describe(_) | Verb::Inspect(_) | Verb::Edit(_) | Verb::Delete(_) | Verb::Rm(_) => {

@@ -18,13 +18,16 @@ use crate::{
     verbs::cp::archive::Chunks,
 };
 
-pub(super) async fn list(
+/// The files of a volume: the present ones, or those in a backup.
+pub struct Files<'a>(pub &'a VolumeKey, pub Option<v1::BackupChoice>);
+
+pub async fn list(
     client: &mut Client,
-    key: &VolumeKey,
+    from: Files<'_>,
     path: &str,
     options: &ListOptions,
 ) -> Result<(), Failure> {
-    let mut answer = read(client, key, v1::VolumePart { path: normalized(path), only_list: true }).await?;
+    let mut answer = read(client, from, v1::VolumePart { path: normalized(path), only_list: true }).await?;
     let mut bytes = Vec::new();
     while let Some(message) = answer.message().await? {
         bytes.extend(message.chunk);
@@ -51,9 +54,9 @@ pub(super) async fn list(
 }
 
 /// Copies a file or folder into a local folder, which is created if it is missing.
-pub(super) async fn copy(client: &mut Client, key: &VolumeKey, path: &str, to: &Path) -> Result<(), Failure> {
+pub async fn copy(client: &mut Client, from: Files<'_>, path: &str, to: &Path) -> Result<(), Failure> {
     let path = normalized(path);
-    let mut answer = read(client, key, v1::VolumePart { path: path.clone(), only_list: false }).await?;
+    let mut answer = read(client, from, v1::VolumePart { path: path.clone(), only_list: false }).await?;
     std::fs::create_dir_all(to).or_cannot("create", to)?;
     // Files get their names only when they are complete.
     let draft = tempfile::Builder::new().prefix(".wharf-cp-").tempdir_in(to).or_cannot("write", to)?;
@@ -83,11 +86,16 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 
 async fn read(
     client: &mut Client,
-    key: &VolumeKey,
+    from: Files<'_>,
     part: v1::VolumePart,
 ) -> Result<Streaming<v1::BackupVolumeResponse>, Failure> {
     require_level(client, FeatureLevel::KEPT_FILES, "access to single files of volumes").await?;
-    let request = v1::BackupVolumeRequest { volume: Some(key.into()), live: false, part: Some(part) };
+    let request = v1::BackupVolumeRequest {
+        volume: Some(from.0.into()),
+        live: false,
+        part: Some(part),
+        backup: from.1,
+    };
     Ok(client.backup_volume(request).await?.into_inner())
 }
 

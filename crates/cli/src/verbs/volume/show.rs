@@ -32,12 +32,17 @@ fn service(shown: &VolumeView) -> Option<String> {
 pub(super) fn show_list(listing: &Listing, options: &ListOptions) -> Result<(), Failure> {
     let mut keys: Vec<&VolumeKey> = listing.keys().into_iter().collect();
     options.sort(&mut keys, |key| views::volume(key, listing))?;
+    let clock = Clock::at(clock::now());
     let rows = |key: &&VolumeKey| {
         let known = |shown: &VolumeView| {
-            vec![key.to_string(), shown.node.clone(), or_dash(service(shown)), shown.state()]
+            let expiry = shown.expires_at.map(|at| format!("; its preview expires in {}", clock.until(at)));
+            let state = shown.state() + &expiry.unwrap_or_default();
+            let backup = shown.backed_up_at.map_or("none".to_owned(), |at| clock.age(at));
+            vec![key.to_string(), shown.node.clone(), or_dash(service(shown)), state, backup]
         };
-        let unknown =
-            |copy: &UnknownCopy| vec![key.to_string(), copy.node.clone(), "-".to_owned(), copy.state()];
+        let unknown = |copy: &UnknownCopy| {
+            vec![key.to_string(), copy.node.clone(), "-".to_owned(), copy.state(), "-".to_owned()]
+        };
         listing
             .volume(key)
             .map(known)
@@ -48,7 +53,10 @@ pub(super) fn show_list(listing: &Listing, options: &ListOptions) -> Result<(), 
     options.print(List {
         names: keys.iter().map(ToString::to_string).collect(),
         json: to_json(keys.iter().map(|key| views::volume(key, listing)).collect::<Vec<_>>()),
-        table: Table::new(&["NAME", "NODE", "SERVICE", "STATE"], keys.iter().flat_map(rows).collect()),
+        table: Table::new(
+            &["NAME", "NODE", "SERVICE", "STATE", "BACKUP"],
+            keys.iter().flat_map(rows).collect(),
+        ),
     })?;
     if options.output().is_data() {
         return Ok(());
@@ -79,13 +87,14 @@ pub(super) fn show_details(key: &VolumeKey, listing: &Listing, output: &Output) 
             ("Service", service(shown).unwrap_or_else(|| "none".to_owned())),
             ("State", shown.state()),
             ("Created", clock.time(shown.volume.created_at)),
+            ("Backup", shown.backed_up_at.map_or("none".to_owned(), |at| clock.time(at))),
         ]);
         rows.extend(shown.conflict.clone().map(|conflict| ("Problem", conflict)));
         for kept in &shown.volume.kept {
             let (directory, node) = (key.directory(kept.copy.id), shown.node_name(kept.copy.node));
             rows.push((
                 "Earlier copy",
-                format!("{directory} on {node}, removed after {}", clock.time(kept.until)),
+                format!("{directory} on {node}, removed after {}; `wharf volume adopt {key} --copy {}` returns to it", clock.time(kept.until), kept.copy.id),
             ));
         }
     }

@@ -35,6 +35,12 @@ impl Control {
         };
         let view = self.view_with_agents(has_volume).await?;
         crate::control::grants::check(&view.state, asked.binding(), |check| check.content_of(&key))?;
+        let (to_user, outbound) = mpsc::channel(QUEUED_CHUNKS);
+        if let Some(wanted) = &asked.backup {
+            let relay = self.read_backup(&view, key, wanted, asked.part.clone().unwrap_or_default()).await?;
+            spawn_stream(to_user.clone(), send_archive(relay, to_user));
+            return Ok(Box::pin(ReceiverStream::new(outbound)));
+        }
         let present = view.state.volumes().get(&key).map(|volume| volume.current);
         let missing = || RequestError::Rejected(vec![Rejected::NoVolume(key.clone())]);
         let present = present.ok_or_else(missing).map_err(request_error)?;
@@ -58,7 +64,7 @@ impl Control {
         }
         let needs_snapshot =
             report.level < FeatureLevel::FROZEN_BACKUPS && view.state.slot_users(&key).next().is_some();
-        let (to_user, outbound) = mpsc::channel(QUEUED_CHUNKS);
+
         let (control, (opened, is_open)) = (self.clone(), oneshot::channel());
         // A task of its own also discards the snapshot if the user disconnects.
         tokio::spawn(contain(async move {

@@ -1,0 +1,300 @@
+//! Chooses the tasks to begin, and turns their results into changes of the state.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use backoff::Backoff;
+use model::{
+    BackupSubject, ClusterId, CopyId, Digest, FeatureLevel, Millis, NodeId, PendingRestore, Retention,
+    StoredBackup, Timestamp, VolumeKey,
+};
+use store::{BackupChange, ReportedCopies, State};
+
+use crate::{Now, due_at, restore_nodes, schedule::retry_at};
+
+/// With two, one long transfer does not hold up all others.
+const TASKS_PER_NODE: usize = 2;
+/// The shortest time between two backups of a changing state.
+const STATE_INTERVAL: Millis = Millis::from_secs(60);
+/// The pruning waits for running tasks, and holds new backups back unless one of them has run for longer than this.
+const SHORT_TASK: Millis = Millis::from_secs(300);
+
+/// The memory of one leader.
+#[derive(Debug)]
+pub struct Planner {
+    cluster: ClusterId,
+    running: Vec<Task>,
+    /// The last backup of the state that this leader has made.
+    saved: Option<Task>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Task {
+    pub subjects: Vec<BackupSubject>,
+    /// An error is the reason why no node can do the work, which fails the task.
+    pub node: Result<NodeId, String>,
+    pub work: Work,
+    /// The state in which the task was planned.
+    pub state: State,
+    began: Timestamp,
+}
+
+#[derive(Clone, Debug)]
+pub enum Work {
+    /// The description lacks the id and the size.
+    Save(StoredBackup),
+    Restore(BTreeMap<BackupSubject, PendingRestore>),
+    Check,
+    Prune,
+}
+
+impl Task {
+    /// Returns the copy of a volume that the task reads.
+    pub fn copy_of(&self, subject: &BackupSubject) -> Option<CopyId> {
+        copy_in(&self.state, subject)
+    }
+
+    /// Returns `false` once the task has to be cancelled.
+    pub fn is_wanted(&self, state: &State) -> bool {
+        let is_current = |subject| match &self.work {
+            Work::Restore(restores) => {
+                state.backups().restore(subject).map(|it| it.id) == restores.get(subject).map(|it| it.id)
+            }
+            Work::Save(_) | Work::Check | Work::Prune => {
+                copy_in(state, subject) == self.copy_of(subject) && state.backups().restore(subject).is_none()
+            }
+        };
+        state.backups().destination() == self.state.backups().destination()
+            && self.subjects.iter().all(is_current)
+    }
+
+    /// Returns the change that records a result for some of the subjects.
+    pub fn record(
+        &self,
+        subjects: Vec<BackupSubject>,
+        result: Result<Option<StoredBackup>, String>,
+        wall: Timestamp,
+    ) -> BackupChange {
+        let (began, failure) = (self.state.version(), result.clone().err());
+        let Work::Restore(restores) = &self.work else {
+            return BackupChange::Ended { subjects, began, wall, backup: result.ok().flatten(), failure };
+        };
+        let ids = restores.iter().map(|(subject, restore)| (subject.clone(), restore.id)).collect();
+        BackupChange::Restored { ids, node: self.node.clone().unwrap_or(NodeId(0)), wall, failure }
+    }
+}
+
+fn copy_in(state: &State, subject: &BackupSubject) -> Option<CopyId> {
+    Some(state.volumes().get(subject.volume()?)?.current.id)
+}
+
+impl Planner {
+    pub fn new(cluster: ClusterId) -> Planner {
+        Planner { cluster, running: Vec::new(), saved: None }
+    }
+
+    /// Returns the tasks to run now. The caller reports the end of each, after its result is in the state.
+    pub fn begin(&mut self, cluster: ReportedCopies<'_>, now: Now) -> Vec<Task> {
+        let (state, before) = (cluster.state, self.running.len());
+        for (subject, restore) in state.backups().restores() {
+            let retry = restore
+                .failure
+                .as_ref()
+                .map(|failure| retry_at(failure, Backoff::from_secs(5, 60), now.wall));
+            if retry.is_none_or(|at| at <= now.wall) && !self.runs(subject) {
+                self.begin_restore(cluster, subject, now);
+            }
+        }
+        if state.backups().are_on() {
+            self.begin_due(cluster, now);
+        }
+        self.running[before..].to_vec()
+    }
+
+    pub fn end(&mut self, task: &Task, has_succeeded: bool) {
+        self.running.retain(|running| running.subjects != task.subjects);
+        if has_succeeded && task.subjects == [BackupSubject::State] {
+            self.saved = Some(task.clone());
+        }
+    }
+
+    /// Returns the nodes that can work at the destination, the one with the most free space first.
+    pub fn workers(ReportedCopies { state, observed }: ReportedCopies<'_>) -> Vec<NodeId> {
+        let is_able = |id: &NodeId| {
+            observed.is_ready(*id) && observed.node(*id).is_some_and(|it| it.level >= FeatureLevel::BACKUPS)
+        };
+        let mut nodes: Vec<NodeId> = state.nodes().map(|node| node.info.id).filter(is_able).collect();
+        nodes.sort_by_key(|id| Reverse(observed.node(*id).and_then(|it| it.usage.as_ref()?.free_disk)));
+        nodes
+    }
+
+    fn begin_due(&mut self, cluster: ReportedCopies<'_>, now: Now) {
+        let state = cluster.state;
+        let overdue_since =
+            |subject: &BackupSubject| due_at(state, subject, now).filter(|at| *at <= now.wall);
+        // A backup beside the pruning could refer to data that it removes from the index.
+        if self.runs(&BackupSubject::Prune) {
+            return;
+        } else if overdue_since(&BackupSubject::Prune).is_some() {
+            if self.running.is_empty() {
+                self.begin_on_any_node(cluster, BackupSubject::Prune, now);
+            }
+            if self.running.iter().all(|task| now.cluster.since(task.began) < SHORT_TASK) {
+                return;
+            }
+        }
+        let subjects = state.backup_subjects().chain([BackupSubject::Check]);
+        let mut due: Vec<_> =
+            subjects.filter_map(|subject| Some((overdue_since(&subject)?, subject))).collect();
+        due.sort();
+        // The data of a new version must not be stored without the state that declares this version.
+        let saves_data = due.iter().any(|(_, subject)| subject.volume().is_some());
+        let is_outdated = |saved: &Task| {
+            (saves_data || now.cluster.0.abs_diff(saved.began.0) >= STATE_INTERVAL.0)
+                && !saved.state.declares_same(state)
+        };
+        let has_failed = state.backups().record(&BackupSubject::State).is_some_and(|it| it.failure.is_some());
+        if !has_failed && self.saved.as_ref().is_none_or(is_outdated) {
+            self.begin_on_any_node(cluster, BackupSubject::State, now);
+        }
+        for (_, subject) in due {
+            match &subject {
+                _ if self.runs(&subject) || state.backups().restore(&subject).is_some() => {}
+                BackupSubject::Volume(key) => self.begin_group(cluster, key, now),
+                _ => self.begin_on_any_node(cluster, subject, now),
+            }
+        }
+    }
+
+    fn begin_group(&mut self, cluster: ReportedCopies<'_>, key: &VolumeKey, now: Now) {
+        let ReportedCopies { state, observed } = cluster;
+        let Some(node) = state.volumes().get(key).map(|volume| volume.current.node) else { return };
+        let group = state.volume_group([key]).volumes;
+        let volumes =
+            group.iter().filter(|key| state.is_backed_up(key)).filter_map(|key| state.volumes().get(key));
+        let volumes: Vec<_> = volumes.filter(|volume| volume.current.node == node).collect();
+        let is_changing = |key: &VolumeKey| {
+            state.backups().restore(&BackupSubject::Volume(key.clone())).is_some()
+                || state.volumes().transfer_of(key).is_some_and(|transfer| transfer.is_switching())
+        };
+        let name = state.node_name(node);
+        let node = match observed.node(node).filter(|_| observed.is_ready(node)) {
+            _ if volumes.iter().any(|it| is_changing(&it.key)) => return,
+            _ if volumes.iter().any(|it| cluster.newer(&it.key).is_some()) => {
+                Err("a node has newer data than the cluster knows".to_owned())
+            }
+            Some(report) if report.level >= FeatureLevel::BACKUPS => Ok(node),
+            Some(_) => Err(format!("the agent of node {name} is too old for backups; upgrade it")),
+            // The backup stays due for the return of the node, but users must not wait for that.
+            None if state.node(node).is_none_or(|it| it.down_since.is_some())
+                && state.backups().of_volume(key).is_some_and(|it| it.requested.is_some()) =>
+            {
+                Err(format!("node {name} is lost"))
+            }
+            None => return,
+        };
+        let stated = volumes
+            .iter()
+            .flat_map(|it| state.backup_users(&it.key))
+            .filter_map(|user| user.spec.backup.keep);
+        let mut keep = stated.reduce(Retention::union).unwrap_or(Retention::USUAL);
+        // Otherwise a series of `backup now` would remove the whole history.
+        if keep.counts()[1..] == [0; 4] {
+            keep.daily = 7;
+        }
+        let subjects =
+            volumes.iter().map(|it| (BackupSubject::Volume(it.key.clone()), it.created_at.0)).collect();
+        let backup = StoredBackup { keep, ..new_backup(state, subjects, now) };
+        self.add(state, backup.subjects.keys().cloned().collect(), node, Work::Save(backup), now);
+    }
+
+    fn begin_on_any_node(&mut self, cluster: ReportedCopies<'_>, subject: BackupSubject, now: Now) {
+        let (state, mut nodes) = (cluster.state, Planner::workers(cluster));
+        let record = state.backups().record(&subject);
+        let mut backup = new_backup(state, [(subject.clone(), self.cluster.0)].into(), now);
+        if let BackupSubject::Image(image) = &subject {
+            if self.running.iter().any(|task| matches!(task.subjects[..], [BackupSubject::Image(_)])) {
+                return;
+            }
+            keep_holders(cluster, &mut nodes, image);
+            let mut ready = cluster.observed.nodes().filter(|(id, _)| cluster.observed.is_ready(**id));
+            if nodes.is_empty() && ready.any(|(_, report)| report.can_provide(image)) {
+                let reason = "only agents that are too old for backups have it; upgrade them".to_owned();
+                return self.add(state, vec![subject], Err(reason), Work::Save(backup), now);
+            }
+        } else {
+            let used = state
+                .services()
+                .flat_map(|service| state.templates_in_use(service))
+                .flat_map(|it| it.images());
+            backup.needs = used.filter(|it| !it.from_registry).filter_map(|it| it.digest.clone()).collect();
+        }
+        let work = match subject {
+            BackupSubject::Prune => Work::Prune,
+            BackupSubject::Check => Work::Check,
+            BackupSubject::State | BackupSubject::Volume(_) | BackupSubject::Image(_) => Work::Save(backup),
+        };
+        // After a failure, the next node tries.
+        let failures = record.and_then(|it| it.failure.as_ref()).map_or(0, |it| it.count as usize);
+        let mut in_turn = nodes.iter().cycle().skip(failures % nodes.len().max(1)).take(nodes.len());
+        if let Some(node) = in_turn.find(|node| self.has_room(**node, &work)) {
+            self.add(state, vec![subject], Ok(*node), work, now);
+        }
+    }
+
+    fn begin_restore(&mut self, cluster: ReportedCopies<'_>, subject: &BackupSubject, now: Now) {
+        let state = cluster.state;
+        let group = state.volume_group(subject.volume());
+        let members = group.volumes.iter().cloned().map(BackupSubject::Volume).chain([subject.clone()]);
+        let restores: BTreeMap<_, _> =
+            members.filter_map(|it| Some((it.clone(), state.backups().restore(&it)?.clone()))).collect();
+        if let Some(node) = restore_nodes::choose(cluster, &group, &restores, &self.running) {
+            self.add(state, restores.keys().cloned().collect(), node, Work::Restore(restores), now);
+        }
+    }
+
+    fn add(
+        &mut self,
+        state: &State,
+        subjects: Vec<BackupSubject>,
+        node: Result<NodeId, String>,
+        work: Work,
+        now: Now,
+    ) {
+        if !subjects.iter().any(|subject| self.runs(subject))
+            && node.iter().all(|node| self.has_room(*node, &work))
+        {
+            self.running.push(Task { subjects, node, work, state: state.clone(), began: now.cluster });
+        }
+    }
+
+    fn runs(&self, subject: &BackupSubject) -> bool {
+        self.running.iter().any(|task| task.subjects.contains(subject))
+    }
+
+    /// Restores and backups of the state do not wait for long backups.
+    fn has_room(&self, node: NodeId, work: &Work) -> bool {
+        let class = |work: &Work| match work {
+            Work::Restore(_) => 0,
+            Work::Save(backup) if backup.subjects.contains_key(&BackupSubject::State) => 1,
+            Work::Save(_) | Work::Check | Work::Prune => 2,
+        };
+        self.running.iter().filter(|task| task.node == Ok(node) && class(&task.work) == class(work)).count()
+            < TASKS_PER_NODE
+    }
+}
+
+/// Keeps the nodes that have an image, for all its platforms if any does.
+fn keep_holders(cluster: ReportedCopies<'_>, nodes: &mut Vec<NodeId>, image: &Digest) {
+    let share = |node: &NodeId| {
+        let report = cluster.observed.node(*node).filter(|report| report.can_provide(image))?;
+        Some(report.all_platforms.contains(image))
+    };
+    let best = nodes.iter().filter_map(share).max();
+    nodes.retain(|node| best.is_some() && share(node) == best);
+}
+
+fn new_backup(state: &State, subjects: BTreeMap<BackupSubject, u64>, now: Now) -> StoredBackup {
+    let last = state.backups().records().filter_map(|(_, record)| Some(record.last.as_ref()?.sequence)).max();
+    let sequence = last.map_or(0, |last| last.saturating_add(1)).max(now.wall.0);
+    StoredBackup { sequence, at: now.wall, subjects, keep: Retention::USUAL, ..StoredBackup::default() }
+}

@@ -1,0 +1,164 @@
+//! Chooses the backups that return: for single volumes, after the loss of a host, and after the loss of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{
+    BackupRecord, BackupSubject, IdSource, NodeId, PendingRestore, RestoreCause, StoredBackup, Timestamp,
+    Volume, VolumeKey,
+};
+use store::{ReportedCopies, State};
+
+/// The backups that a user accepts.
+#[derive(Clone, Copy, Debug)]
+pub struct Choice<'a> {
+    /// Oldest first.
+    pub all: &'a [StoredBackup],
+    /// The beginning of an id, which can be empty.
+    pub id: &'a str,
+    pub not_after: Option<Timestamp>,
+}
+
+/// The subjects that get data, each with its source and the backup that has it, if any does.
+#[derive(Clone, Debug, Default)]
+pub struct Recovery<'a>(pub BTreeMap<BackupSubject, (BackupSubject, Option<&'a StoredBackup>)>);
+
+impl<'a> Choice<'a> {
+    /// Iterates over the accepted backups of a subject, newest first.
+    pub fn of(self, subject: &BackupSubject) -> impl Iterator<Item = &'a StoredBackup> {
+        // Users see whole seconds.
+        let is_in_time = move |at: Timestamp| self.not_after.is_none_or(|end| at.0 / 1_000 <= end.0 / 1_000);
+        self.all.iter().rev().filter(move |it| {
+            it.subjects.contains_key(subject) && it.id.starts_with(self.id) && is_in_time(it.at)
+        })
+    }
+
+    /// Returns the volumes of a node, and the images that no other node has.
+    pub fn for_host(
+        self,
+        ReportedCopies { state, observed }: ReportedCopies<'_>,
+        node: NodeId,
+    ) -> Recovery<'a> {
+        let Recovery(mut all) = self.for_cluster(state);
+        all.retain(|subject, (_, backup)| match subject {
+            BackupSubject::Image(image) => {
+                backup.is_some()
+                    && !observed
+                        .nodes()
+                        .any(|(id, report)| observed.is_ready(*id) && report.can_provide(image))
+            }
+            _ => subject
+                .volume()
+                .and_then(|key| state.volumes().get(key))
+                .is_some_and(|it| it.current.node == node),
+        });
+        Recovery(all)
+    }
+
+    pub fn for_cluster(self, state: &State) -> Recovery<'a> {
+        let of_volume = |volume: &Volume| {
+            let subject = BackupSubject::Volume(volume.key.clone());
+            let backup = self.of(&subject).find(|it| it.subjects[&subject] == volume.created_at.0);
+            (subject, backup)
+        };
+        let images = state.own_images().into_iter().map(|image| {
+            let subject = BackupSubject::Image(image.clone());
+            let backup = Choice { id: "", not_after: None, ..self }.of(&subject).next();
+            (subject, backup)
+        });
+        let all = state.volumes().iter().map(|volume| of_volume(volume)).chain(images);
+        Recovery(all.map(|(subject, backup)| (subject.clone(), (subject, backup))).collect())
+    }
+}
+
+impl Recovery<'_> {
+    pub fn restores(
+        &self,
+        cause: RestoreCause,
+        node: Option<NodeId>,
+        ids: &mut IdSource,
+    ) -> BTreeMap<BackupSubject, PendingRestore> {
+        let restores = self.0.iter().filter_map(|(subject, (source, backup))| {
+            let (id, backup, source) = (ids.next_u64(), (*backup)?.id.clone(), source.clone());
+            Some((subject.clone(), PendingRestore { id, backup, source, node, cause, failure: None }))
+        });
+        restores.collect()
+    }
+
+    /// Returns the records with which a new cluster continues the backups of a lost one.
+    pub fn records(&self, all: &[StoredBackup], ids: &mut IdSource) -> BTreeMap<BackupSubject, BackupRecord> {
+        let restores = self
+            .restores(RestoreCause::LostCluster, None, ids)
+            .into_iter()
+            .map(|(subject, it)| (subject, Some(it)));
+        let record = |(subject, restore): (BackupSubject, _)| {
+            let last = all.iter().rfind(|it| it.subjects.contains_key(&subject)).cloned();
+            (
+                subject,
+                BackupRecord {
+                    done_at: last.as_ref().map(|it| it.at),
+                    last,
+                    restore,
+                    ..BackupRecord::default()
+                },
+            )
+        };
+        restores.chain([(BackupSubject::State, None)]).map(record).collect()
+    }
+
+    /// Iterates over the folders of hosts that become volumes although services mount a path above or below them.
+    pub fn overlapping<'s>(&'s self, state: &'s State) -> impl Iterator<Item = &'s VolumeKey> {
+        let mounts = move || {
+            state
+                .services()
+                .flat_map(|it| it.spec.template.host_folders().map(|folder| (&it.key.namespace, folder)))
+        };
+        self.0.keys().filter_map(BackupSubject::volume).filter(move |key| {
+            let (own, others): (Vec<_>, Vec<_>) =
+                mounts().partition(|(namespace, it)| (*namespace, it.volume) == (&key.namespace, &key.name));
+            state.volumes().get(key).is_some_and(|volume| volume.current.id.is_host_folder())
+                && own.iter().any(|(_, own)| others.iter().any(|(_, other)| own.overlaps(*other)))
+        })
+    }
+
+    /// Returns sentences about data that will not match other data, or the programs in `state`.
+    pub fn warnings(&self, state: &State) -> BTreeSet<String> {
+        let mut warnings = BTreeSet::from_iter(self.overlapping(state).map(|key| {
+format!("{key} overlaps with another mounted folder, whose files it will no longer share; mount one volume for both")
+}));
+        let unsaved = self
+            .0
+            .iter()
+            .filter(|(_, (_, backup))| backup.is_none())
+            .filter_map(|(it, _)| state.volumes().get(it.volume()?));
+        warnings.extend(unsaved.filter(|it| it.kept.iter().any(|kept| kept.copy.node != it.current.node)).map(|it| {
+format!("if a node still has the earlier copy of {0}, its service waits for your choice: `wharf volume describe {0}`", it.key)
+}));
+        for (key, backup) in self.0.iter().filter_map(|(subject, (_, backup))| subject.volume().zip(*backup))
+        {
+            if state.volumes().get(key).is_some_and(|it| it.current.id.is_host_folder()) {
+                warnings.insert(format!(
+                    "{key} becomes a volume: its services no longer use the folder of the host"
+                ));
+            }
+            for other in state.volume_group([key]).volumes {
+                let fate = match self.0.get(&BackupSubject::Volume(other.clone())) {
+                    None if state.is_backed_up(&other) => "keeps its present data",
+                    Some((_, Some(its))) if its.sequence < backup.sequence => "returns from an earlier time",
+                    Some(_) | None => continue,
+                };
+                warnings.insert(format!("volume {other} belongs to the same replicas as {key}, but {fate}"));
+            }
+            let migrated = state.services_in(&key.namespace).filter(|service| {
+                let is_later = |run: &model::Run| run.created_at > backup.at;
+                service.spec.begins_with_run() && service.runs.last_success().is_some_and(is_later)
+            });
+            warnings.extend(migrated.map(|it| {
+                format!(
+                    "the last migration of {} is newer than the data, and is not repeated by itself",
+                    it.key
+                )
+            }));
+        }
+        warnings
+    }
+}

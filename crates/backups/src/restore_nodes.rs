@@ -1,0 +1,67 @@
+//! Chooses the node that gets restored data.
+
+use std::collections::BTreeMap;
+
+use model::{BackupSubject, Mode, NodeId, PendingRestore, Unplaceable, VolumeKey};
+use store::{ReportedCopies, VolumeGroup};
+
+use crate::{Planner, Task};
+
+/// Returns the node for the restores of a group or of an image, or the reason against all. `None` if it is too early to tell.
+pub(crate) fn choose(
+    cluster: ReportedCopies<'_>,
+    group: &VolumeGroup<'_>,
+    restores: &BTreeMap<BackupSubject, PendingRestore>,
+    running: &[Task],
+) -> Option<Result<NodeId, String>> {
+    let ReportedCopies { state, observed } = cluster;
+    let is_up = |node: &NodeId| state.node(*node).is_some_and(|node| node.down_since.is_none());
+    let is_unknown = |node: NodeId| is_up(&node) && !observed.is_ready(node);
+    // The scheduler accepts a node only if it can get the images.
+    let awaits_image =
+        || state.backups().restores().any(|(it, restore)| it.volume().is_none() && restore.failure.is_none());
+    if state.nodes().any(|node| is_unknown(node.info.id)) || !group.volumes.is_empty() && awaits_image() {
+        return None;
+    }
+    let place = |key: &VolumeKey| Some(state.volumes().next_copy(key)?.node).filter(is_up);
+    let mut staying =
+        group.volumes.iter().filter(|key| !restores.contains_key(&BackupSubject::Volume((*key).clone())));
+    let (named, present) = (restores.values().find_map(|it| it.node), group.volumes.iter().find_map(place));
+    if let Some(other) = staying.find(|key| place(key).zip(named).is_some_and(|(is, named)| is != named)) {
+        return Some(Err(format!(
+            "its users also need volume {other}, which is on another node; omit --node"
+        )));
+    }
+    let mut nodes = Planner::workers(cluster);
+    nodes.retain(|node| named.or(present).is_none_or(|only| only == *node));
+    nodes.retain(|node| state.node(*node).is_some_and(|node| node.scheduling.is_open()));
+    let is_free =
+        state.backups().is_drill() || group.users.iter().any(|user| user.service.spec.mode == Mode::Global);
+    let unfit = |node: &NodeId| {
+        scheduler::unfit(state, observed, group, *node).filter(|_| !is_free && Some(*node) != present)
+    };
+    let reason = match nodes.first().and_then(|node| Some((state.node_name(*node), unfit(node)?))) {
+        Some((name, unfit)) => {
+            format!("no node can take it: {name} {}", unfit.explain(Unplaceable::of_one_node))
+        }
+        None => {
+            "the nodes that could take it are down, cordoned, or too old for backups; see `wharf get nodes`"
+                .to_owned()
+        }
+    };
+    nodes.retain(|node| unfit(node).is_none());
+    // No replica shows the scheduler where other restored data will be used, so the volumes themselves are spread.
+    nodes.sort_by_cached_key(|node| {
+        let stored = state.volumes().iter().filter(|it| it.current.node == *node).map(|it| &it.key);
+        let arriving = running.iter().filter(|task| task.node == Ok(*node)).flat_map(|task| &task.subjects);
+        let there: Vec<&VolumeKey> = stored.chain(arriving.filter_map(BackupSubject::volume)).collect();
+        let is_sibling = |key: &&VolumeKey| {
+            group.volumes.iter().any(|own| (&own.namespace, &own.name) == (&key.namespace, &key.name))
+        };
+        (there.iter().any(is_sibling), there.len())
+    });
+    // After a failure, the next node tries.
+    let failures =
+        restores.values().filter_map(|it| Some(it.failure.as_ref()?.count as usize)).max().unwrap_or(0);
+    Some(nodes.get(failures % nodes.len().max(1)).copied().ok_or(reason))
+}

@@ -1,0 +1,134 @@
+//! Finds the backups that are no longer kept.
+//!
+//! - The rules count backups and never look at the present time. So neither a wrong clock nor a time without backups,
+//!   as after the deletion of a volume, removes any.
+//! - A backup keeps at least the retention with which it was made, and a period keeps its *first* backup. So a user who
+//!   may deploy cannot remove backups by lowering the numbers, or by making many new ones.
+//! - A volume that is created again has a history of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::{BackupSubject, StoredBackup};
+use store::State;
+
+use crate::schedule::{DAY, HOUR};
+
+/// The lengths of the periods of [`model::Retention::counts`], after `last`.
+const PERIODS_MS: [u64; 4] = [HOUR.0, DAY.0, 7 * DAY.0, 30 * DAY.0];
+
+/// Returns the ids of the backups to remove. `all` has the oldest first.
+pub fn expired(state: &State, all: &[StoredBackup]) -> Vec<String> {
+    // Older backups may be the only ones without damage.
+    if state.backups().record(&BackupSubject::Check).is_some_and(|check| check.failure.is_some()) {
+        return Vec::new();
+    }
+    let mut histories: BTreeMap<_, Vec<&StoredBackup>> = BTreeMap::new();
+    for backup in all {
+        backup.subjects.iter().for_each(|subject| histories.entry(subject).or_default().push(backup));
+    }
+    let (mut kept, mut images) = (state.backups().in_use(), state.own_images());
+    let states = Vec::from_iter(all.iter().filter(|it| it.subjects.contains_key(&BackupSubject::State)));
+    let state_of = |backup: &StoredBackup| {
+        states[..states.partition_point(|it| it.sequence <= backup.sequence)].last().copied()
+    };
+    // The order of subjects has states and volumes before images.
+    for ((subject, _), history) in histories {
+        let staying = match subject {
+            BackupSubject::Image(image) => {
+                Vec::from_iter(history.last().copied().filter(|_| images.contains(image)))
+            }
+            // An older state could start an older program on the data.
+            _ => kept_of(&history).into_iter().flat_map(|it| state_of(it).into_iter().chain([it])).collect(),
+        };
+        images.extend(staying.iter().flat_map(|backup| &backup.needs));
+        kept.extend(staying.iter().map(|backup| backup.id.as_str()));
+    }
+    all.iter().map(|backup| backup.id.clone()).filter(|id| !kept.contains(id.as_str())).collect()
+}
+
+fn kept_of<'a>(history: &[&'a StoredBackup]) -> Vec<&'a StoredBackup> {
+    let Some(newest) = history.last() else { return Vec::new() };
+    let firsts = PERIODS_MS.map(|length| {
+        let mut seen = BTreeSet::new();
+        history.iter().copied().filter(|backup| seen.insert(backup.at.0 / length)).collect()
+    });
+    let mut kept = vec![*newest];
+    for (rule, candidates) in [history.to_vec()].into_iter().chain(firsts).enumerate() {
+        let ranked = (0..).zip(candidates.into_iter().rev());
+        kept.extend(
+            ranked.filter(|(rank, it)| *rank < it.keep.union(newest.keep).counts()[rule]).map(|(_, it)| it),
+        );
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{Digest, Retention, Timestamp};
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    /// Returns backups of one volume whose ids are their positions.
+    fn history(entries: impl IntoIterator<Item = (u64, Retention)>) -> Vec<StoredBackup> {
+        let subjects = BTreeMap::from([("/volumes/shop/db.1".parse().unwrap(), 1)]);
+        let backup = |(sequence, (hour, keep)): (u64, (u64, Retention))| {
+            let (id, at, subjects) = (sequence.to_string(), Timestamp(hour * HOUR.0), subjects.clone());
+            StoredBackup { id, sequence, at, subjects, keep, ..StoredBackup::default() }
+        };
+        (0..).zip(entries).map(backup).collect()
+    }
+
+    fn kept(all: &[StoredBackup]) -> Vec<u64> {
+        let expired = expired(&State::default(), all);
+        all.iter().filter(|it| !expired.contains(&it.id)).map(|it| it.sequence).collect()
+    }
+
+    #[test]
+    fn keeps_the_newest_and_the_first_of_the_last_periods() {
+        let keep = Retention { last: 2, daily: 3, weekly: 2, ..Retention::default() };
+        assert_eq!(kept(&history((0..400).map(|hour| (hour, keep)))), [168, 336, 360, 384, 398, 399]);
+    }
+
+    #[test]
+    fn many_new_backups_with_a_low_retention_remove_no_daily_one() {
+        let daily = (0..14).map(|day| (day * 24, Retention::USUAL));
+        let all = history(daily.chain([(13 * 24, Retention::default()); 100]));
+        assert_eq!(kept(&all), Vec::from_iter((0..14).chain([113])));
+    }
+
+    #[test]
+    fn a_volume_that_is_created_again_does_not_displace_its_predecessor() {
+        let mut all = history([(0, Retention::default()); 4]);
+        all[2..].iter_mut().flat_map(|it| it.subjects.values_mut()).for_each(|origin| *origin = 2);
+        assert_eq!(kept(&all), [1, 3]);
+    }
+
+    #[test]
+    fn the_state_of_a_kept_volume_stays() {
+        let mut all = history([(0, Retention::default()); 5]);
+        [0, 1, 3, 4].into_iter().for_each(|index| all[index].subjects = [(BackupSubject::State, 1)].into());
+        assert_eq!(kept(&all), [1, 2, 4]);
+    }
+
+    #[test]
+    fn an_image_stays_as_long_as_a_kept_state_needs_it() {
+        let mut all = history([(0, Retention::default()); 4]);
+        for (index, content) in [(0, b"old"), (2, b"new")] {
+            all[index].subjects = [(BackupSubject::Image(Digest::of(content)), 1)].into();
+            all[index + 1].subjects = [(BackupSubject::State, 1)].into();
+            all[index + 1].needs = [Digest::of(content)].into();
+        }
+        assert_eq!(kept(&all), [2, 3]);
+    }
+
+    proptest! {
+        #[test]
+        fn the_last_backups_stay_whatever_the_clock_showed(hours in vec(0..1_000_000_u64, 1..60), counts in [0..4_u32, 0..4, 0..4, 0..4, 0..4]) {
+            let all = history(hours.into_iter().map(|hour| (hour, Retention::from_counts(counts))));
+            let kept = kept(&all);
+            prop_assert!(all.iter().rev().take(counts[0].max(1) as usize).all(|it| kept.contains(&it.sequence)));
+            prop_assert!(kept.len() as u32 <= 1 + counts.iter().sum::<u32>());
+        }
+    }
+}

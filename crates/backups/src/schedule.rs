@@ -1,0 +1,93 @@
+//! The time at which the next backup of a subject is due.
+
+use backoff::Backoff;
+use model::{
+    BackupFailure, BackupPolicy, BackupRecord, BackupSubject, Millis, Schedule, Timestamp, VolumeKey,
+};
+use store::State;
+
+pub(crate) const HOUR: Millis = Millis::from_secs(3_600);
+pub(crate) const DAY: Millis = Millis(24 * HOUR.0);
+/// The age at which a new volume gets its first backup at the latest. Its program has created its files by then.
+const FIRST_AFTER: Millis = Millis::from_secs(600);
+/// A record that is further in the future than this was made with a wrong clock.
+const CLOCK_SKEW: Millis = Millis::from_secs(300);
+
+/// Two readings of one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Now {
+    pub cluster: Timestamp,
+    /// The time of day.
+    pub wall: Timestamp,
+}
+
+/// Returns the time of day of the next attempt, which can be in the past.
+pub fn due_at(state: &State, subject: &BackupSubject, now: Now) -> Option<Timestamp> {
+    match state.backups().record(subject) {
+        Some(BackupRecord { requested: Some(_), .. }) => Some(Timestamp(0)),
+        Some(BackupRecord { failure: Some(failure), .. }) => {
+            // A check reads much, and finds the same damage again.
+            let first = if *subject == BackupSubject::Check { 600 } else { 10 };
+            let retry = retry_at(failure, Backoff::from_secs(first, first * 144), now.wall);
+            Some(next_after(state, subject, failure.at).map_or(retry, |next| next.min(retry)))
+        }
+        Some(_) | None => scheduled_at(state, subject, now),
+    }
+}
+
+/// Returns whether a backup is later than its own duration explains.
+pub fn is_overdue(state: &State, subject: &BackupSubject, now: Now) -> bool {
+    let Some(due) = scheduled_at(state, subject, now) else { return false };
+    let interval = next_after(state, subject, due).map_or(DAY, |next| next.since(due));
+    now.wall.since(due) > interval.clamp(FIRST_AFTER, Millis(6 * HOUR.0))
+}
+
+pub(crate) fn retry_at(failure: &BackupFailure, backoff: Backoff, wall: Timestamp) -> Timestamp {
+    if failure.at > wall { wall } else { failure.at + Millis::from(backoff.pause_after(failure.count)) }
+}
+
+fn scheduled_at(state: &State, subject: &BackupSubject, now: Now) -> Option<Timestamp> {
+    let since = state.backups().destination()?.since;
+    let done_at = state.backups().record(subject).and_then(|record| record.done_at);
+    match (subject, done_at) {
+        (_, Some(done_at)) if done_at > now.wall + CLOCK_SKEW => Some(now.wall),
+        (_, Some(done_at)) => next_after(state, subject, done_at),
+        (BackupSubject::Volume(key), None) => {
+            let age = now.cluster.0.abs_diff(state.volumes().get(key)?.created_at.0);
+            let created = Timestamp(now.wall.0.saturating_sub(age));
+            let start = if since <= now.wall { created.max(since) } else { created };
+            next_after(state, subject, start).into_iter().chain([start + FIRST_AFTER]).min()
+        }
+        (BackupSubject::Prune | BackupSubject::Check, None) if since <= now.wall => Some(since + HOUR),
+        (_, None) => Some(now.wall),
+    }
+}
+
+fn next_after(state: &State, subject: &BackupSubject, last: Timestamp) -> Option<Timestamp> {
+    match subject {
+        BackupSubject::Volume(key) => {
+            schedules(state, key).iter().filter_map(|it| it.timetable().ok()?.after(last).next()).min()
+        }
+        BackupSubject::Image(_) => None,
+        BackupSubject::Prune => {
+            let has_new =
+                state.backups().records().any(|(_, it)| it.last.as_ref().is_some_and(|it| it.at > last));
+            Some(last + if has_new { HOUR } else { DAY })
+        }
+        BackupSubject::State | BackupSubject::Check => Some(last + DAY),
+    }
+}
+
+/// Returns the schedules that the users of a volume state, or else the daily one.
+fn schedules(state: &State, key: &VolumeKey) -> Vec<Schedule> {
+    let policies = || state.backup_users(key).map(|user| &user.spec.backup);
+    let zoned = |policy: &BackupPolicy, cron: &str| Schedule {
+        time_zone: policy.time_zone.clone(),
+        ..Schedule::new(cron)
+    };
+    let mut all: Vec<_> = policies().filter_map(|it| Some(zoned(it, it.schedule.as_ref()?))).collect();
+    if all.is_empty() {
+        all.push(zoned(policies().next().unwrap_or(&BackupPolicy::default()), BackupPolicy::DAILY));
+    }
+    all
+}

@@ -1,0 +1,138 @@
+//! `wharf backup`: sets up, shows, starts and restores off-site backups.
+
+mod destination;
+mod restore;
+mod show;
+mod wait;
+
+use client::{Client, levels::require_level};
+use model::{BackupSubject, FeatureLevel, Name};
+use proto::v1::{
+    self, BackupSubjects,
+    change_backups_request::Change,
+    restore_backups_request::{Cluster, Scope, Volumes},
+};
+
+use super::volume::{
+    files::{self, Files},
+    restored_key,
+};
+use crate::{
+    args::{
+        Global,
+        backups::{BackupVerb, Backups, Recovery},
+        target::Target,
+    },
+    connect::connect,
+    exit::{Code, Failure},
+    output::say,
+};
+
+pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
+    let (client, namespace) = (&mut connect(global).await?, global.named_namespace());
+    require_level(client, FeatureLevel::BACKUPS, "`wharf backup`").await?;
+    match args.verb.unwrap_or(BackupVerb::Status(Default::default())) {
+        BackupVerb::Setup { destination, detach } => {
+            destination::set_up(client, destination).await?;
+            let first = if detach { Vec::new() } else { included(client, None).await? };
+            wait::for_backups(client, first).await?;
+        }
+        BackupVerb::Status(options) => show::status(&status(client, namespace).await?, &options)?,
+        BackupVerb::Now { names } => {
+            let all = if names.is_empty() {
+                included(client, namespace).await?
+            } else {
+                subjects(client, global, &names).await?
+            };
+            start(client, all).await?;
+        }
+        BackupVerb::Check => start(client, vec![BackupSubject::Check.to_string()]).await?,
+        BackupVerb::Prune => start(client, vec![BackupSubject::Prune.to_string()]).await?,
+        BackupVerb::Ls { name, list } => {
+            let only = subjects(client, global, name.as_slice()).await?.pop();
+            show::list(client, namespace.filter(|_| only.is_none()), only, &list).await?;
+        }
+        BackupVerb::Files { name, path, at, list } => {
+            let key = restored_key(client, global, &name).await?;
+            files::list(client, Files(&key, Some(at.at.unwrap_or_default())), &path, &list).await?;
+        }
+        BackupVerb::Cp { name, path, folder, at } => {
+            let key = restored_key(client, global, &name).await?;
+            files::copy(client, Files(&key, Some(at.at.unwrap_or_default())), &path, &folder).await?;
+        }
+        BackupVerb::Restore { names, target: Some(_), .. } if names.len() > 1 => {
+            return Err(
+                Failure::new("--as belongs to one volume").help("restore each volume with the same --at")
+            );
+        }
+        BackupVerb::Restore { names, at, target, node, dry_run } => {
+            let sources = subjects(client, global, &names).await?;
+            let targets = subjects(client, global, &target.map_or(names, |target| vec![target])).await?;
+            let scope = Scope::Volumes(Volumes { sources: targets.into_iter().zip(sources).collect(), node });
+            restore::run(client, scope, Recovery { at, dry_run, yes: true }).await?;
+        }
+        BackupVerb::RecoverHost { node, recovery } => {
+            restore::run(client, Scope::Host(node), recovery).await?
+        }
+        BackupVerb::RecoverCluster { destination, drill, recovery } => {
+            let access = Some(destination::existing(&destination)?);
+            restore::run(client, Scope::Cluster(Cluster { access, is_drill: drill }), recovery).await?;
+        }
+        BackupVerb::Cancel { names } => {
+            let subjects = subjects(client, global, &names).await?;
+            change(client, Change::CancelRestores(BackupSubjects { subjects })).await?;
+            say("no restore of these volumes is pending now");
+        }
+        BackupVerb::Rm { ids } => {
+            change(client, Change::Remove(v1::BackupIds { ids })).await?;
+            say("deleted; the space is free within two days");
+        }
+        BackupVerb::Off => {
+            change(client, Change::TurnOff(Default::default())).await?;
+            say("the cluster makes no further backups; keep the recovery key for those at the destination");
+        }
+    }
+    Ok(Code::Done)
+}
+
+async fn status(client: &mut Client, namespace: Option<&Name>) -> Result<v1::GetBackupsResponse, Failure> {
+    let request = v1::GetBackupsRequest { namespace: namespace.map(Name::to_string), lists: false };
+    Ok(client.patient().get_backups(request).await?.into_inner())
+}
+
+async fn change(client: &mut Client, change: Change) -> Result<v1::ChangeBackupsResponse, Failure> {
+    Ok(client.change_backups(v1::ChangeBackupsRequest { change: Some(change) }).await?.into_inner())
+}
+
+async fn start(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {
+    change(client, Change::Start(BackupSubjects { subjects: subjects.clone() })).await?;
+    wait::for_backups(client, subjects).await
+}
+
+async fn subjects(client: &mut Client, global: &Global, names: &[Target]) -> Result<Vec<String>, Failure> {
+    let mut subjects = Vec::new();
+    for name in names {
+        subjects.push(BackupSubject::Volume(restored_key(client, global, name).await?).to_string());
+    }
+    Ok(subjects)
+}
+
+/// Returns everything that the caller may back up.
+async fn included(client: &mut Client, namespace: Option<&Name>) -> Result<Vec<String>, Failure> {
+    let all = status(client, namespace)
+        .await?
+        .items
+        .into_iter()
+        .filter(|item| !item.is_excluded)
+        .map(|item| item.subject);
+    let is_data =
+        |subject: &String| !matches!(subject.parse(), Ok(BackupSubject::Check | BackupSubject::Prune));
+    Some(Vec::from_iter(all.filter(is_data)))
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| Failure::new("there is no volume to back up"))
+}
+
+/// Returns the name of a subject for people.
+fn label(subject: &str) -> String {
+    subject.parse().map_or(subject.to_owned(), |subject: BackupSubject| subject.label())
+}

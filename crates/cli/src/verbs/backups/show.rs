@@ -1,0 +1,99 @@
+//! Output of `wharf backup status` and `wharf backup ls`.
+
+use client::{
+    Client,
+    display::{or_dash, size},
+    views::Time,
+};
+use model::{Name, Timestamp};
+use proto::v1::{self, get_backups_response::Item};
+use serde::Serialize;
+
+use super::{label, wait::describe};
+use crate::{
+    args::ListOptions,
+    exit::Failure,
+    output::{
+        clock::{self, Clock},
+        eprint,
+    },
+};
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Subject {
+    name: String,
+    last_at: Option<Time>,
+    next_at: Option<Time>,
+    state: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Backup {
+    id: String,
+    at: Time,
+    size_bytes: u64,
+    content: Vec<String>,
+}
+
+pub(super) fn status(answer: &v1::GetBackupsResponse, options: &ListOptions) -> Result<(), Failure> {
+    eprint(&match &answer.location {
+        Some(location) if answer.is_drill => {
+            format!("this cluster is a drill, which only reads {location}\n")
+        }
+        Some(location) => format!("destination: {location}\n"),
+        None => "nothing is backed up; `wharf backup setup --help` shows how to begin\n".to_owned(),
+    });
+    let view = |item: &Item| {
+        let activities = item
+            .restore
+            .iter()
+            .map(|it| format!("restore: {}", describe(it)))
+            .chain(item.backup.iter().map(describe));
+        let state = match Vec::from_iter(activities).join("; ") {
+            text if !text.is_empty() => text,
+            _ if item.is_excluded => "excluded".to_owned(),
+            _ => item.last_at_unix_ms.map_or("no backup", |_| "ok").to_owned(),
+        };
+        let [last_at, next_at] =
+            [item.last_at_unix_ms, item.next_at_unix_ms].map(|at| at.map(Timestamp).map(Time));
+        Subject { name: label(&item.subject), last_at, next_at, state }
+    };
+    let clock = Clock::at(clock::now());
+    options.print(options.list(
+        answer.items.iter().map(view).collect(),
+        &["NAME", "LAST", "NEXT", "STATE"],
+        |it| {
+            let (last, next) = (
+                it.last_at.map(|at| clock.age(at.0) + " ago"),
+                it.next_at.map(|at| format!("in {}", clock.until(at.0))),
+            );
+            vec![it.name.clone(), or_dash(last), or_dash(next), it.state.clone()]
+        },
+    )?)
+}
+
+pub(super) async fn list(
+    client: &mut Client,
+    namespace: Option<&Name>,
+    only: Option<String>,
+    options: &ListOptions,
+) -> Result<(), Failure> {
+    let request = v1::GetBackupsRequest { namespace: namespace.map(Name::to_string), lists: true };
+    let mut all = client.get_backups(request).await?.into_inner().backups;
+    all.retain(|backup| only.as_ref().is_none_or(|only| backup.subjects.contains_key(only)));
+    if all.is_empty() {
+        eprint("no backups\n");
+    }
+    let view = |it: v1::StoredBackup| {
+        let content = it.subjects.keys().map(|subject| label(subject)).collect();
+        Backup { id: it.id, at: Time(Timestamp(it.at_unix_ms)), size_bytes: it.bytes, content }
+    };
+    let clock = Clock::at(clock::now());
+    options.print(options.list(
+        all.into_iter().map(view).collect(),
+        &["ID", "TIME", "SIZE", "CONTENT"],
+        |it| vec![format!("{:.8}", it.id), clock.time(it.at.0), size(it.size_bytes), it.content.join(",")],
+    )?)
+}

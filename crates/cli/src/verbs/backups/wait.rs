@@ -1,0 +1,69 @@
+//! Follows backups and restores, which the cluster makes by itself.
+
+use client::{Client, display::size, text::one_line, volumes::POLL_INTERVAL};
+use proto::v1::get_backups_response::{Activity, Item};
+
+use super::{label, status};
+use crate::{
+    exit::Failure,
+    output::progress::{Progress, Step},
+};
+
+pub(super) async fn for_backups(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {
+    // While a request is pending, the failure is that of an earlier attempt.
+    let activity =
+        |item: Item| item.backup.map(|it| Activity { failure: it.failure.filter(|_| !it.is_pending), ..it });
+    follow(client, subjects, "done", activity).await
+}
+
+pub(super) async fn for_restores(client: &mut Client, subjects: Vec<String>) -> Result<(), Failure> {
+    follow(client, subjects, "restored", |item| item.restore).await
+}
+
+async fn follow(
+    client: &mut Client,
+    mut open: Vec<String>,
+    success: &str,
+    activity: fn(Item) -> Option<Activity>,
+) -> Result<(), Failure> {
+    let (mut progress, mut failures) = (Progress::new(), Vec::new());
+    while !open.is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let answer = status(client, None).await?;
+        for subject in std::mem::take(&mut open) {
+            let item = answer.items.iter().find(|item| item.subject == subject && answer.location.is_some());
+            let gone = Activity { failure: Some("it was given up".to_owned()), ..Activity::default() };
+            let (name, now) =
+                (label(&subject), item.map_or(gone, |item| activity(item.clone()).unwrap_or_default()));
+            if now.failure.is_some() {
+                progress.end(&name, false, "failed");
+                failures.push(format!("{name}: {}", describe(&now)));
+            } else if now.is_pending {
+                progress.show(&name, &Step { headline: describe(&now), detail: None });
+                open.push(subject);
+            } else {
+                progress.end(&name, true, success);
+            }
+        }
+        progress.tick();
+    }
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(failures.join("\n")).help("`wharf backup status` shows later attempts"))
+    }
+}
+
+pub(super) fn describe(activity: &Activity) -> String {
+    match (&activity.failure, activity.progress) {
+        (None, Some(now)) if now.total_bytes > 0 => {
+            format!("{} of {}", size(now.done_bytes), size(now.total_bytes))
+        }
+        (Some(reason), _) if activity.is_pending => {
+            format!("failed, and is tried again: {}", one_line(reason))
+        }
+        (Some(reason), _) => format!("failed: {}", one_line(reason)),
+        (None, Some(_)) => "running".to_owned(),
+        (None, None) => "waiting".to_owned(),
+    }
+}

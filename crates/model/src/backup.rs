@@ -1,0 +1,253 @@
+//! Off-site backups: the policies of services, the destination, and the cluster's record of each subject.
+//!
+//! The destination is the only list of all backups. The replicated state has just the last one of each subject.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
+
+use crate::{
+    CopyId, Digest, Mount, Name, NodeId, RevisionNumber, Schedule, SecretText, Slot, Timestamp, Version,
+    VolumeKey,
+};
+
+/// The wishes of a service for the backups of its volumes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupPolicy {
+    pub enabled: bool,
+    /// Names of volumes, or targets of their mounts.
+    pub exclude: Vec<String>,
+    /// A cron expression. `None`: [`BackupPolicy::DAILY`].
+    pub schedule: Option<String>,
+    pub time_zone: String,
+    /// `None`: [`Retention::USUAL`].
+    pub keep: Option<Retention>,
+    /// A shell command that runs in the main container before each backup.
+    pub command: Option<String>,
+    pub before_deploy: bool,
+}
+
+impl Default for BackupPolicy {
+    fn default() -> BackupPolicy {
+        BackupPolicy {
+            enabled: true,
+            exclude: Vec::new(),
+            schedule: None,
+            time_zone: Schedule::DEFAULT_TIME_ZONE.to_owned(),
+            keep: None,
+            command: None,
+            before_deploy: false,
+        }
+    }
+}
+
+impl BackupPolicy {
+    pub const DAILY: &str = "0 3 * * *";
+
+    /// Returns whether the files of a mount are backed up. A folder of the host that is only read is not the service's data.
+    pub fn includes(&self, mount: &Mount) -> bool {
+        let is_only_read = matches!(mount, Mount::HostPath { read_only: true, .. });
+        self.enabled && !is_only_read && !self.exclude.iter().any(|text| mount.is_volume_called(text))
+    }
+}
+
+impl Mount {
+    /// Returns whether this mounts a volume, whose name or target is `text`.
+    pub fn is_volume_called(&self, text: &str) -> bool {
+        self.volume().is_some_and(|name| name.as_str() == text || self.target() == text.trim_end_matches('/'))
+    }
+}
+
+/// The numbers of backups that are kept: the newest ones, and the first of each of the last periods that have any.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    pub last: u32,
+    pub hourly: u32,
+    pub daily: u32,
+    pub weekly: u32,
+    pub monthly: u32,
+}
+
+impl Retention {
+    pub const USUAL: Retention = Retention { last: 10, hourly: 12, daily: 14, weekly: 8, monthly: 6 };
+
+    pub fn from_counts([last, hourly, daily, weekly, monthly]: [u32; 5]) -> Retention {
+        Retention { last, hourly, daily, weekly, monthly }
+    }
+
+    pub fn counts(self) -> [u32; 5] {
+        [self.last, self.hourly, self.daily, self.weekly, self.monthly]
+    }
+
+    /// Returns the retention that keeps the backups of both.
+    pub fn union(self, other: Retention) -> Retention {
+        Retention::from_counts(std::array::from_fn(|rule| self.counts()[rule].max(other.counts()[rule])))
+    }
+}
+
+/// A folder that all nodes mount, or a bucket with its credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupStorage {
+    /// An absolute path, or `https://HOST/BUCKET/PREFIX`. The other fields are empty for a path.
+    pub location: String,
+    pub region: Option<String>,
+    pub access_key: String,
+    pub secret_key: SecretText,
+    /// Further CA certificates, in PEM.
+    pub ca: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupDestination {
+    pub storage: BackupStorage,
+    /// The password of the repository. It also encrypts the cluster's state, which nodes therefore cannot read.
+    pub recovery_key: SecretText,
+    /// The key of the repository's content, which a node gets with each task.
+    pub master_key: SecretText,
+    /// Whether this cluster is a trial copy of the one that owns the destination.
+    pub is_drill: bool,
+    /// The time of day of the setup.
+    pub since: Timestamp,
+}
+
+/// An object that is backed up, or a regular task for the whole destination. Its text is its path in the repository.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackupSubject {
+    Prune,
+    State,
+    Volume(VolumeKey),
+    Image(Digest),
+    Check,
+}
+
+impl BackupSubject {
+    pub fn volume(&self) -> Option<&VolumeKey> {
+        if let BackupSubject::Volume(key) = self { Some(key) } else { None }
+    }
+
+    /// Returns the name in tables and messages.
+    pub fn label(&self) -> String {
+        match self {
+            BackupSubject::State => "state".to_owned(),
+            BackupSubject::Volume(key) => key.to_string(),
+            BackupSubject::Image(digest) => format!("image:{:.12}", digest.hex()),
+            BackupSubject::Prune | BackupSubject::Check => self.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for BackupSubject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BackupSubject::Prune => f.write_str("prune"),
+            BackupSubject::State => f.write_str("/state"),
+            BackupSubject::Volume(key) => write!(f, "/volumes/{}/{}.{}", key.namespace, key.name, key.slot),
+            BackupSubject::Image(digest) => write!(f, "/images/{digest}"),
+            BackupSubject::Check => f.write_str("check"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("is not a subject of backups")]
+pub struct BackupSubjectError;
+
+impl FromStr for BackupSubject {
+    type Err = BackupSubjectError;
+
+    fn from_str(text: &str) -> Result<BackupSubject, BackupSubjectError> {
+        let volume = |namespace: &str, rest: &str| {
+            let (name, slot) = rest.split_once('.')?;
+            let slot = Slot::new(slot.parse().ok()?)?;
+            Some(VolumeKey { namespace: namespace.parse().ok()?, name: name.parse().ok()?, slot })
+        };
+        let subject = match text.splitn(4, '/').collect::<Vec<_>>()[..] {
+            ["prune"] => Some(BackupSubject::Prune),
+            ["", "state"] => Some(BackupSubject::State),
+            ["", "volumes", namespace, rest] => volume(namespace, rest).map(BackupSubject::Volume),
+            ["", "images", digest] => digest.parse().ok().map(BackupSubject::Image),
+            ["check"] => Some(BackupSubject::Check),
+            _ => None,
+        };
+        subject.ok_or(BackupSubjectError)
+    }
+}
+
+/// A snapshot in the repository: the state, an image, or the volumes of one group at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredBackup {
+    pub id: String,
+    /// The position among all backups of the cluster. Unlike `at`, it also grows while a clock is wrong.
+    pub sequence: u64,
+    /// The time of day.
+    pub at: Timestamp,
+    /// Each subject with a number that tells it from earlier ones of the same name: the time at which a volume was
+    /// created, or the id of the cluster.
+    pub subjects: BTreeMap<BackupSubject, u64>,
+    pub keep: Retention,
+    /// The images without which the services of a state cannot run.
+    pub needs: BTreeSet<Digest>,
+    pub bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupRecord {
+    /// The time of day of the last success.
+    pub done_at: Option<Timestamp>,
+    pub last: Option<StoredBackup>,
+    /// Set from a failure until the next success.
+    pub failure: Option<BackupFailure>,
+    /// The version of the last request that no attempt has begun after.
+    pub requested: Option<Version>,
+    /// The rollouts in the namespace of a volume that wait for its backup.
+    pub awaited_by: BTreeMap<Name, RevisionNumber>,
+    /// Whether the last user of a volume had opted out when it was deleted.
+    pub was_excluded: bool,
+    pub restore: Option<PendingRestore>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackupFailure {
+    pub reason: String,
+    /// The time of day of the last attempt.
+    pub at: Timestamp,
+    /// The number of attempts that have failed in a row.
+    pub count: u32,
+}
+
+/// A restore that has not succeeded yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingRestore {
+    /// A random number.
+    pub id: u64,
+    pub backup: String,
+    /// The subject in that backup.
+    pub source: BackupSubject,
+    /// The node that the user has chosen.
+    pub node: Option<NodeId>,
+    pub cause: RestoreCause,
+    pub failure: Option<BackupFailure>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreCause {
+    /// The restore ends with its first failure, so that it cannot replace data at an unexpected time.
+    Request,
+    /// The restore is repeated until it succeeds.
+    LostHost,
+    /// Like `LostHost`, and the whole namespace waits for the first attempt.
+    LostCluster,
+}
+
+impl PendingRestore {
+    pub fn is_active(&self) -> bool {
+        self.failure.is_none() || self.cause != RestoreCause::Request
+    }
+
+    /// Returns the copy that a node writes. Each attempt on that node replaces the remains of the last one.
+    pub fn copy_on(&self, node: NodeId) -> CopyId {
+        CopyId(self.id ^ node.0)
+    }
+}

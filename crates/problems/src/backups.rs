@@ -1,0 +1,58 @@
+//! The problems of backups that fail or are overdue, and of services that a restored state knows only in older versions.
+
+use backups::{Now, is_overdue};
+use manager::View;
+use model::{BackupSubject, Problem, ProblemKind, Severity, Subject, schedule::utc};
+
+pub(super) fn problems(view: &View, now: Now) -> Vec<Problem> {
+    let state = &view.state;
+    if !state.backups().are_on() {
+        return Vec::new();
+    }
+    let subjects = state.backup_subjects().chain([BackupSubject::Check, BackupSubject::Prune]);
+    let mut all = subjects.filter_map(|subject| Some((problem(view, &subject, now)?, subject))).peekable();
+    // If not even the state can be stored, the cause is the destination.
+    match all.next_if(|(_, subject)| *subject == BackupSubject::State) {
+        Some((cause, _)) => {
+            vec![Problem { affected: all.flat_map(|(it, _)| it.affected).collect(), ..cause }]
+        }
+        None => all.map(|(problem, _)| problem).collect(),
+    }
+}
+
+fn problem(view: &View, subject: &BackupSubject, now: Now) -> Option<Problem> {
+    let (state, volume) = (&view.state, subject.volume());
+    // The loss of its node is the problem then.
+    if let Some(key) = volume {
+        state.node(state.volumes().get(key)?.current.node).filter(|node| node.down_since.is_none())?;
+    }
+    let record = state.backups().record(subject);
+    let task = match subject {
+        BackupSubject::Volume(_) => "its backup".to_owned(),
+        BackupSubject::State | BackupSubject::Image(_) => format!("the backup of its {}", subject.label()),
+        BackupSubject::Check => "the check of the backups".to_owned(),
+        BackupSubject::Prune => "the removal of old backups".to_owned(),
+    };
+    let last = record.and_then(|it| it.done_at).map_or("none so far".to_owned(), utc);
+    let reason = match record.and_then(|it| it.failure.as_ref()) {
+        Some(failure) => format!("{task} has failed (last success: {last}): {}", failure.reason),
+        None if is_overdue(state, subject, now) => format!("{task} is overdue (last success: {last})"),
+        None => return None,
+    };
+    let affected =
+        volume.into_iter().flat_map(|key| state.backup_users(key)).map(|it| it.key.clone()).collect();
+    let (subject, command) =
+        (volume.cloned().map_or(Subject::Cluster, Subject::Volume), "wharf backup status".to_owned());
+    Some(Problem {
+        affected,
+        ..Problem::new(ProblemKind::BackupFailed, Severity::Warning, subject, reason, command)
+    })
+}
+
+pub(super) fn outdated_services(view: &View) -> impl Iterator<Item = Problem> {
+    view.state.after_restore().outdated.keys().filter_map(|key| {
+        let reason = view.state.explain_outdated(key, view.state.service(key)?.revision)?;
+        let (subject, command) = (Subject::Service(key.clone()), format!("wharf describe {key}"));
+        Some(Problem::new(ProblemKind::StateOutdated, Severity::Warning, subject, reason, command))
+    })
+}

@@ -1,0 +1,135 @@
+//! Conversions for off-site backups, and for the comparison of a restored state with its nodes.
+
+use std::collections::BTreeMap;
+
+use model::{
+    AfterRestore, BackupDestination, BackupFailure, BackupPolicy, BackupRecord, BackupStorage, CopyId,
+    Generation, NodeId, PendingRestore, ReplicaId, Retention, RevisionNumber, RunningReplica, SecretText,
+    ServiceKey, StoredBackup, Timestamp, Version,
+};
+use store::BackupChange;
+
+use crate::{
+    DecodeError, codec, field, table,
+    v1::{self, after_restore::Numbered, backup_change},
+};
+
+table::enums! {
+    RestoreCause { Request, LostHost, LostCluster }
+}
+
+table::conversions! {
+    BackupPolicy as v1::BackupPolicy {
+        enabled: same,
+        exclude: same,
+        schedule: same,
+        time_zone: same,
+        keep: optional,
+        command: same,
+        before_deploy: same,
+    }
+    Retention as v1::Retention { last: same, hourly: same, daily: same, weekly: same, monthly: same }
+    BackupStorage as v1::BackupStorage {
+        location: same,
+        region: same,
+        access_key: same,
+        secret_key: newtype(SecretText),
+        ca: same,
+    }
+    BackupDestination as v1::BackupDestination {
+        storage: required,
+        recovery_key: newtype(SecretText),
+        master_key: newtype(SecretText),
+        is_drill: same,
+        since as since_unix_ms: newtype(Timestamp),
+    }
+    StoredBackup as v1::StoredBackup {
+        id: same,
+        sequence: same,
+        at as at_unix_ms: newtype(Timestamp),
+        subjects: map(parsed, same),
+        keep: required,
+        needs: each(parsed),
+        bytes: same,
+    }
+    BackupFailure as v1::BackupFailure { reason: same, at as at_unix_ms: newtype(Timestamp), count: same }
+    PendingRestore as v1::PendingRestore {
+        id: same,
+        backup: same,
+        source: parsed,
+        node: optional_newtype(NodeId),
+        cause: value(v1::RestoreCause),
+        failure: optional,
+    }
+    BackupRecord as v1::BackupRecord {
+        done_at as done_at_unix_ms: optional_newtype(Timestamp),
+        last: optional,
+        failure: optional,
+        requested: optional_newtype(Version),
+        awaited_by: map(parsed, newtype(RevisionNumber)),
+        was_excluded: same,
+        restore: optional,
+    }
+    RunningReplica as v1::running_replicas::Running {
+        id: newtype(ReplicaId),
+        service: required,
+        slot: slot,
+        revision: newtype(RevisionNumber),
+        volumes: map(parsed, newtype(CopyId)),
+    }
+    AfterRestore as v1::AfterRestore {
+        unchecked: each(newtype(NodeId)),
+        generations: with(|all| numbered(all, |it| it.0), |wire| by_service(wire, Generation)?),
+        outdated: with(|all| numbered(all, |it| it.0), |wire| by_service(wire, RevisionNumber)?),
+    }
+}
+
+table::oneofs! {
+    BackupChange as backup_change::Kind {
+        Configure { destination: optional } => Configure(backup_change::Configure),
+        Request { subjects: each(parsed) } => Request(v1::BackupSubjects),
+        Ended {
+            subjects: each(parsed),
+            began: newtype(Version),
+            wall as wall_unix_ms: newtype(Timestamp),
+            backup: optional,
+            failure: same,
+        } => Ended(backup_change::Ended),
+        Restore {
+            restores: map(parsed, message),
+            lost: optional_newtype(NodeId),
+        } => Restore(backup_change::Restore),
+        Restored {
+            ids: map(parsed, same),
+            node: newtype(NodeId),
+            wall as wall_unix_ms: newtype(Timestamp),
+            failure: same,
+        } => Restored(backup_change::Restored),
+        CancelRestores { subjects: each(parsed) } => CancelRestores(v1::BackupSubjects),
+        Import {
+            part: with(|part| codec::encode_snapshot(part).into(), |wire| Box::new(codec::decode_snapshot(&wire)?))
+        } => Import,
+    }
+}
+
+impl From<&Vec<RunningReplica>> for v1::RunningReplicas {
+    fn from(all: &Vec<RunningReplica>) -> Self {
+        v1::RunningReplicas { replicas: all.iter().map(Into::into).collect() }
+    }
+}
+
+impl TryFrom<v1::RunningReplicas> for Vec<RunningReplica> {
+    type Error = DecodeError;
+
+    fn try_from(wire: v1::RunningReplicas) -> Result<Self, DecodeError> {
+        field::list(wire.replicas, "replicas")
+    }
+}
+
+fn numbered<N>(all: &BTreeMap<ServiceKey, N>, number: fn(&N) -> u64) -> Vec<Numbered> {
+    all.iter().map(|(service, it)| Numbered { service: Some(service.into()), number: number(it) }).collect()
+}
+
+fn by_service<N>(wire: Vec<Numbered>, new: fn(u64) -> N) -> Result<BTreeMap<ServiceKey, N>, DecodeError> {
+    field::each(wire, |it| Ok((field::required(it.service, "service")?, new(it.number))))
+}

@@ -1,0 +1,226 @@
+//! Restores and lists the files of a snapshot. The snapshot is a source for `volumes`, which does all writing.
+//!
+//! restic's format does not record holes, so all pages of zeros become holes.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustic_core::repofile::{BlobType, Node};
+use rustic_core::{DataId, FileType, Id, TreeId};
+use volumes::{Content, Copying, Entry, Piece, Source, Wanted, Writers};
+
+use crate::access::{CHUNK_BYTES, Repository};
+use crate::backend::Backend;
+use crate::error::Error;
+use crate::index::Indexed;
+use crate::node::to_entry;
+use crate::objects::{Listing, QUARANTINE, hash};
+use crate::progress::Observer;
+use crate::snapshot::{children, find, walk};
+
+const PAGE_BYTES: usize = 4096;
+/// One request fetches blobs that start in the same section of a pack.
+const SECTION_BYTES: u32 = 4 << 20;
+/// The largest distance between two blobs of one request.
+const MAX_GAP_BYTES: u32 = 1 << 20;
+
+impl Repository {
+    /// Restores the folder `path` durably into an empty directory, which gets the folder's attributes. `only` is empty,
+    /// or the relative path of the one file or folder to restore.
+    pub fn restore(
+        self,
+        snapshot: &str,
+        path: &str,
+        only: &str,
+        directory: &Path,
+        observer: Arc<dyn Observer>,
+    ) -> Result<(), Error> {
+        self.objects().progress.report_to(observer);
+        let mut copying = Copying::new(directory)?;
+        if !directory.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+            return Err(Error::Files(format!("{directory:?} is not empty; restore into an empty directory")));
+        }
+        let only = relative(only)?;
+        self.run(|| {
+            let (index, (entries, contents)) =
+                self.read_trees(snapshot, |index, root| list(index, root, path, &only))?;
+            self.objects().progress.expect(entries.iter().map(|entry| entry.version.size).sum());
+            let source = Stored { backend: &self.backend, index, entries: Mutex::new(entries), contents };
+            copying.pass(&source, Writers::Stopped)?;
+            self.objects().progress.expect(0);
+            Ok(())
+        })
+    }
+
+    /// Describes the entries directly in the folder `only` below `path`, or the file `only`.
+    pub fn entries(self, snapshot: &str, path: &str, only: &str) -> Result<Vec<Entry>, Error> {
+        let only = relative(only)?;
+        let describe = |index: &Indexed, root| {
+            let top = existing(index, root, path, &only)?;
+            if !top.is_dir() {
+                return Ok(Vec::from_iter(to_entry(&only, &top)));
+            }
+            Ok(children(index, &top)?
+                .iter()
+                .filter_map(|node| to_entry(&only.join(node.name()), node))
+                .collect())
+        };
+        self.run(|| Ok(self.read_trees(snapshot, describe)?.1))
+    }
+
+    /// Calls `read` with the index. While data is missing, tries again with unindexed packs, and then with damaged ones.
+    fn read_trees<T>(
+        &self,
+        snapshot: &str,
+        read: impl Fn(&Indexed, TreeId) -> Result<T, Error>,
+    ) -> Result<(Indexed, T), Error> {
+        let root = self.root_of(snapshot)?;
+        let attempt = |index: Indexed| read(&index, root).map(|result| (index, result));
+        match self.load_index().and_then(attempt) {
+            Err(Error::Data(_)) => {}
+            result => return result,
+        }
+        let survey = self.survey()?;
+        let extended = |mut packs: Listing| {
+            packs.extend(&survey.unindexed);
+            attempt(self.extended_index(&survey, packs)?)
+        };
+        extended(Listing::new()).or_else(|_| extended(self.objects().list_in(QUARANTINE, FileType::Pack)?))
+    }
+}
+
+fn relative(only: &str) -> Result<PathBuf, Error> {
+    if !only.is_empty() && only.split('/').any(|name| matches!(name, "" | "." | "..")) {
+        return Err(Error::Invalid(format!("the path {only:?} must be relative, without `.` and `..`")));
+    }
+    Ok(only.into())
+}
+
+fn existing(index: &Indexed, root: TreeId, folder: &str, only: &Path) -> Result<Node, Error> {
+    let path = Path::new(folder).join(only);
+    find(index, root, &path)?.ok_or_else(|| Error::NoPath(path.components().as_path().display().to_string()))
+}
+
+/// The blobs of each file with their places in it, except for chunks of zeros.
+type Contents = HashMap<Vec<u8>, Box<[(Range<u64>, DataId)]>>;
+
+fn list(index: &Indexed, root: TreeId, folder: &str, only: &Path) -> Result<(Vec<Entry>, Contents), Error> {
+    let (mut entries, mut contents) = (Vec::new(), Contents::new());
+    for parent in only.ancestors().skip(1) {
+        entries.extend(to_entry(parent, &existing(index, root, folder, parent)?));
+    }
+    entries.reverse();
+    let zeros = hash(&vec![0; CHUNK_BYTES]);
+    walk(index, only.into(), &existing(index, root, folder, only)?, |path, node| {
+        let Some(mut entry) = to_entry(path, node) else { return Ok(()) };
+        let (mut blobs, mut offset) = (Vec::new(), 0);
+        for id in node.content.iter().flatten() {
+            let missing = |_| Error::Data(format!("a part of {path:?} is missing"));
+            let length = u64::from(index.get_index_entry(id).map_err(missing)?.data_length());
+            if **id != zeros {
+                blobs.push((offset..offset + length, *id));
+                entry.allocated_bytes += length;
+            }
+            offset += length;
+        }
+        entry.version.size = offset;
+        contents.insert(entry.path.clone(), blobs.into());
+        entries.push(entry);
+        Ok(())
+    })?;
+    Ok((entries, contents))
+}
+
+/// A folder of a snapshot, as the source of one pass into an empty directory.
+struct Stored<'a> {
+    backend: &'a Backend,
+    index: Indexed,
+    entries: Mutex<Vec<Entry>>,
+    contents: Contents,
+}
+
+/// A blob that a request needs.
+struct Needed {
+    id: DataId,
+    pack: Id,
+    in_pack: Range<u32>,
+    wanted: usize,
+    in_file: Range<u64>,
+}
+
+impl Stored<'_> {
+    /// Returns the blobs of a request, in the order of the packs.
+    fn locate(&self, request: &[Wanted]) -> Result<Vec<Needed>, Error> {
+        let mut needed = Vec::new();
+        for (wanted, Wanted { path, offset, length, .. }) in request.iter().enumerate() {
+            let blobs = &self.contents[path];
+            let blobs = blobs[blobs.partition_point(|(range, _)| range.end <= *offset)..].iter().cloned();
+            for (in_file, id) in blobs.take_while(|(range, _)| range.start < offset + length) {
+                let entry = self.index.get_index_entry(&id)?;
+                let in_pack = entry.location.offset..entry.location.offset + entry.location.length;
+                needed.push(Needed { id, pack: *entry.pack, in_pack, wanted, in_file });
+            }
+        }
+        needed.sort_by_key(|blob| (blob.pack, blob.in_pack.start));
+        Ok(needed)
+    }
+
+    /// Returns the wanted part of a blob, without pages of zeros.
+    fn pieces(&self, blob: &Needed, wanted: &Wanted) -> Result<Vec<Piece>, Error> {
+        let data =
+            self.index.cat_blob(BlobType::Data, &blob.id.to_hex()).ok().filter(|data| hash(data) == *blob.id);
+        let path = String::from_utf8_lossy(&wanted.path);
+        let data =
+            data.ok_or_else(|| Error::Data(format!("{path:?} is damaged in the pack {}", blob.pack)))?;
+        let Range { start, end } = blob.in_file;
+        let (mut offset, end) = (start.max(wanted.offset), end.min(wanted.offset + wanted.length));
+        let pages =
+            Vec::from_iter(data[(offset - start) as usize..(end - start) as usize].chunks(PAGE_BYTES));
+        let is_hole = |page: &[u8]| [0; PAGE_BYTES].starts_with(page);
+        let mut pieces = Vec::new();
+        for run in pages.chunk_by(|a, b| is_hole(a) == is_hole(b)) {
+            if !is_hole(run[0]) {
+                pieces.push(Piece {
+                    wanted: blob.wanted as u32,
+                    offset,
+                    content: Content::Data(run.concat()),
+                });
+            }
+            offset += (run.len() * PAGE_BYTES) as u64;
+        }
+        Ok(pieces)
+    }
+}
+
+impl Source for Stored<'_> {
+    fn list(
+        &self,
+        _: Writers,
+        receive: &mut dyn FnMut(Vec<Entry>) -> Result<(), volumes::Error>,
+    ) -> Result<(), volumes::Error> {
+        receive(std::mem::take(&mut self.entries.lock()))
+    }
+
+    fn read(
+        &self,
+        wanted: &[Wanted],
+        receive: &mut dyn FnMut(Vec<Piece>) -> Result<(), volumes::Error>,
+    ) -> Result<(), volumes::Error> {
+        let section = |blob: &Needed| (blob.pack, blob.in_pack.start / SECTION_BYTES);
+        let are_close = |a: &Needed, b: &Needed| {
+            section(a) == section(b) && b.in_pack.start <= a.in_pack.end + MAX_GAP_BYTES
+        };
+        for blobs in self.locate(wanted).map_err(volumes::Error::source)?.chunk_by(are_close) {
+            let range = blobs[0].in_pack.start..blobs[blobs.len() - 1].in_pack.end;
+            self.backend.prefetch(blobs[0].pack, range).map_err(volumes::Error::source)?;
+            for blob in blobs {
+                receive(self.pieces(blob, &wanted[blob.wanted]).map_err(volumes::Error::source)?)?;
+            }
+        }
+        self.backend.objects.progress.advance(wanted.iter().map(|range| range.length).sum());
+        Ok(())
+    }
+}

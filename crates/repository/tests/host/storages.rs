@@ -1,0 +1,131 @@
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use repository::{Access, Error};
+use rustix::fs::{XattrFlags, setxattr};
+use storage::{ACCESS_KEY, Fault, Proxy, REGION, SECRET_KEY, Server};
+
+use crate::site::{Event, PASSWORD, PATH, Site, folder, hook, quiet, run, s3};
+use crate::snapshot::assert_equal;
+
+const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+fn check_round_trip(site: &Site) {
+    site.access.probe().unwrap();
+    site.random_file("old", "2M");
+    let old = site.save();
+    let old_packs = site.restic("list packs");
+    site.shell(
+        r#"rm old; mkdir -p a/b a.b empty; echo 1 >a/b/c; ln a/b/c hard; echo 2 >$'\xff"\\\n'; ln -s $'/\xfe' link
+        mkfifo fifo; mknod char c 1 3; touch -d '1960-01-01 0:0:0.5' none; truncate -s 9M sparse; echo end >>sparse
+        head -c 1500K /dev/urandom >big; chown -h 999:70 . big link; chmod 6750 big; chmod 1770 ."#,
+    );
+    for (path, name) in [("", "trusted.wharf.owner"), ("big", "user.note")] {
+        setxattr(site.data().join(path), name, b"\xff\0", XattrFlags::empty()).unwrap();
+    }
+    let saved = site.try_save(quiet()).unwrap();
+    (0..2).for_each(|_| site.prune(&[&old], Duration::ZERO).unwrap());
+    assert!(site.restic("list packs").lines().all(|pack| !old_packs.contains(pack)));
+    assert_eq!(site.check(), "");
+    site.restic("check --read-data");
+    site.restic("restore latest --host wharf --target out");
+    assert_equal(&site.data(), &site.root.join(format!("out{PATH}")));
+    let restored = site.restore(&saved.id, "").unwrap();
+    assert_equal(&site.data(), &restored);
+    assert!(restored.join("sparse").metadata().unwrap().blocks() < 100);
+    let part = site.restore(&saved.id, "a/b/c").unwrap();
+    assert_equal(&site.data().join("a"), &part.join("a"));
+    assert_eq!(part.read_dir().unwrap().count(), 1);
+    assert_eq!(site.open().entries(&saved.id, PATH, "a").unwrap()[0].path, b"a/b");
+    assert!(matches!(site.restore(&saved.id, "link/x"), Err(Error::NoPath(_))));
+    assert!(matches!(site.restore(&saved.id, "/volumes"), Err(Error::Invalid(_))));
+    assert_eq!(site.open().snapshots().unwrap(), [saved]);
+}
+
+#[test]
+fn restic_restores_equal_trees_from_a_folder() {
+    check_round_trip(&Site::new());
+}
+
+#[test]
+fn restic_restores_equal_trees_from_garage_under_a_prefix() {
+    let server = Server::garage(LOCAL);
+    check_round_trip(&Site::with(|_| s3(&format!("{}/team/data/", server.url()), SECRET_KEY)));
+}
+
+#[test]
+fn restic_restores_equal_trees_from_minio() {
+    let server = Server::minio(LOCAL);
+    check_round_trip(&Site::with(|_| s3(&server.url(), SECRET_KEY)));
+}
+
+#[test]
+fn wrong_keys_places_and_writes_are_refused() {
+    let site = Site::new();
+    assert_eq!(site.access.unlock(PASSWORD).unwrap(), site.key);
+    assert_eq!(site.access.unlock("other"), Err(Error::WrongKey));
+    assert_eq!(site.access.open(&Site::new().key).unwrap_err(), Error::WrongKey);
+    assert_eq!(site.access.create(PASSWORD), Err(Error::Exists));
+    assert_eq!(folder(&site.data()).unlock(PASSWORD), Err(Error::Missing));
+    assert!(matches!(folder(&site.data()).create(PASSWORD), Err(Error::Storage { .. })));
+    assert_eq!(Access { is_read_only: true, ..site.access }.probe(), Err(Error::ReadOnly));
+}
+
+#[test]
+fn temporary_faults_of_garage_are_retried_and_refusals_are_errors() {
+    let server = Server::garage(LOCAL);
+    let proxy = Proxy::start(LOCAL, server.address);
+    let site = Site::with(|_| s3(&proxy.url(), SECRET_KEY));
+    site.shell("for i in {1..500}; do echo $i >$i; done");
+    let slow = Fault::Slow { bytes_per_second: 125_000 };
+    proxy.inject(&[Fault::Status(429), slow, Fault::Status(503), slow, Fault::CutOff, slow]);
+    let (seen, before) = (proxy.clone(), AtomicUsize::new(0));
+    let saved = site.try_save(hook(move |event| match event {
+        Event::Freeze => before.store(seen.requests(), Relaxed),
+        Event::Thaw => assert_eq!(before.load(Relaxed), seen.requests()),
+        Event::Progress => {}
+    }));
+    proxy.inject(&[]);
+    let before = proxy.requests();
+    site.assert_restores(&saved.unwrap().id);
+    assert!(proxy.requests() - before < 20);
+
+    site.random_file("new", "1M");
+    let repository = site.open();
+    let refused = site.try_save(hook(move |event| {
+        if event == Event::Thaw {
+            proxy.inject(&[Fault::Status(403)])
+        }
+    }));
+    assert!(matches!(refused, Err(Error::Storage { .. })), "{refused:?}");
+    assert!(matches!(repository.check(0, 1, quiet()), Err(Error::Storage { .. })));
+    let message = s3(&server.url(), "wrong").probe().unwrap_err().to_string();
+    assert!(message.contains("check both keys") && !message.contains(ACCESS_KEY), "{message}");
+}
+
+#[test]
+fn listings_of_garage_continue_after_the_first_page() {
+    let server = Server::garage(LOCAL);
+    // These names precede that of the probe's object.
+    let url = format!("{}/probe/keys/-[1-1001]", server.url());
+    let (scope, user) = (format!("aws:amz:{REGION}:s3"), format!("{ACCESS_KEY}:{SECRET_KEY}"));
+    let put = ["-fsS", "-XPUT", "-dx", "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"];
+    run(Command::new("curl").args(put).args(["--aws-sigv4", &scope, "--user", &user, &url]));
+    s3(&server.url(), SECRET_KEY).probe().unwrap();
+}
+
+#[test]
+fn minio_corrects_a_wrong_clock() {
+    if let Ok(url) = std::env::var("BUCKET_URL") {
+        return s3(&url, SECRET_KEY).probe().unwrap();
+    }
+    let server = Server::minio(LOCAL);
+    let mut command = Command::new("faketime");
+    command.args(["--exclude-monotonic", "-f", "-3d"]).arg(std::env::current_exe().unwrap());
+    assert!(
+        run(command.arg("minio_corrects_a_wrong_clock").env("BUCKET_URL", server.url())).contains("1 passed")
+    );
+}

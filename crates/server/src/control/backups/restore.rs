@@ -1,0 +1,179 @@
+//! Plans and orders the restores of volumes, of a lost host, and of a lost cluster.
+
+use backups::Recovery;
+use manager::{Codec, MemberRequest, Request, RequestError, StateTooNew, View};
+use model::{BackupDestination, BackupSubject, IdSource, Member, MemberPart, Name, Node, RestoreCause};
+use proto::v1::{
+    self,
+    restore_backups_request::{Cluster, Scope, Volumes},
+    restore_backups_response::Item,
+};
+use store::{BackupChange, State};
+use tonic::Status;
+use trust::{
+    permissions::DASHBOARD_NAMESPACE,
+    seal::{KeyFile, Unlock},
+};
+
+use super::{Control, choice, destination, new_destination, newest, reported, subject};
+use crate::{
+    access::Authorized,
+    administration::members::member_error,
+    codec::WireCodec,
+    control::nodes,
+    grpc_errors::{internal, invalid, request_error, stopped},
+    tasks::blocking,
+};
+
+struct Plan {
+    answer: v1::RestoreBackupsResponse,
+    /// The server to remove first.
+    server: Option<Member>,
+    changes: Vec<BackupChange>,
+}
+
+impl Plan {
+    fn new(recovery: &Recovery<'_>, state: &State, changes: Vec<BackupChange>) -> Plan {
+        let items = recovery.0.iter().map(|(subject, (_, backup))| Item {
+            subject: subject.to_string(),
+            backup: backup.map(Into::into),
+        });
+        let answer = v1::RestoreBackupsResponse {
+            items: items.collect(),
+            notes: Vec::from_iter(recovery.warnings(state)),
+        };
+        Plan { answer, server: None, changes }
+    }
+}
+
+impl Control {
+    pub(in crate::control) async fn do_restore_backups(
+        &self,
+        asked: Authorized<v1::RestoreBackupsRequest>,
+    ) -> Result<v1::RestoreBackupsResponse, Status> {
+        let v1::RestoreBackupsRequest { scope, choice, dry_run } = asked.into_inner();
+        let (view, wanted) = (self.view_with_agents(|_, _| true).await?, choice.unwrap_or_default());
+        let ids = &mut IdSource::new(crate::random().map_err(internal)?);
+        let Plan { answer, server, changes } = match scope {
+            Some(Scope::Volumes(volumes)) => self.plan_volumes(&view, volumes, &wanted, ids).await?,
+            Some(_) if !wanted.id.is_empty() => {
+                return Err(invalid("a recovery needs several backups, so --at must be a time"));
+            }
+            Some(Scope::Host(name)) => self.plan_host(&view, &name, &wanted, ids).await?,
+            Some(Scope::Cluster(cluster)) => self.plan_cluster(&view, cluster, &wanted, ids).await?,
+            None => return Err(invalid("the request has no scope that this server knows")),
+        };
+        if dry_run {
+            return Ok(answer);
+        }
+        if let Some(server) = server {
+            let removal = MemberRequest::SetPart { member: server.id, part: MemberPart::Removed };
+            self.event_loop.members(removal).await.map_err(stopped)?.map_err(member_error)?;
+        }
+        for change in changes {
+            self.request(Request::Backup(change)).await?;
+        }
+        Ok(answer)
+    }
+
+    async fn plan_volumes(
+        &self,
+        view: &View,
+        volumes: Volumes,
+        wanted: &v1::BackupChoice,
+        ids: &mut IdSource,
+    ) -> Result<Plan, Status> {
+        let node = volumes.node.map(|name| nodes::find(view, &name)).transpose()?.map(|node| node.info.id);
+        let all = self.remote(view, destination(view)?)?.list().await?;
+        let mut recovery = Recovery::default();
+        for (target, source) in &volumes.sources {
+            let (target, source) = (subject(target)?, subject(source)?);
+            target
+                .volume()
+                .and(source.volume())
+                .ok_or_else(|| invalid("only volumes are restored one by one"))?;
+            let backup = newest(choice(&all, wanted), &source)?;
+            recovery.0.insert(target, (source, Some(backup)));
+        }
+        if let Some(key) = recovery.overlapping(&view.state).next() {
+            return Err(Status::failed_precondition(format!(
+                "services mount a path that overlaps with {key}, and would no longer see its files; fetch them with \
+                 `wharf backup cp`, or restore them with --as"
+            )));
+        }
+        let restores = recovery.restores(RestoreCause::Request, node, ids);
+        Ok(Plan::new(&recovery, &view.state, vec![BackupChange::Restore { restores, lost: None }]))
+    }
+
+    async fn plan_host(
+        &self,
+        view: &View,
+        name: &str,
+        wanted: &v1::BackupChoice,
+        ids: &mut IdSource,
+    ) -> Result<Plan, Status> {
+        let node = nodes::find(view, name)?;
+        manager::check_lost(reported(view), node.info.id).map_err(request_error)?;
+        let all = self.remote(view, destination(view)?)?.list().await?;
+        let recovery = choice(&all, wanted).for_host(reported(view), node.info.id);
+        let (restores, lost) = (recovery.restores(RestoreCause::LostHost, None, ids), Some(node.info.id));
+        let mut plan = Plan::new(&recovery, &view.state, vec![BackupChange::Restore { restores, lost }]);
+        plan.server = lost_server(view, &node).cloned();
+        let server = plan.server.iter().map(|it| format!("server {} is removed from the cluster", it.name));
+        plan.answer
+            .notes
+            .extend(server.chain([format!("node {} is removed from the cluster", node.info.name)]));
+        Ok(plan)
+    }
+
+    async fn plan_cluster(
+        &self,
+        view: &View,
+        cluster: Cluster,
+        wanted: &v1::BackupChoice,
+        ids: &mut IdSource,
+    ) -> Result<Plan, Status> {
+        view.state.check_import().map_err(|refusal| request_error(RequestError::Rejected(vec![refusal])))?;
+        let is_drill = cluster.is_drill || view.state.backups().is_drill();
+        let mut destination =
+            BackupDestination { is_drill, ..new_destination(cluster.access.unwrap_or_default())? };
+        let key = KeyFile::decode(&destination.recovery_key.0).map_err(invalid)?;
+        destination.master_key = self.remote(view, &destination)?.master_key(false).await?;
+        self.probe(view, &destination).await?;
+        let remote = self.remote(view, &destination)?;
+        let all = remote.list().await?;
+        let of_state = newest(choice(&all, wanted), &BackupSubject::State)?;
+        let file = remote.read_state(of_state).await?;
+        let lost = blocking(move || {
+            let backup = trust::backup::read(&file[..], Unlock::KeyFile(&key)).map_err(invalid)?;
+            WireCodec.decode_snapshot(&backup.state).map_err(invalid)
+        });
+        let lost = lost.await??;
+        StateTooNew::check(lost.level(), view.state.level()).map_err(invalid)?;
+        let recovery = choice(&all, wanted).for_cluster(&lost);
+        // The published dashboard would connect to the lost cluster.
+        let dashboard = Name::new(DASHBOARD_NAMESPACE).map_err(internal)?;
+        let parts = lost.clone().import_parts(&dashboard, destination.clone(), recovery.records(&all, ids));
+        let changes = parts.into_iter().map(|part| BackupChange::Import { part: Box::new(part) });
+        let mut plan = Plan::new(&recovery, &lost, changes.collect());
+        plan.answer
+            .items
+            .insert(0, Item { subject: BackupSubject::State.to_string(), backup: Some(of_state.into()) });
+        let services = lost.services().map(|it| &it.key).filter(|key| key.namespace != dashboard);
+        plan.answer.notes.push(format!(
+            "the state has these services and jobs: {}",
+            model::listing::first_few(services, 20)
+        ));
+        Ok(plan)
+    }
+}
+
+/// Returns the server on the host of a node, unless it still answers the leader.
+fn lost_server<'a>(view: &'a View, node: &Node) -> Option<&'a Member> {
+    let silent = || {
+        view.state.members().filter(|it| it.part != MemberPart::Removed && !view.levels.contains_key(&it.id))
+    };
+    let host = format!("{}:", node.info.address);
+    let by_address = || silent().find(|it| it.addresses().any(|address| address.starts_with(&host)));
+    silent().find(|it| it.name == node.info.name).or_else(by_address).map(|member| &**member)
+}

@@ -1,0 +1,89 @@
+//! The state of each subject of backups, and the list of all backups, as far as the caller may see them.
+
+use std::collections::BTreeSet;
+
+use manager::View;
+use model::{BackupRecord, BackupSubject, Name, TransferPhase, TransferPurpose};
+use proto::v1::{
+    self,
+    get_backups_response::{Activity, Item},
+};
+use tonic::Status;
+
+use super::{Control, destination};
+use crate::{access::Authorized, grpc_errors::invalid, leader::backups::now};
+
+impl Control {
+    pub(in crate::control) async fn do_get_backups(
+        &self,
+        asked: Authorized<v1::GetBackupsRequest>,
+    ) -> Result<v1::GetBackupsResponse, Status> {
+        let namespace = asked.namespace.as_deref().map(Name::new).transpose().map_err(invalid)?;
+        let visible = asked.visible_namespaces();
+        let is_meant = |subject: &BackupSubject| match subject.volume().map(|key| &key.namespace) {
+            Some(own) => {
+                namespace.as_ref().is_none_or(|it| it == own)
+                    && visible.as_ref().is_none_or(|it| it.contains(own))
+            }
+            None => namespace.is_none() && visible.is_none(),
+        };
+        let view = self.view_with_agents(|_, _| asked.lists).await?;
+        let (state, backups) = (&view.state, view.state.backups());
+        let all =
+            if asked.lists { self.remote(&view, destination(&view)?)?.list().await? } else { Vec::new() };
+        let volumes = state.volumes().iter().map(|it| BackupSubject::Volume(it.key.clone()));
+        let recorded = backups.records().map(|(subject, _)| subject.clone());
+        let subjects: BTreeSet<_> =
+            state.backup_subjects().chain(volumes).chain(recorded).filter(is_meant).collect();
+        Ok(v1::GetBackupsResponse {
+            location: backups.destination().map(|it| it.storage.location.clone()),
+            is_drill: backups.is_drill(),
+            items: subjects.iter().map(|subject| self.item(&view, subject)).collect(),
+            backups: all.iter().filter(|it| it.subjects.keys().all(is_meant)).map(Into::into).collect(),
+        })
+    }
+
+    fn item(&self, view: &View, subject: &BackupSubject) -> Item {
+        let (state, now, none) = (&view.state, now(view), BackupRecord::default());
+        let record = state.backups().record(subject).unwrap_or(&none);
+        let is_excluded = match subject {
+            BackupSubject::Volume(key) => !state.is_backed_up(key),
+            // No node has it to back it up.
+            BackupSubject::Image(image) => {
+                !view.observed.nodes().any(|(id, it)| view.observed.is_ready(*id) && it.can_provide(image))
+            }
+            BackupSubject::Prune | BackupSubject::State | BackupSubject::Check => false,
+        };
+        let is_due = state.backups().are_on() && !is_excluded;
+        let progress = self.backups.progress.lock().get(subject).copied();
+        let reason = |failure: &Option<model::BackupFailure>| failure.as_ref().map(|it| it.reason.clone());
+        let backup =
+            Activity { is_pending: record.requested.is_some(), failure: reason(&record.failure), progress };
+        let restore = record.restore.as_ref().map(|it| Activity {
+            is_pending: it.is_active(),
+            failure: reason(&it.failure),
+            progress,
+        });
+        let transfer = subject.volume().and_then(|key| state.volumes().transfer_of(key));
+        let switch = transfer.filter(|it| it.purpose == TransferPurpose::Restore).map(|it| match &it.phase {
+            TransferPhase::Failed { reason, .. } => {
+                Activity { failure: Some(reason.clone()), ..Activity::default() }
+            }
+            TransferPhase::Copying | TransferPhase::Switching { .. } => {
+                Activity { is_pending: true, ..Activity::default() }
+            }
+        });
+        let last_at =
+            if subject.volume().is_some() { record.last.as_ref().map(|it| it.at) } else { record.done_at };
+        Item {
+            subject: subject.to_string(),
+            last_at_unix_ms: last_at.map(|at| at.0),
+            next_at_unix_ms: backups::due_at(state, subject, now)
+                .filter(|_| is_due)
+                .map(|at| at.max(now.wall).0),
+            is_excluded,
+            backup: Some(backup).filter(|it| is_due && *it != Activity::default()),
+            restore: restore.or(switch),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Off-site backups: the loop of the leader with the real planner, a destination, and the recovery of a lost host.
+
+use backups::{Choice, Now, Planner, Task, Work};
+use manager::{Request, View};
+use model::{
+    BackupSubject, ClusterId, IdSource, Millis, NodeId, RestoreCause, StoredBackup, Timestamp, VolumeKey,
+};
+use store::{BackupChange, ReportedCopies};
+
+use super::Directory;
+use crate::{plan::UserRequest, world::World};
+
+/// The schedule of the plan's database, and the age that its last backup may have in a calm cluster.
+pub(crate) const SCHEDULE: &str = "*/5 * * * * *";
+const MAX_AGE: Millis = Millis(15_000);
+
+#[derive(Debug, Default)]
+pub(crate) struct Offsite {
+    /// With the term of its leader.
+    planner: Option<(Option<u64>, Planner)>,
+    running: Vec<Task>,
+    /// The tasks whose results are on their way into the log, each with its success.
+    ending: Vec<(Task, bool)>,
+    stored: Vec<StoredBackup>,
+    /// Everything that was ever backed up, in the true order.
+    saved: Vec<Saved>,
+}
+
+#[derive(Debug)]
+struct Saved {
+    backup: String,
+    volume: VolumeKey,
+    at: Timestamp,
+    content: u64,
+}
+
+impl World {
+    pub(crate) fn run_backups(&mut self) {
+        let Some(leader) = self.leading().map(|leader| &self.servers[leader]) else { return };
+        let Some(view) = leader.published.clone().filter(|view| view.state.backups().are_on()) else {
+            return;
+        };
+        let now = Now { cluster: view.state.latest(), wall: leader.wall.shows(self.cx.now) };
+        let Offsite { planner, running, ending, .. } = &mut self.volumes.offsite;
+        if planner.take_if(|(term, _)| *term != view.term_led).is_some() {
+            running.clear();
+            ending.clear();
+        }
+        let (_, planner) = planner.get_or_insert_with(|| (view.term_led, Planner::new(ClusterId(1))));
+        if !self.users.are_waiting() {
+            ending.drain(..).for_each(|(task, has_succeeded)| planner.end(&task, has_succeeded));
+        }
+        let due: Vec<Task> = running.extract_if(.., |_| !self.cx.random.one_in(4)).collect();
+        running.extend(planner.begin(ReportedCopies { state: &view.state, observed: &view.observed }, now));
+        for task in due {
+            let result = task.is_wanted(&view.state).then(|| self.run_backup_task(&task, &view)).flatten();
+            self.volumes.offsite.ending.push((task.clone(), matches!(result, Some(Ok(_)))));
+            if let Some(result) = result {
+                self.user_asks_now(UserRequest::Plain(Request::Backup(task.record(
+                    task.subjects.clone(),
+                    result,
+                    now.wall,
+                ))));
+            }
+        }
+    }
+
+    /// `None` if the node has no session.
+    fn run_backup_task(&mut self, task: &Task, view: &View) -> Option<Result<Option<StoredBackup>, String>> {
+        let id = match &task.node {
+            Ok(_) if !self.cx.calm && self.cx.random.one_in(8) => return Some(Err("503".to_owned())),
+            Ok(id) => *id,
+            Err(reason) => return Some(Err(reason.clone())),
+        };
+        let node = self.nodes.iter().position(|node| node.info.id == id)?;
+        self.connected_server(node, Millis::ZERO)?;
+        match &task.work {
+            Work::Save(backup) => return Some(Ok(self.store_backup(task, backup.clone()))),
+            Work::Prune => self.prune(view),
+            Work::Check => {}
+            Work::Restore(restores) => {
+                for (volume, restore) in
+                    restores.iter().filter_map(|(it, restore)| Some((it.volume()?, restore)))
+                {
+                    let Offsite { saved, stored, .. } = &self.volumes.offsite;
+                    let newest = saved.iter().rfind(|it| it.volume == *volume)?;
+                    if newest.backup != restore.backup || stored.iter().all(|it| it.id != restore.backup) {
+                        self.cx.violate(
+                            "a lost host returns with its last backup",
+                            format!("{restore:?} of {newest:?}"),
+                        );
+                    }
+                    let directory =
+                        Directory { content: Some(newest.content), ..Directory::empty(volume, node) };
+                    self.volumes.uploaded.insert(restore.copy_on(id), newest.content);
+                    self.volumes.copies.entry(restore.copy_on(id)).or_insert(directory);
+                }
+            }
+        }
+        Some(Ok(None))
+    }
+
+    fn store_backup(&mut self, task: &Task, mut backup: StoredBackup) -> Option<StoredBackup> {
+        backup.id = self.next_number().to_string();
+        let (Offsite { saved, stored, .. }, copies) = (&mut self.volumes.offsite, &self.volumes.copies);
+        backup.subjects.retain(|subject, _| {
+            let Some(volume) = subject.volume().cloned() else { return true };
+            let content = task.copy_of(subject).and_then(|copy| copies.get(&copy)?.content);
+            saved.extend(content.map(|content| Saved {
+                backup: backup.id.clone(),
+                volume,
+                at: self.cx.now,
+                content,
+            }));
+            content.is_some()
+        });
+        backup.subjects.first_key_value()?;
+        stored.push(backup.clone());
+        stored.sort_by_key(|it| (it.sequence, it.at));
+        Some(backup)
+    }
+
+    fn prune(&mut self, view: &View) {
+        let Offsite { saved, stored, .. } = &mut self.volumes.offsite;
+        let expired = backups::expired(&view.state, stored);
+        stored.retain(|it| !expired.contains(&it.id));
+        let mut last = saved.iter().filter_map(|one| saved.iter().rfind(|it| it.volume == one.volume));
+        if let Some(lost) = last.find(|it| expired.contains(&it.backup)) {
+            self.cx.violate("the last backup of a volume stays", format!("{lost:?}"));
+        }
+    }
+
+    /// Returns the request of `wharf backup recover-host`.
+    pub(crate) fn host_recovery(&self, view: &View, node: NodeId) -> UserRequest {
+        let choice = Choice { all: &self.volumes.offsite.stored, id: "", not_after: None };
+        let recovery = choice.for_host(ReportedCopies { state: &view.state, observed: &view.observed }, node);
+        let restores = recovery.restores(RestoreCause::LostHost, None, &mut IdSource::new(self.cx.now.0));
+        UserRequest::Plain(Request::Backup(BackupChange::Restore { restores, lost: Some(node) }))
+    }
+
+    /// Returns a restore that a node could make, or a volume whose schedule is not followed.
+    pub(crate) fn unsettled_backups(&self, view: &View) -> Option<String> {
+        let state = Some(&view.state).filter(|state| state.backups().are_on())?;
+        let is_possible = |failure: &model::BackupFailure| failure.reason == "503";
+        if let Some(open) =
+            state.backups().restores().find(|(_, it)| it.failure.as_ref().is_none_or(is_possible))
+        {
+            return Some(format!("{open:?} is pending"));
+        }
+        let is_late = |key: &VolumeKey| {
+            let last = self.volumes.offsite.saved.iter().rfind(|it| it.volume == *key);
+            state.backup_users(key).any(|user| user.spec.backup.schedule.is_some())
+                && self.volumes.writers_of(key).next().is_some()
+                && last.is_none_or(|it| self.cx.now.since(it.at) > MAX_AGE)
+        };
+        let late = state.backup_subjects().find(|it: &BackupSubject| it.volume().is_some_and(is_late))?;
+        Some(format!("{late} has no recent backup: {:?}", state.backups().record(&late)))
+    }
+}
+
+impl Offsite {
+    pub(super) fn has_backup(&self, volume: &model::Volume) -> bool {
+        self.stored.iter().any(|it| {
+            it.subjects.get(&BackupSubject::Volume(volume.key.clone())) == Some(&volume.created_at.0)
+        })
+    }
+}

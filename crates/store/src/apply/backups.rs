@@ -1,0 +1,197 @@
+//! Commands that request and record backups and restores.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use model::{
+    AwaitedRun, BackupDestination, BackupFailure, BackupSubject, NodeId, PendingRestore, RestoreCause,
+    RevisionNumber, RolloutPhase, Service, ServiceKey, Timestamp, VolumeCopy, VolumeKey,
+};
+
+use super::{Changes, Outcome, Rejected};
+use crate::{BackupChange, NodeChange, State};
+
+impl State {
+    pub(super) fn change_backups(
+        &mut self,
+        change: BackupChange,
+        at: Timestamp,
+    ) -> Result<(Outcome, Changes), Rejected> {
+        let waiting = self.services().filter(|service| self.awaited_backups(service).next().is_some());
+        let mut changes =
+            Changes { services: waiting.map(|service| service.key.clone()).collect(), ..Changes::default() };
+        let waiting = changes.services.clone();
+        match change {
+            BackupChange::Configure { destination } => self.set_destination(destination),
+            BackupChange::Request { subjects } => self.request_backups(subjects),
+            BackupChange::Ended { subjects, began, wall, backup, failure } => {
+                for subject in subjects {
+                    let record = self.backups.record_mut(subject);
+                    record.requested.take_if(|requested| *requested <= began);
+                    record.failure =
+                        failure.clone().map(|reason| next_failure(&record.failure, reason, wall));
+                    if failure.is_none() {
+                        record.done_at = Some(backup.as_ref().map_or(wall, |backup| backup.at));
+                        record.last = backup.clone().or(record.last.take());
+                        record.awaited_by.retain(|_, _| record.requested.is_some());
+                    }
+                }
+                self.forget_gone_subjects();
+            }
+            BackupChange::Restore { restores, lost } => {
+                changes.merge(self.order_restores(restores, lost, at)?)
+            }
+            BackupChange::Restored { ids, node, wall, failure } => {
+                changes.merge(self.end_restores(ids, node, failure.map(|reason| (reason, wall)), at)?);
+            }
+            BackupChange::CancelRestores { subjects } => {
+                subjects.iter().for_each(|subject| self.cancel_restore(subject, "it was cancelled", at));
+            }
+            BackupChange::Import { part } => changes.merge(self.import(&part, at)?),
+        }
+        for key in &waiting {
+            // The time of the backup does not count for the progress deadline.
+            self.service_mut(key).into_iter().for_each(|service| service.rollout.progressed_at = at);
+            self.touch_service(key);
+        }
+        changes.services.extend(self.replicas().filter(|it| it.node.is_none()).map(|it| it.service.clone()));
+        Ok((Outcome::Done, changes))
+    }
+
+    fn set_destination(&mut self, destination: Option<BackupDestination>) {
+        if self.backups.destination().map(|old| &old.master_key)
+            != destination.as_ref().map(|new| &new.master_key)
+        {
+            self.backups.records.clear();
+        }
+        self.backups.destination = destination.map(Arc::new);
+        self.request_backups(self.backup_subjects().collect());
+    }
+
+    pub(super) fn request_backups(&mut self, subjects: Vec<BackupSubject>) {
+        if self.backups.are_on() {
+            subjects
+                .into_iter()
+                .for_each(|subject| self.backups.record_mut(subject).requested = Some(self.version));
+        }
+    }
+
+    fn forget_gone_subjects(&mut self) {
+        let images = self.own_images();
+        let is_gone = |subject: &&BackupSubject| match subject {
+            BackupSubject::Volume(key) => {
+                self.volumes.get(key).is_none() && self.backups.restore(subject).is_none()
+            }
+            BackupSubject::Image(digest) => !images.contains(digest),
+            BackupSubject::Prune | BackupSubject::State | BackupSubject::Check => false,
+        };
+        for subject in self.backups.records.keys().filter(is_gone).cloned().collect::<Vec<_>>() {
+            self.backups.records.remove(&subject);
+        }
+    }
+
+    fn order_restores(
+        &mut self,
+        restores: BTreeMap<BackupSubject, PendingRestore>,
+        lost: Option<NodeId>,
+        at: Timestamp,
+    ) -> Result<Changes, Rejected> {
+        let mut changes = match lost {
+            Some(node) => self.change_node(node, NodeChange::Remove { force: false }, at)?.1,
+            None => Changes::default(),
+        };
+        let there = self.volumes.iter().filter(|volume| Some(volume.current.node) == lost);
+        for key in there.map(|volume| volume.key.clone()).collect::<Vec<_>>() {
+            changes.merge(self.drop_transfers_of(&key, "its node was lost", at));
+            let subject = BackupSubject::Volume(key.clone());
+            if !restores.contains_key(&subject) {
+                // Earlier copies on other nodes become unknown ones, which a user can adopt.
+                self.volumes.all.remove(&key);
+                self.backups.records.remove(&subject);
+            }
+        }
+        for (subject, restore) in restores {
+            self.backups.record_mut(subject).restore = Some(restore);
+        }
+        Ok(changes)
+    }
+
+    fn end_restores(
+        &mut self,
+        ids: BTreeMap<BackupSubject, u64>,
+        node: NodeId,
+        failure: Option<(String, Timestamp)>,
+        at: Timestamp,
+    ) -> Result<Changes, Rejected> {
+        let mut copies = BTreeMap::new();
+        for (subject, id) in &ids {
+            let restore =
+                self.backups.restore(subject).filter(|it| it.id == *id).ok_or(Rejected::RestoreEnded)?;
+            copies.extend(subject.volume().map(|key| (key.clone(), restore.copy_on(node))));
+        }
+        let Some((reason, wall)) = failure else {
+            let changes = self.restore_volumes(copies, node, at)?;
+            ids.keys().for_each(|subject| self.backups.record_mut(subject.clone()).restore = None);
+            // The last backup of a volume has other data now.
+            self.request_backups(ids.into_keys().filter(|subject| subject.volume().is_some()).collect());
+            return Ok(changes);
+        };
+        for subject in ids.into_keys() {
+            if let Some(restore) = &mut self.backups.record_mut(subject).restore {
+                restore.failure = Some(next_failure(&restore.failure, reason.clone(), wall));
+            }
+        }
+        copies.retain(|key, _| self.backups.restored_copy(key, node).is_none());
+        Ok(self.discard_copies(copies.into_values().map(|id| VolumeCopy { id, node })))
+    }
+
+    pub(super) fn cancel_restore(&mut self, subject: &BackupSubject, reason: &str, at: Timestamp) {
+        let Some(restore) = self.backups.restore(subject).cloned() else { return };
+        let failure = Some(next_failure(&None, reason.to_owned(), at));
+        self.backups.record_mut(subject.clone()).restore =
+            Some(PendingRestore { cause: RestoreCause::Request, failure, ..restore });
+    }
+
+    /// Lets the rollout that an apply has begun wait for a backup of its namespace, if a service asks for that.
+    pub(super) fn await_backups(&mut self, key: &ServiceKey, before: Option<RevisionNumber>) {
+        let Some(service) = self
+            .service(key)
+            .filter(|it| self.backups.are_on() && it.rollout.phase == RolloutPhase::Progressing)
+        else {
+            return;
+        };
+        let images =
+            |number| Some(Vec::from_iter(self.revision(key, number)?.template.images().map(|it| &it.digest)));
+        let has_new_image = before.is_some_and(|before| images(before) != images(service.revision));
+        let is_retry = self.backups.awaited_by(service).next().is_some();
+        let asks = |service: &Arc<Service>| service.spec.backup.before_deploy;
+        let migrates = service.rollout.awaited_run == Some(AwaitedRun::Due)
+            && !matches!(service.spec.rollout_cause(), Some(model::RunCause::Attached { .. }));
+        let waits = asks(service) && (has_new_image || is_retry)
+            || migrates && self.services_in(&key.namespace).any(asks);
+        let revision = service.revision;
+        let volumes = self.volumes.of_namespace(&key.namespace).map(|volume| volume.key.clone());
+        for volume in volumes.filter(|volume| self.is_backed_up(volume)).collect::<Vec<VolumeKey>>() {
+            let record = self.backups.record_mut(BackupSubject::Volume(volume));
+            record.awaited_by.remove(&key.name);
+            if waits {
+                record.requested = Some(self.version);
+                record.awaited_by.insert(key.name.clone(), revision);
+            }
+        }
+    }
+
+    /// Keeps the volumes of a service out of backups after its deletion, if they are excluded now.
+    pub(super) fn remember_exclusions(&mut self, service: &ServiceKey) {
+        let volumes = self.volumes.of_namespace(&service.namespace).filter(|_| self.backups.are_on());
+        for key in volumes.map(|volume| volume.key.clone()).collect::<Vec<_>>() {
+            // A reader may be the last user to be deleted.
+            let is_excluded = !self.is_backed_up(&key);
+            let record = self.backups.record_mut(BackupSubject::Volume(key));
+            record.was_excluded = is_excluded && record.last.is_none();
+        }
+    }
+}
+
+fn next_failure(last: &Option<BackupFailure>, reason: String, at: Timestamp) -> BackupFailure {
+    BackupFailure { reason, at, count: last.as_ref().map_or(1, |last| last.count.saturating_add(1)) }
+}

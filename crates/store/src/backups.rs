@@ -1,0 +1,207 @@
+//! The destination of backups, the record of each subject, and the rules about which objects are backed up.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use imbl::OrdMap;
+use model::{
+    BackupDestination, BackupRecord, BackupSubject, CopyId, Digest, NodeId, PendingRestore, Replica,
+    RestoreCause, RolloutPhase, Service, StoredBackup, Timestamp, Version, VolumeKey,
+};
+
+use crate::{State, image_needs::revision_images};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backups {
+    pub(crate) destination: Option<Arc<BackupDestination>>,
+    pub(crate) records: OrdMap<BackupSubject, Arc<BackupRecord>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupChange {
+    /// Sets the destination, and requests a backup of everything. `None` ends all backups.
+    Configure {
+        destination: Option<BackupDestination>,
+    },
+    Request {
+        subjects: Vec<BackupSubject>,
+    },
+    /// Records an attempt that began at a version and ended at a time of day. A success has no backup if there was
+    /// nothing to store.
+    Ended {
+        subjects: Vec<BackupSubject>,
+        began: Version,
+        wall: Timestamp,
+        backup: Option<StoredBackup>,
+        failure: Option<String>,
+    },
+    /// Orders restores. A `lost` node is removed, and its other volumes begin again without data.
+    Restore {
+        restores: BTreeMap<BackupSubject, PendingRestore>,
+        lost: Option<NodeId>,
+    },
+    /// Records an attempt for the restores with these ids. After a success, their volumes change to the new copies.
+    Restored {
+        ids: BTreeMap<BackupSubject, u64>,
+        node: NodeId,
+        wall: Timestamp,
+        failure: Option<String>,
+    },
+    CancelRestores {
+        subjects: Vec<BackupSubject>,
+    },
+    /// Adds objects of a lost cluster: one of the results of [`State::import_parts`].
+    Import {
+        part: Box<State>,
+    },
+}
+
+impl BackupChange {
+    /// Returns one of the volumes that get restored data. They are in one namespace.
+    pub fn restored_volume(&self) -> Option<&VolumeKey> {
+        let BackupChange::Restored { ids, failure: None, .. } = self else { return None };
+        ids.keys().find_map(BackupSubject::volume)
+    }
+}
+
+impl Backups {
+    pub fn destination(&self) -> Option<&BackupDestination> {
+        self.destination.as_deref()
+    }
+
+    pub fn is_drill(&self) -> bool {
+        self.destination().is_some_and(|destination| destination.is_drill)
+    }
+
+    /// Returns whether the cluster makes backups.
+    pub fn are_on(&self) -> bool {
+        self.destination.is_some() && !self.is_drill()
+    }
+
+    pub fn record(&self, subject: &BackupSubject) -> Option<&BackupRecord> {
+        self.records.get(subject).map(|record| &**record)
+    }
+
+    pub fn of_volume(&self, key: &VolumeKey) -> Option<&BackupRecord> {
+        self.record(&BackupSubject::Volume(key.clone()))
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = (&BackupSubject, &BackupRecord)> {
+        self.records.iter().map(|(subject, record)| (subject, &**record))
+    }
+
+    /// Returns the restore of a subject, unless it has failed for good.
+    pub fn restore(&self, subject: &BackupSubject) -> Option<&PendingRestore> {
+        self.record(subject)?.restore.as_ref().filter(|restore| restore.is_active())
+    }
+
+    /// Iterates over the results of [`Backups::restore`].
+    pub fn restores(&self) -> impl Iterator<Item = (&BackupSubject, &PendingRestore)> {
+        let all = self.records().filter_map(|(subject, record)| Some((subject, record.restore.as_ref()?)));
+        all.filter(|(_, restore)| restore.is_active())
+    }
+
+    /// Returns the ids of the last backup of each subject, and of those that are being restored.
+    pub fn in_use(&self) -> BTreeSet<&str> {
+        let last = self.records().filter_map(|(_, record)| Some(record.last.as_ref()?.id.as_str()));
+        last.chain(self.restores().map(|(_, restore)| restore.backup.as_str())).collect()
+    }
+
+    /// Returns the copy that a restore of a volume would write on a node.
+    pub(crate) fn restored_copy(&self, key: &VolumeKey, node: NodeId) -> Option<CopyId> {
+        Some(self.restore(&BackupSubject::Volume(key.clone()))?.copy_on(node))
+    }
+
+    /// Iterates over the volumes whose backups were requested for the present revision of a service, and are not made yet.
+    pub(crate) fn awaited_by(&self, service: &Service) -> impl Iterator<Item = (&VolumeKey, &BackupRecord)> {
+        let awaited =
+            self.records().filter(|(_, it)| it.awaited_by.get(&service.key.name) == Some(&service.revision));
+        let volumes = awaited.filter_map(|(subject, record)| Some((subject.volume()?, record)));
+        volumes.filter(|(volume, _)| volume.namespace == service.key.namespace)
+    }
+
+    pub(crate) fn record_mut(&mut self, subject: BackupSubject) -> &mut BackupRecord {
+        Arc::make_mut(self.records.entry(subject).or_default())
+    }
+}
+
+impl State {
+    pub fn backups(&self) -> &Backups {
+        &self.backups
+    }
+
+    /// Iterates over the users of a volume that have not opted out of its backups.
+    pub fn backup_users(&self, key: &VolumeKey) -> impl Iterator<Item = &Arc<Service>> {
+        self.mounting_services(key).filter(|service| {
+            // A folder of a host that has become a volume is the cluster's data, also if it is only read.
+            let copies =
+                self.volumes.get(key).map(|it| (key.name.clone(), it.current.id)).into_iter().collect();
+            let template = self
+                .revision(&service.key, service.revision)
+                .map(|it| it.template.clone().with_copies(&copies));
+            let mut mounts = template.iter().flat_map(|template| template.mounts());
+            mounts.any(|mount| mount.volume() == Some(&key.name) && service.spec.backup.includes(mount))
+        })
+    }
+
+    /// Returns whether a volume exists and is included in backups.
+    pub fn is_backed_up(&self, key: &VolumeKey) -> bool {
+        let Some(volume) = self.volumes.get(key) else { return false };
+        match self.mounting_services(key).next() {
+            Some(_) => self.backup_users(key).next().is_some(),
+            // Without users, the folder of a host is not the cluster's business.
+            None => {
+                !volume.current.id.is_host_folder()
+                    && self.backups.of_volume(key).is_none_or(|it| !it.was_excluded)
+            }
+        }
+    }
+
+    /// Returns the images of all revisions that no registry has.
+    pub fn own_images(&self) -> BTreeSet<&Digest> {
+        revision_images(self)
+            .filter(|(_, image, _)| !image.from_registry)
+            .map(|(.., digest)| digest)
+            .collect()
+    }
+
+    /// Iterates over everything that is backed up.
+    pub fn backup_subjects(&self) -> impl Iterator<Item = BackupSubject> {
+        let volumes = self.volumes.iter().map(|volume| &volume.key).filter(|key| self.is_backed_up(key));
+        let images = self.own_images().into_iter().cloned().map(BackupSubject::Image);
+        [BackupSubject::State].into_iter().chain(volumes.cloned().map(BackupSubject::Volume)).chain(images)
+    }
+
+    /// Iterates over the volumes whose backups the rollout of a service waits for.
+    pub fn awaited_backups(&self, service: &Service) -> impl Iterator<Item = (&VolumeKey, &BackupRecord)> {
+        let goes_forward =
+            matches!(service.rollout.phase, RolloutPhase::Progressing | RolloutPhase::Paused { .. });
+        goes_forward
+            .then(|| self.backups.awaited_by(service))
+            .into_iter()
+            .flatten()
+            .filter(|(key, _)| self.is_backed_up(key))
+    }
+
+    /// Returns whether a volume has a copy on a node of the cluster.
+    pub fn has_data(&self, key: &VolumeKey) -> bool {
+        self.volumes.get(key).is_some_and(|volume| self.nodes.contains_key(&volume.current.node))
+    }
+
+    /// Returns a volume whose restore has to end before a replica gets a node.
+    pub fn awaited_restore(&self, replica: &Replica) -> Option<&VolumeKey> {
+        self.backups.restores().find_map(|(subject, restore)| {
+            let key = subject
+                .volume()
+                .filter(|key| key.namespace == replica.service.namespace && !self.has_data(key))?;
+            let holds_namespace = restore.cause == RestoreCause::LostCluster;
+            let is_needed = || {
+                let uses = self.volume_uses(replica);
+                self.volume_group(uses.iter().map(|one| &one.key)).volumes.contains(key)
+            };
+            (holds_namespace || is_needed()).then_some(key)
+        })
+    }
+}

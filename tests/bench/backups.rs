@@ -1,0 +1,102 @@
+//! Off-site backups beside restic, of the same volume on XFS and into the same MinIO server.
+//!
+//! The volume has two files of 1 GB with rows of numbers, and 100,000 small files, or `WHARF_FILES`. Its container writes
+//! to both large files all the time, as a database does. The page cache is warm for both programs.
+
+use std::{
+    fs,
+    net::SocketAddr,
+    path::Path,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+use tests::{Hosts, cluster::output_of, leftovers, project::Project};
+
+const VOLUMES: &str = "/var/lib/wharf/agent/volumes";
+const SERVICE: &str = "
+  db:
+    <<: *idle
+    command: sh -c 'while sleep 0.1; do for n in 1 2; do date | dd of=/data/table$$n conv=notrunc 2>&-; done; done'
+    volumes: ['data:/data']
+volumes: {data: {}}";
+
+pub(crate) fn run() -> Result<(), String> {
+    let files = std::env::var("WHARF_FILES")
+        .map_or(Ok(100_000), |it| it.parse())
+        .map_err(|_| "WHARF_FILES is no number")?;
+    let hosts = Hosts::start(1);
+    let host = hosts.host(1);
+    host.sh(&format!("cd $TMPDIR; truncate -s 40G disk; mkfs.xfs -q disk; mount -o loop disk {VOLUMES}"));
+    let (project, bucket) =
+        (Project::on(host), storage::Server::minio(SocketAddr::from(([10, 77, 0, 1], 9000))));
+    project.write(SERVICE);
+    project.ok(&format!("wharf up -d; {} wharf backup setup {}/wharf", storage::credentials(), bucket.url()));
+    let there = project.ok(&format!("dirname $(find {VOLUMES}/* -name table1)"));
+    let data = host.path(there.trim());
+    host.sh(&format!(
+        "cd {}; for n in 1 2; do shuf -ri 0-999999999 | head -c 1GB >table$n; done",
+        there.trim()
+    ));
+    write_files(&data, 0..files, "first");
+
+    let restic = |line: &str| {
+        let mut command = storage::restic(&format!("{}/restic", bucket.url()), "password");
+        command
+            .args(line.split(' '))
+            .arg("--no-cache=false")
+            .arg("--cache-dir")
+            .arg(std::env::temp_dir().join("cache"));
+        command.current_dir(&data);
+        command
+    };
+    measure(restic("init"), "restic");
+    println!("{files} files{:>30}{:>24}", "wharf", "restic");
+    for (case, ours, theirs) in [
+        ("first backup", "backup now shop/data", "backup ."),
+        ("after a change", "backup now shop/data", "backup ."),
+        ("restore", "backup restore shop/data --as shop/copy", "restore latest --target ../.restic"),
+    ] {
+        write_files(&data, (0..files).step_by(files.div_ceil(100)), case);
+        let theirs = measure(restic(theirs), "/restic ");
+        let ours = measure(hosts.cluster.command(&Vec::from_iter(ours.split(' '))), "backup-worker");
+        println!("{case:18}{ours:>24}{theirs:>24}");
+    }
+    let log = hosts.log(1, "agent");
+    println!(
+        "freezes in ms: {:?}",
+        Vec::from_iter(log.lines().filter_map(|line| Some(line.split_once("frozen_ms=")?.1)))
+    );
+    Ok(())
+}
+
+fn write_files(folder: &Path, numbers: impl Iterator<Item = usize>, version: &str) {
+    for number in numbers {
+        let parent = folder.join((number / 500).to_string());
+        let content = format!("{version} {number}\n").repeat(100);
+        fs::create_dir_all(&parent)
+            .and_then(|()| fs::write(parent.join(number.to_string()), content))
+            .expect("a file");
+    }
+}
+
+/// Returns the time until the results are on disk, and the peak memory of the processes with `name` in their commands.
+fn measure(mut command: Command, name: &str) -> String {
+    rustix::fs::sync();
+    let (begun, mut peak_kib) = (Instant::now(), 0_u64);
+    let running = thread::spawn(move || (output_of(&mut command), rustix::fs::sync(), begun.elapsed()));
+    while !running.is_finished() {
+        for process in leftovers::processes().into_iter().filter(|process| process.command.contains(name)) {
+            let status = fs::read_to_string(format!("/proc/{}/status", process.pid)).unwrap_or_default();
+            let peak = status
+                .split_once("VmHWM:")
+                .and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok());
+            peak_kib = peak_kib.max(peak.unwrap_or(0));
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+    let (output, (), took) = running.join().expect("the command ends");
+    assert_eq!(output.code, 0, "{output:#?}");
+    format!("{took:.1?}, {} MiB", peak_kib >> 10)
+}

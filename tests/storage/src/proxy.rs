@@ -1,0 +1,107 @@
+//! A proxy of HTTP/1.1 that adds faults.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// The treatment of one request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fault {
+    #[default]
+    None,
+    /// Limits the speed of the request and of its response.
+    Slow { bytes_per_second: u32 },
+    /// Answers with this status and HTML, as load balancers do.
+    Status(u16),
+    /// Closes the connection in the middle of the request.
+    CutOff,
+}
+
+/// Listens until the process ends.
+#[derive(Clone, Debug)]
+pub struct Proxy {
+    pub address: SocketAddr,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    faults: Vec<Fault>,
+    requests: usize,
+}
+
+impl Proxy {
+    /// Starts without faults. Port 0 chooses a free port.
+    pub fn start(listen: SocketAddr, server: SocketAddr) -> Proxy {
+        let listener = TcpListener::bind(listen).expect("a free port");
+        let proxy = Proxy { address: listener.local_addr().expect("an address"), state: Arc::default() };
+        let shared = proxy.clone();
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let proxy = shared.clone();
+                thread::spawn(move || proxy.serve(&client, server));
+            }
+        });
+        proxy
+    }
+
+    /// Returns the URL of the bucket.
+    pub fn url(&self) -> String {
+        format!("http://{}/{}", self.address, crate::BUCKET)
+    }
+
+    /// Applies these faults to all further requests, in rotation. An empty list ends the faults.
+    pub fn inject(&self, faults: &[Fault]) {
+        self.state.lock().faults = faults.to_vec();
+    }
+
+    /// Returns the number of requests so far.
+    pub fn requests(&self) -> usize {
+        self.state.lock().requests
+    }
+
+    fn next_fault(&self) -> Fault {
+        let mut state = self.state.lock();
+        state.requests += 1;
+        state.requests.checked_rem(state.faults.len()).map_or(Fault::None, |index| state.faults[index])
+    }
+
+    /// Serves one request, after which the server closes the connection.
+    fn serve(&self, mut client: &TcpStream, server: SocketAddr) -> io::Result<()> {
+        let mut reader = BufReader::new(client);
+        let head: Vec<String> =
+            (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let length =
+            head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+        let (length, fault) = (length.unwrap_or(0), self.next_fault());
+        if let Fault::Status(status) = fault {
+            io::copy(&mut reader.take(length), &mut io::sink())?;
+            return write!(client, "HTTP/1.1 {status} Fault\r\nConnection: close\r\n\r\n<html>Sorry</html>");
+        }
+        let mut server = TcpStream::connect(server)?;
+        write!(server, "{}\r\nConnection: close\r\n\r\n", head.join("\r\n"))?;
+        if fault == Fault::CutOff {
+            copy(reader.take(length / 2), &server, fault)?;
+            return client.shutdown(Shutdown::Both);
+        }
+        // A server can refuse a request before it has read the body.
+        let mut body = reader.take(length);
+        copy(&mut body, &server, fault).or_else(|_| copy(body, io::sink(), fault))?;
+        copy(&server, client, fault)
+    }
+}
+
+fn copy(mut from: impl Read, mut to: impl Write, fault: Fault) -> io::Result<()> {
+    let mut buffer = vec![0; 64 << 10];
+    while let length @ 1.. = from.read(&mut buffer)? {
+        to.write_all(&buffer[..length])?;
+        if let Fault::Slow { bytes_per_second } = fault {
+            thread::sleep(Duration::from_secs(length as u64) / bytes_per_second);
+        }
+    }
+    Ok(())
+}
