@@ -47,6 +47,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("problems", &["backups", "model", "store", "manager", "trust", "certificates"]),
     ("notifications", &["error_chain", "backoff", "model", "store", "problems"]),
     ("supervision", &[]),
+    ("version", &[]),
     ("metrics", &[]),
     ("dial", &["proto", "backoff", "model", "trust"]),
     ("client", &["backoff", "model", "manifest", "proto", "trust", "dial"]),
@@ -89,6 +90,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "version",
             "backups",
             "backoff",
             "error_chain",
@@ -114,6 +116,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
+            "version",
             "durable_file",
             "model",
             "manifest",
@@ -134,6 +137,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "host",
         &[
+            "version",
             "cli",
             "durable_file",
             "dial",
@@ -150,7 +154,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "supervision",
         ],
     ),
-    ("wharf", &["cli", "host"]),
+    ("wharf", &["version", "cli", "host"]),
     (
         "sim",
         &[

@@ -1,5 +1,5 @@
 # GitHub Actions: deploys each pull request into its own namespace, and deletes that when the pull request is closed.
-# It needs the variables WHARF_CLUSTER and WHARF_DOWNLOAD, and no secret.
+# It needs the variables WHARF_CLUSTER and WHARF_RELEASE, and no secret.
 name: preview
 on:
   # Never use pull_request_target here: it would run the code of forks with the identity of this repository.
@@ -32,10 +32,10 @@ jobs:
       # Remove this step if the runner has the wharf program.
       - name: Install wharf
         env:
-          WHARF_DOWNLOAD: ${{ vars.WHARF_DOWNLOAD }}
+          WHARF_RELEASE: ${{ vars.WHARF_RELEASE }}
         run: |
-          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/wharf" "$WHARF_DOWNLOAD"
-          chmod +x "$RUNNER_TEMP/wharf"
+          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/install" "$WHARF_RELEASE/install"
+          sh "$RUNNER_TEMP/install" "$WHARF_RELEASE" "$RUNNER_TEMP"
           echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
       - name: Deploy
         if: github.event.action != 'closed'

@@ -1,4 +1,4 @@
-# GitHub Actions: deploys the branch main. It needs the variables WHARF_CLUSTER and WHARF_DOWNLOAD, and no secret.
+# GitHub Actions: deploys the branch main. It needs the variables WHARF_CLUSTER and WHARF_RELEASE, and no secret.
 name: deploy
 on:
   push:
@@ -23,10 +23,10 @@ jobs:
       # Remove this step if the runner has the wharf program.
       - name: Install wharf
         env:
-          WHARF_DOWNLOAD: ${{ vars.WHARF_DOWNLOAD }}
+          WHARF_RELEASE: ${{ vars.WHARF_RELEASE }}
         run: |
-          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/wharf" "$WHARF_DOWNLOAD"
-          chmod +x "$RUNNER_TEMP/wharf"
+          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/install" "$WHARF_RELEASE/install"
+          sh "$RUNNER_TEMP/install" "$WHARF_RELEASE" "$RUNNER_TEMP"
           echo "$RUNNER_TEMP" >>"$GITHUB_PATH"
       - name: Deploy
         run: |

@@ -1,4 +1,4 @@
-# GitLab CI: deploys the default branch. It needs the variables WHARF_CLUSTER and WHARF_DOWNLOAD, and no secret.
+# GitLab CI: deploys the default branch. It needs the variables WHARF_CLUSTER and WHARF_RELEASE, and no secret.
 # The runner has to allow Docker in Docker, as those of GitLab.com do.
 .wharf:
   stage: deploy
@@ -21,8 +21,8 @@
       apt-get update --quiet
       apt-get install --quiet --yes --no-install-recommends ca-certificates curl git docker-cli docker-buildx
       programs=$(mktemp --directory)
-      curl --fail --silent --show-error --location --output "$programs/wharf" "$WHARF_DOWNLOAD"
-      chmod +x "$programs/wharf"
+      curl --fail --silent --show-error --location --output "$programs/install" "$WHARF_RELEASE/install"
+      sh "$programs/install" "$WHARF_RELEASE" "$programs"
       PATH=$programs:$PATH
 
 deploy:

@@ -13,6 +13,7 @@ mod cases;
 mod compose;
 mod dashboard;
 mod declared;
+mod deploys;
 mod execs;
 mod fleet;
 mod image;
@@ -39,7 +40,7 @@ use image::Image;
 use swarm::Swarm;
 use wharf::Wharf;
 
-const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves|backups|proxy|compose|dashboard] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
+const USAGE: &str = "usage: bench [services|jobs|writes|agents|images|network|readiness|moves|backups|proxy|compose|deploys|dashboard] [--rounds N]; writes: [--members N] [--clients N]; agents: [--agents N]";
 
 /// The benchmark to run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,6 +56,7 @@ enum Mode {
     Backups,
     Proxy,
     Compose,
+    Deploys,
     Dashboard,
 }
 
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
 
 fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
     needs("wharf", &tests::cluster::program())?;
-    if matches!(mode, Mode::Backups | Mode::Proxy | Mode::Compose | Mode::Dashboard) {
+    if matches!(mode, Mode::Backups | Mode::Proxy | Mode::Compose | Mode::Deploys | Mode::Dashboard) {
         proxy::enter_private_host()?;
     }
     print_host();
@@ -99,6 +101,7 @@ fn measure(Args { mode, rounds, writes, agents }: Args) -> Result<(), String> {
         Mode::Backups if rounds.is_some() => Err("`backups` has no --rounds".to_owned()),
         Mode::Backups => backups::run(),
         Mode::Proxy => proxy::run(rounds.unwrap_or(15)),
+        Mode::Deploys => deploys::run(rounds.unwrap_or(3)),
         Mode::Compose => compose::run(rounds.unwrap_or(3)),
         Mode::Dashboard => dashboard::run(rounds.unwrap_or(5)),
     }
@@ -144,6 +147,7 @@ fn read(args: &[String]) -> Result<Args, String> {
         Some((mode, rest)) if mode == "backups" => (Mode::Backups, rest),
         Some((mode, rest)) if mode == "proxy" => (Mode::Proxy, rest),
         Some((mode, rest)) if mode == "compose" => (Mode::Compose, rest),
+        Some((mode, rest)) if mode == "deploys" => (Mode::Deploys, rest),
         Some((mode, rest)) if mode == "dashboard" => (Mode::Dashboard, rest),
         _ => (Mode::Services, args),
     };

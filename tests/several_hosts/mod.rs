@@ -38,6 +38,7 @@ mod route_visibility;
 mod routes;
 mod secrets;
 mod shared_volumes;
+mod ssh;
 mod starting;
 mod volumes;
 mod wrong_clocks;

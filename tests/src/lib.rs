@@ -21,6 +21,7 @@ pub mod https_load;
 mod inside;
 pub mod issuer;
 pub mod jobs;
+pub mod laptop;
 pub mod leftovers;
 pub mod load;
 mod logs;

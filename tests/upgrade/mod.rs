@@ -5,6 +5,7 @@
 mod access;
 mod compose;
 mod jobs;
+mod one_command;
 mod rolling;
 mod routes;
 mod runbook;

@@ -15,7 +15,7 @@ fn upgrade_runbook_works() {
     std::os::unix::fs::symlink(program(), cluster.folder().join("wharf.new")).expect("a link");
 
     let commands = |heading| runbook::commands("upgrade.md", heading);
-    runbook::follow(&mut cluster, "server1", &commands("Before"), &[], &servers);
+    runbook::follow(&mut cluster, "server1", &commands("By hand"), &[], &servers);
     for server in servers {
         runbook::follow(&mut cluster, server, &commands("A server"), &[], &servers);
     }

@@ -16,3 +16,4 @@ mod nfs;
 mod packaged;
 mod quotas;
 mod rented;
+mod ssh;

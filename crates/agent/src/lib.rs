@@ -48,7 +48,10 @@ pub use agent::run;
 pub use agent_core::ShutdownReason as Shutdown;
 pub use config::{Config, Registries, ServerAddress};
 pub use error::Error;
-pub use host::{HostError, addresses::host_address};
+pub use host::{
+    HostError,
+    addresses::{host_address, of_interfaces as interface_addresses},
+};
 pub use relay::backups::worker::{ARGUMENT as BACKUP_WORKER, run as run_backup_worker};
 pub use session::{EndpointsError, write_servers};
 pub use state::{

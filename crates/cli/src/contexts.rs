@@ -30,7 +30,7 @@ pub struct Contexts {
     pub contexts: BTreeMap<String, Context>,
 }
 
-#[derive(Clone, Deserialize, Serialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Context {
     /// Host and port of servers; empty for those in the token.
@@ -45,6 +45,9 @@ pub struct Context {
     /// A file with the access token, read by each command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
+    /// The SSH destination of each host that a command has reached, by its name in the cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, String>,
 }
 
 /// Without the token.
@@ -198,6 +201,7 @@ mod tests {
         let path = folder.path().join("wharf/config.yaml");
         assert!(Contexts::read_from(&path).expect("no file is fine").contexts.is_empty());
         let context = Context {
+            hosts: BTreeMap::new(),
             addresses: vec!["10.0.0.1:7400".to_owned()],
             ca: None,
             token: Some(Zeroizing::new("wharf_access_secret".to_owned())),

@@ -55,6 +55,7 @@ pub use crate::{
     verbs::{
         apply::warn_of,
         dev::make_healthy,
+        hosts::steps,
         ui::{
             publish::{DEMO_PROGRAM, DEMO_REPOSITORY},
             serve_in_background as serve_dashboard,

@@ -155,7 +155,7 @@ async fn send_with_retries(
     let mut reported = String::new();
     let mut ambiguous = None;
     loop {
-        let answer = match idempotency == Idempotent && pool.has_several() {
+        let answer = match idempotency == Idempotent && pool.may_hedge() {
             true => send_hedged(pool, copy).await,
             false => send_once(pool, copy()).await,
         };

@@ -21,6 +21,8 @@ const TIMEOUTS: Timeouts = Timeouts { connect: Duration::from_secs(5), silence: 
 /// The delay before the next endpoint is tried in parallel. A host that is switched off sends no refusal, so waiting
 /// for [`TIMEOUTS`] would delay every command.
 const STAGGER: Duration = Duration::from_millis(250);
+/// `ssh` can ask questions, so it starts only when other endpoints have had enough time, and for one host at a time.
+const STAGGER_BEFORE_SSH: Duration = Duration::from_millis(1_500);
 
 /// The servers of one cluster. Clones share the connection.
 #[derive(Clone, Debug)]
@@ -81,7 +83,10 @@ pub fn root_cause(error: &DialError) -> String {
 }
 
 impl ServerPool {
-    pub fn new(endpoints: Vec<ServerEndpoint>) -> ServerPool {
+    pub fn new(mut endpoints: Vec<ServerEndpoint>) -> ServerPool {
+        // An open connection shows which host has answered the last command.
+        endpoints
+            .sort_by_cached_key(|endpoint| !endpoint.ssh_destination().is_some_and(dial::ssh::is_connected));
         ServerPool {
             named: endpoints.len(),
             endpoints: Arc::new(Mutex::new(endpoints)),
@@ -91,6 +96,13 @@ impl ServerPool {
 
     pub fn has_several(&self) -> bool {
         self.count() > 1
+    }
+
+    /// Returns whether a slow request may open a connection to the next server.
+    pub fn may_hedge(&self) -> bool {
+        let next = self.current_server() + 1;
+        let endpoints = self.endpoints.lock();
+        endpoints.len() > 1 && endpoints[next % endpoints.len()].ssh_destination().is_none()
     }
 
     /// Returns the position of the server that requests go to.
@@ -178,15 +190,24 @@ impl ServerPool {
     async fn connect(&self, first: usize) -> Result<(usize, Channel), Unreachable> {
         let endpoints = self.endpoints.lock().clone();
         let count = endpoints.len();
-        let mut untried = (0..count).map(|offset| (first + offset) % count);
+        let mut untried = (0..count).map(|offset| (first + offset) % count).peekable();
+        let is_ssh = |index: &usize| endpoints[*index].ssh_destination().is_some();
         let mut dialling = FuturesUnordered::new();
         let mut tried = Vec::new();
         loop {
+            while let Some(index) = untried.next_if(is_ssh) {
+                match dial(endpoints[index].clone(), TIMEOUTS).await {
+                    Ok(channel) => return Ok((index, channel)),
+                    Err(error) => tried.push(error),
+                }
+            }
             if let Some(index) = untried.next() {
                 let endpoint = endpoints[index].clone();
                 dialling.push(async move { dial(endpoint, TIMEOUTS).await.map(|channel| (index, channel)) });
             }
-            let pause = if untried.len() > 0 { STAGGER } else { Duration::MAX };
+            let pause = untried
+                .peek()
+                .map_or(Duration::MAX, |next| if is_ssh(next) { STAGGER_BEFORE_SSH } else { STAGGER });
             match tokio::time::timeout(pause, dialling.next()).await {
                 Ok(Some(Ok(connected))) => return Ok(connected),
                 Ok(Some(Err(error))) => tried.push(error),

@@ -5,10 +5,11 @@
 
 pub mod addresses;
 pub mod renewal;
+pub mod ssh;
 
 use std::{error::Error, fmt, net::Ipv6Addr, path::PathBuf, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt, stream::FuturesUnordered};
+use futures_util::{StreamExt, TryFutureExt, stream::FuturesUnordered};
 use hyper_util::rt::TokioIo;
 use model::{ClusterId, HostRole};
 use rustls::{ClientConfig, pki_types::ServerName};
@@ -37,6 +38,11 @@ pub enum ServerEndpoint {
 }
 
 impl ServerEndpoint {
+    /// Returns the destination if the address leads [through SSH](ssh).
+    pub fn ssh_destination(&self) -> Option<&str> {
+        if let ServerEndpoint::Tls { address, .. } = self { Some(ssh::parse(address)?.0) } else { None }
+    }
+
     /// Returns the endpoint of any server of a cluster at these addresses. After `ID@`, it has to be that server.
     pub fn in_cluster(cluster: ClusterId, addresses: &str, config: Arc<ClientConfig>) -> ServerEndpoint {
         let (id, address) = addresses.split_once('@').unwrap_or(("", addresses));
@@ -97,6 +103,8 @@ impl fmt::Debug for ServerEndpoint {
 
 /// Connects to a server. If the connection ends, the channel reconnects with the next call.
 pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, DialError> {
+    let is_ssh = way.ssh_destination().is_some();
+    let patience = if is_ssh { Timeouts { connect: ssh::TIMEOUT, ..patience } } else { patience };
     let endpoint = Endpoint::from_static("http://wharf.internal")
         .connect_timeout(patience.connect)
         .http2_keep_alive_interval(patience.silence)
@@ -111,6 +119,12 @@ pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, Di
                     async move { UnixStream::connect(path).await.map(TokioIo::new) }
                 });
                 endpoint.connect_with_connector(connect).await
+            }
+            ServerEndpoint::Tls { address, name, config } if is_ssh => {
+                let connect = move |_: Uri| {
+                    ssh::connect(address.clone(), name.clone(), config.clone().into()).map_ok(TokioIo::new)
+                };
+                endpoint.connect_with_connector(service_fn(connect)).await
             }
             ServerEndpoint::Tls { address, name, config } => {
                 let connect =

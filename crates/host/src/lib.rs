@@ -7,9 +7,12 @@ mod verbs;
 
 mod allocator;
 mod demo;
+mod installation;
 mod logging;
 mod membership;
 mod memory;
+#[cfg(target_env = "gnu")]
+mod name_services;
 mod node_name;
 mod process_lock;
 mod services;
@@ -17,6 +20,9 @@ mod services;
 use std::process::ExitCode;
 
 use cli::OrFail as _;
+
+#[cfg(target_env = "gnu")]
+pub use name_services::use_built_in_name_services;
 
 /// Runs the program `wharf` with all its commands.
 pub fn main() -> ExitCode {

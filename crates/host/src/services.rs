@@ -8,8 +8,7 @@ use tokio::process::Command;
 
 /// Whether systemd manages this daemon on this host.
 pub async fn is_installed(role: HostRole) -> bool {
-    // Source: sd_booted(3).
-    if !Path::new("/run/systemd/system").exists() {
+    if !has_systemd() {
         return false;
     }
     let mut shown = Command::new("systemctl");
@@ -31,6 +30,42 @@ pub async fn start(role: HostRole) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unit(role: HostRole) -> String {
+/// Source: sd_booted(3).
+pub fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+pub async fn main_pid(role: HostRole) -> Option<u32> {
+    systemctl(&["show", "--property=MainPID", "--value", &unit(role)])
+        .await
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
+        .filter(|pid| *pid != 0)
+}
+
+/// Returns after the daemon has started, also if systemd had given it up.
+pub async fn restart(role: HostRole) -> Result<(), Failure> {
+    // This fails for a unit that is not loaded.
+    let _ = systemctl(&["reset-failed", &unit(role)]).await;
+    systemctl(&["restart", &unit(role)]).await.map(drop)
+}
+
+pub async fn systemctl(args: &[&str]) -> Result<String, Failure> {
+    let output = Command::new("systemctl")
+        .args(args)
+        .stdin(Stdio::null())
+        .output()
+        .await
+        .or_fail("cannot run systemctl")?;
+    match output.status.success() {
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        false => Err(Failure::new(format!("`systemctl {}` has failed", args.join(" ")))
+            .because(String::from_utf8_lossy(&output.stderr).trim())),
+    }
+}
+
+pub fn unit(role: HostRole) -> String {
     format!("wharf-{}.service", role.as_str())
 }

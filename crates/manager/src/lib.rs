@@ -110,6 +110,8 @@ pub struct Config {
     pub contacts: BTreeSet<MemberId>,
     /// The highest feature level that this build supports.
     pub level: FeatureLevel,
+    /// Whether this server, as the leader, leaves the level in use as it is, so that an upgrade can be reverted.
+    pub holds_level: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -159,8 +161,13 @@ impl<C: Codec> Manager<C> {
     pub fn restore(config: Config, codec: C, recovered: Recovered) -> Result<Manager<C>, RestoreError> {
         let snapshot = recovered.snapshot.as_ref();
         let newest = snapshot.map_or(0, |snapshot| snapshot.meta.index);
-        let membership =
-            membership::Membership::new(&config.consensus, config.level, config.advertised, config.contacts);
+        let membership = membership::Membership::new(
+            &config.consensus,
+            config.level,
+            config.holds_level,
+            config.advertised,
+            config.contacts,
+        );
         let state = snapshot.map(|snapshot| log::decode_snapshot(&codec, snapshot)).transpose()?;
         let state = state.unwrap_or_default();
         StateTooNew::check(state.level(), config.level)?;

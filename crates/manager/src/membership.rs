@@ -83,6 +83,8 @@ pub(crate) struct Membership {
     advertised: Option<(Name, String)>,
     /// The members that this server was given when it joined.
     contacts: BTreeSet<u64>,
+    /// See [`crate::Config::holds_level`].
+    holds_level: bool,
     reachability: Reachability,
     notices: Notices,
     transfer: Option<Transfer>,
@@ -99,6 +101,7 @@ impl Membership {
     pub(crate) fn new(
         config: &consensus::Config,
         level: FeatureLevel,
+        holds_level: bool,
         advertised: Option<(Name, String)>,
         contacts: BTreeSet<u64>,
     ) -> Membership {
@@ -106,6 +109,7 @@ impl Membership {
             id: MemberId(config.id),
             advertised,
             contacts,
+            holds_level,
             reachability: Reachability::new(config),
             notices: Notices::default(),
             transfer: None,

@@ -77,12 +77,12 @@ use crate::{
 
 pub use proto::MAX_MESSAGE_BYTES;
 
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-
 /// The longest time that a leadership transfer may take at shutdown. It needs two round trips and a write to a disk.
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest time that open streams may take to end at shutdown.
 const STREAM_END_TIMEOUT: Duration = Duration::from_millis(500);
+/// A server that starts with this file in its data folder does not raise the feature level.
+pub const LEVEL_HOLD_FILE: &str = "hold-level";
 /// The number of applied log entries after which the server writes a snapshot.
 const ENTRIES_PER_SNAPSHOT: u64 = 10_000;
 /// The longest delay of a write that only records the progress of a rollout. Long compared with a write to the disk,
@@ -347,6 +347,7 @@ fn open(
         advertised: member.map(|member| (member.config.name.clone(), member.config.advertise.clone())),
         contacts: member.map(|member| member.config.contacts.keys().copied().collect()).unwrap_or_default(),
         level: FeatureLevel::NEWEST,
+        holds_level: dir.join(LEVEL_HOLD_FILE).exists(),
     };
     let manager = Manager::restore(config, WireCodec, opened.recovered);
     let manager = manager.map_err(|source| Error::Restore { dir: dir.clone(), source })?;

@@ -2,12 +2,16 @@
 
 use std::process::ExitCode;
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", feature = "host"))]
 fn main() -> ExitCode {
+    version::set(env!("WHARF_VERSION"));
+    #[cfg(all(target_feature = "crt-static", target_env = "gnu"))]
+    host::use_built_in_name_services();
     host::main()
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(all(target_os = "linux", feature = "host")))]
 fn main() -> ExitCode {
+    version::set(env!("WHARF_VERSION"));
     cli::main(cli::run)
 }

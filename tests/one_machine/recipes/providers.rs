@@ -97,7 +97,7 @@ impl Provider<'_> {
         assert!(types.is_none_or(|types| types.contains(&action.into())), "{file}");
         let context = texts(&json!({
             "vars.WHARF_CLUSTER": self.cluster,
-            "vars.WHARF_DOWNLOAD": self.repository.download_url(),
+            "vars.WHARF_RELEASE": self.repository.download_url(),
             "github.repository": "acme/shop",
             "github.event.action": action,
             "github.event.number": job.number.to_string(),
@@ -144,7 +144,7 @@ impl Provider<'_> {
         let commit = self.repository.commit_id();
         let mut variables = texts(&json!({
             "WHARF_CLUSTER": self.cluster, "CI_PIPELINE_SOURCE": source, "CI_COMMIT_SHA": commit,
-            "CI_REPOSITORY_URL": ".", "CI_COMMIT_REF_NAME": branch, "WHARF_DOWNLOAD": self.repository.download_url(),
+            "CI_REPOSITORY_URL": ".", "CI_COMMIT_REF_NAME": branch, "WHARF_RELEASE": self.repository.download_url(),
         }));
         variables.extend(texts(&match job.trigger {
             // A developer can change the rules on a branch, which has the same effect.

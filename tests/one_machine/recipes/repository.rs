@@ -38,11 +38,18 @@ impl Repository {
         for folder in ["bin", "download", "runner"] {
             fs::create_dir_all(repository.folder.join(folder)).expect("a folder");
         }
+        let wharf = format!("#!/bin/sh\nexec '{}' \"$@\"\n", program().display());
         let is_fast = "  update: {minReady: 0s}\n  stopGrace: 0s\n";
         for (name, text) in [
             ("bin/docker", DOCKER.to_owned()),
             ("bin/apt-get", "#!/bin/sh\n".to_owned()),
-            ("download/wharf", format!("#!/bin/sh\nexec '{}' \"$@\"\n", program().display())),
+            (
+                "download/SHA256SUMS",
+                format!("{}  wharf-linux-amd64\n", model::Digest::of(wharf.as_bytes()).hex()),
+            ),
+            ("download/wharf-linux-amd64", wharf.clone()),
+            ("download/wharf", wharf),
+            ("download/install", recipe("../install")),
             ("namespaces.yaml", recipe("namespaces.yaml")),
             ("service.yaml", recipe("service.yaml") + is_fast),
         ] {
@@ -75,7 +82,7 @@ impl Repository {
     }
 
     pub(super) fn download_url(&self) -> String {
-        format!("file://{}/download/wharf", self.folder.display())
+        format!("file://{}/download", self.folder.display())
     }
 
     /// Runs the scripts of a job on a new runner, which lacks wharf. Returns the output of the last one that ran.

@@ -38,7 +38,8 @@ pub fn host_address(prefix: &str) -> Ipv4Addr {
         .unwrap_or(Ipv4Addr::LOCALHOST)
 }
 
-pub(crate) fn of_interfaces(prefix: &str) -> Vec<Ipv4Addr> {
+/// Returns the addresses of the interfaces that lead to other hosts.
+pub fn of_interfaces(prefix: &str) -> Vec<Ipv4Addr> {
     let is_inner =
         |name: &str| name == "lo" || INNER_LINKS.iter().chain([&prefix]).any(|it| name.starts_with(it));
     let outer = getifaddrs().into_iter().flatten().filter(|found| !is_inner(&found.interface_name));

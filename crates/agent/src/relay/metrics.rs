@@ -33,7 +33,7 @@ fn text(host: &Host, replicas: &[Overview], proxy: &ProxyStatus) -> Result<Strin
     let measured = measure(host)?;
     host.counters.remove_expired();
     let mut page = Page::default();
-    page.process("wharf_agent", env!("CARGO_PKG_VERSION"), host.counters.started);
+    page.process("wharf_agent", &host.config.version, host.counters.started);
     describe_host(&mut page, host);
     describe_replicas(&mut page, replicas);
     describe_containers(&mut page, replicas, &measured);

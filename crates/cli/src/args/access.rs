@@ -67,6 +67,9 @@ pub struct NewAccess {
     /// addresses that servers use among themselves
     #[arg(long = "address", value_name = "HOST:PORT")]
     pub addresses: Vec<String>,
+    /// Public SSH key of the token's user, which then reaches the servers of your context, but gets no shell there
+    #[arg(long, value_name = "FILE", conflicts_with = "addresses")]
+    pub ssh_key: Option<PathBuf>,
 }
 
 impl NewAccess {
@@ -159,7 +162,7 @@ pub struct AddContext {
     /// stored
     #[arg(long, value_name = "FILE", default_value = "-")]
     pub token_file: PathBuf,
-    /// Server address, instead of those in the token (repeatable; tried in this order)
+    /// Server address or ssh://USER@HOST, instead of those in the token (repeatable; tried in this order)
     #[arg(long = "address", value_name = "HOST:PORT")]
     pub addresses: Vec<String>,
     /// CA of the cluster, instead of the one in the token: a PEM certificate, or the SHA-256 of its public key (64 hex

@@ -11,6 +11,8 @@ use super::{Backup, ListOptions, LockKeys, OutputFormat, Recover, Restore, value
 pub enum Cluster {
     /// Create a cluster with this host as its first server
     Init(Init),
+    /// Upgrade all hosts over SSH, one after the other; containers continue to run
+    Upgrade(super::hosts::Upgrade),
     /// Show the leader, the members and how many servers can fail
     Status(OutputFormat),
     /// List the servers of the cluster
@@ -68,7 +70,7 @@ pub struct ClusterSettings {
     pub format: OutputFormat,
 }
 
-fn read_range(text: &str) -> Result<ReplicaRange, String> {
+pub(super) fn read_range(text: &str) -> Result<ReplicaRange, String> {
     let range = text.parse::<Subnet>().map_err(|error| error.to_string())?;
     ReplicaRange::from_user(range).map_err(|error| error.to_string())
 }
@@ -198,6 +200,9 @@ pub struct Join {
     /// Replace the expired certificate of a node. A removed node joins as a new one, with its volumes and images
     #[arg(long)]
     pub again: bool,
+    /// With the token of a server, also run containers on this host
+    #[arg(long, conflicts_with_all = ["again", "data"])]
+    pub with_agent: bool,
     #[command(flatten)]
     pub address: ServerAddress,
 }

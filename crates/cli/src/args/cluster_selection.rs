@@ -123,8 +123,7 @@ impl Global {
 
     /// Applies [`RULES`] to the options and the environment of this process.
     pub fn cluster(&self) -> Result<SelectedCluster, Failure> {
-        let token = token_of(env::var_os(TOKEN_VARIABLE));
-        let settings = Settings { global: self, token, locator: locator_text(), contexts: OnceCell::new() };
+        let settings = self.settings();
         let remote = match settings.select()? {
             Selection::Socket(socket) => {
                 return Ok(SelectedCluster::Target(ConnectionTarget::Socket(socket)));
@@ -134,6 +133,20 @@ impl Global {
             Selection::Token(text) => cluster_of_token(&text)?,
         };
         Ok(SelectedCluster::Target(ConnectionTarget::Remote(Box::new(remote))))
+    }
+
+    /// Returns the name of the context, if one selects the cluster.
+    pub fn selected_context(&self) -> Result<Option<String>, Failure> {
+        Ok(if let Selection::Context(name) = self.settings().select()? { Some(name) } else { None })
+    }
+
+    fn settings(&self) -> Settings<'_> {
+        Settings {
+            global: self,
+            token: token_of(env::var_os(TOKEN_VARIABLE)),
+            locator: locator_text(),
+            contexts: OnceCell::new(),
+        }
     }
 
     /// Returns the cluster in `WHARF_CLUSTER`, regardless of other settings.

@@ -15,6 +15,7 @@ mod container;
 mod daemon;
 mod edit;
 pub(crate) mod foreign;
+pub mod hosts;
 mod image;
 mod inspect;
 mod job;
@@ -379,6 +380,9 @@ pub enum Verb {
     /// Manage contexts, the clusters that this user works with
     #[command(subcommand, long_about = access::CONTEXT)]
     Context(Context),
+    /// Add hosts to a new or an existing cluster over SSH, or remove them
+    #[command(subcommand)]
+    Host(hosts::Host),
     /// Create and manage a cluster of several servers
     #[command(subcommand)]
     Cluster(Cluster),

@@ -78,7 +78,7 @@ pub struct Uncordon {
     pub nodes: Vec<String>,
 }
 
-#[derive(Clone, Debug, ClapArgs)]
+#[derive(Clone, Debug, Default, ClapArgs)]
 #[command(
     long_about = "Drain nodes: move their replicas to other nodes and schedule no new ones.
 
@@ -105,10 +105,10 @@ pub struct Drain {
     pub wait: bool,
     /// Accepted for users of kubectl: replicas of global services stop last in any case
     #[arg(long, hide = true)]
-    ignore_daemonsets: bool,
+    pub ignore_daemonsets: bool,
     /// Accepted for users of kubectl: a replica never keeps its temporary files when it moves
     #[arg(long, hide = true)]
-    delete_emptydir_data: bool,
+    pub delete_emptydir_data: bool,
     /// Stop waiting after this time (exit code 5); the drain continues
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = read_duration)]
     pub timeout: Duration,

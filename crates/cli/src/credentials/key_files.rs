@@ -48,6 +48,12 @@ impl BackupKey {
     }
 }
 
+/// Reads a key or a certificate, however an editor has saved it.
+pub fn read_text(path: &Path) -> Result<String, Failure> {
+    let text = manifest::decode(std::fs::read(path).or_cannot("read", path)?).or_cannot("read", path)?;
+    Ok(text.replace('\u{feff}', ""))
+}
+
 /// Returns the first line of a file. The file is read once, so that it may be a pipe.
 pub fn read_passphrase(path: &Path) -> Result<Passphrase, Failure> {
     let text = Zeroizing::new(

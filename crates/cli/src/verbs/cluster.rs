@@ -22,11 +22,18 @@ pub async fn run(global: &Global, verb: Cluster) -> Result<Code, Failure> {
     if matches!(verb, Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_)) {
         return Err(super::needs_linux());
     }
+    if let Cluster::Upgrade(args) = verb {
+        return Box::pin(super::hosts::upgrade::run(global, args)).await;
+    }
     let connection = connect::connect(global).await?;
     let mut client = connection.cluster();
     match verb {
-        Cluster::Init(_) | Cluster::Restore(_) | Cluster::Recover(_) | Cluster::Lock(_) => {
-            unreachable!("they were refused before")
+        Cluster::Init(_)
+        | Cluster::Restore(_)
+        | Cluster::Recover(_)
+        | Cluster::Lock(_)
+        | Cluster::Upgrade(_) => {
+            unreachable!("they were handled before")
         }
         Cluster::Backup(args) => backup::run(&mut client, args).await,
         Cluster::RotateDataKey => {

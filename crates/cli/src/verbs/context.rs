@@ -51,9 +51,11 @@ fn add(add: args::AddContext) -> Result<(), Failure> {
         let failure = Failure::new(format!("the context {name} already exists"));
         return Err(failure.help("replace it with --replace, or choose another name"));
     }
-    if let Some(wrong) = add.addresses.iter().find(|address| !dial::is_address(address)) {
+    if let Some(wrong) =
+        add.addresses.iter().find(|it| !dial::is_address(it) && dial::ssh::parse(it).is_none())
+    {
         let failure = Failure::new(format!("--address {wrong:?} is not a valid address"));
-        return Err(failure.help("use a host and a port, such as 10.0.0.1:7400"));
+        return Err(failure.help("use a host and a port, such as 10.0.0.1:7400, or ssh://USER@HOST"));
     }
     let (token, token_file) = match add.token_file.as_os_str() == "-" {
         true => (Some(read_token()?), None),
@@ -63,7 +65,7 @@ fn add(add: args::AddContext) -> Result<(), Failure> {
         }
     };
     let ca = add.ca.as_deref().map(read_pin).transpose()?.map(|pin| pin.to_string());
-    let context = Context { addresses: add.addresses, ca, token, token_file };
+    let context = Context { addresses: add.addresses, ca, token, token_file, ..Context::default() };
     // Invalid contexts are refused here, not at the first use.
     let remote = context.remote_cluster(&name)?;
     known.contexts.insert(name.clone(), context);

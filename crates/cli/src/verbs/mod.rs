@@ -7,6 +7,7 @@ mod backup;
 mod backups;
 mod cluster;
 pub mod completion;
+mod confirm;
 mod context;
 mod convert;
 mod cp;
@@ -19,6 +20,7 @@ mod events;
 mod exec;
 mod explain;
 mod get;
+pub mod hosts;
 mod image;
 mod job;
 mod logs;
@@ -143,6 +145,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Login => oidc::login(global).await?,
         Verb::Whoami(format) => whoami::run(&mut connect(global).await?, &format.output).await?,
         Verb::Context(verb) => context::run(verb)?,
+        Verb::Host(verb) => Box::pin(hosts::run(global, verb)).await?,
         Verb::Cluster(verb) => cluster::run(global, verb).await?,
         Verb::Schema => {
             print(&format::json(&manifest::schema())?)?;

@@ -3,11 +3,12 @@
 use client::{Client, levels::require_level, views};
 use model::{Name, RoleBinding, Scope};
 use proto::v1::{self, AccessRole};
+use trust::token::access::AccessTokenText;
 
 use crate::{
     args::{AccessToken, Global, ListOptions, NewAccess},
     connect,
-    exit::{Code, Failure},
+    exit::{Code, Failure, OrFail as _},
     output::{
         clock::{self, Clock},
         eprint,
@@ -40,6 +41,10 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
         [] => Scope::Everywhere,
         names => Scope::Namespaces(names.iter().cloned().collect()),
     };
+    let through_ssh = match &new.ssh_key {
+        Some(key) => super::hosts::guests::admit(global, key).await?,
+        None => Vec::new(),
+    };
     let request = v1::CreateAccessTokenRequest {
         name: new.name.to_string(),
         role: AccessRole::from(role).into(),
@@ -61,8 +66,10 @@ async fn create(client: &mut Client, global: &Global, new: NewAccess) -> Result<
     if binding == (RoleBinding { role: model::AccessRole::Ci, scope: Scope::Everywhere }) {
         eprint("note: this token can read the secrets of all namespaces; limit it with --namespace\n");
     }
+    let mut token = AccessTokenText::parse(&made.token).or_fail("the answer of the server is invalid")?;
+    token.addresses.splice(..0, through_ssh);
     // The token is the only output, so that scripts can use it.
-    print(&format!("{}\n", made.token))
+    print(&format!("{}\n", *token.reveal()))
 }
 
 /// Returns the note about the existing services that a new token or rule restricts. Empty if there are none.

@@ -36,7 +36,7 @@ pub async fn run(global: &Global, output: &Output) -> Result<Code, Failure> {
             }
         },
     };
-    let client = env!("CARGO_PKG_VERSION");
+    let client = version::get();
     let view = Versions { client, server: version };
     print(&output.render(&view, || format!("client {client}\nserver {server}\n"))?)?;
     Ok(Code::Done)

@@ -134,7 +134,7 @@ fn config(args: args::Agent) -> Result<Config, Failure> {
         open_firewalls: args.open_firewalls,
         stop_on_exit: args.stop_on_exit,
         proxy_arguments: super::proxy::arguments(args.log.format),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: version::get().to_owned(),
         data_dir: args.data,
         run_dir: args.run,
     })

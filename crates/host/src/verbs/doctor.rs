@@ -50,6 +50,24 @@ pub(super) fn report(data: &Path) -> String {
     findings(data).iter().map(|finding| format!("{}\n", to_json(finding))).collect()
 }
 
+/// Adds the results for `wharf host add`.
+pub(super) fn examine(data: &Path, facts: &mut cli::steps::Facts) {
+    for Finding { name, status, detail, cost, .. } in findings(data) {
+        let text = format!("{name}: {detail}{}", cost.map(|cost| format!("; {cost}")).unwrap_or_default());
+        match (status, name.as_str()) {
+            (Status::Ok, _) => {}
+            (Status::Warning, "other firewalls") => facts.has_firewall = true,
+            (Status::Warning, "addresses") => {
+                facts.warnings.push(format!("{text}. `wharf host add` has --replica-range too"))
+            }
+            (Status::Warning, _) => facts.warnings.push(text),
+            (Status::Missing, _) => {
+                facts.obstacles.push(format!("{text}; install the standard kernel of a current distribution"))
+            }
+        }
+    }
+}
+
 /// Runs all checks. `data` does not need to exist.
 fn findings(data: &Path) -> Vec<Finding> {
     // Checks the file system of the closest existing folder. The root folder always exists.

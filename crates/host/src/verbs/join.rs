@@ -15,8 +15,8 @@ use model::{FeatureLevel, HostRole, MemberId, Millis, Name, ReplicaRange, Subnet
 use proto::v1;
 use server::cluster::bootstrap;
 use trust::{
-    bundle::TrustBundle, certificate::NodeCertificate, folder::IdentityFolder, key::NodeKey,
-    token::join::JoinTokenText,
+    bundle::TrustBundle, certificate::NodeCertificate, folder::IdentityFolder, identity::Identity,
+    key::NodeKey, token::join::JoinTokenText,
 };
 
 use self::again::Replacement;
@@ -63,7 +63,7 @@ pub async fn init(global: &args::Global, init: args::Init) -> Result<Code, Failu
     if is_supervised(HostRole::Server, &data).await {
         services::start(HostRole::Server).await?;
         if !server_only {
-            let joined = join_itself(global, listen).await;
+            let joined = join_itself(global, listen, None).await;
             joined.map_err(|failure| {
                 failure.help(
                     "the server is running; to run containers on this host, create a token with `wharf cluster token \
@@ -91,13 +91,50 @@ fn unrouted_range() -> Option<ReplicaRange> {
     ReplicaRange::new(range).ok()
 }
 
-/// Joins the cluster as an agent, so that the host of the first server runs containers too.
-async fn join_itself(global: &args::Global, listen: SocketAddr) -> Result<(), Failure> {
-    let token = create_token(&global.socket, HostRole::Agent).await?;
+/// Joins as a server and then as a node. A repeated command continues with what is missing.
+pub async fn join_in_both_roles(global: &args::Global, args: args::Join) -> Result<Code, Failure> {
+    let token = JoinTokenText::parse(&args.token).or_fail("this host cannot join")?;
+    if token.role != HostRole::Server || !services::is_installed(HostRole::Agent).await {
+        return Err(Failure::new(
+            "--with-agent needs the token of a server, and the systemd units of wharf's package",
+        )
+        .help("omit it"));
+    }
+    let has_joined = |role| identity(role).map(|it| it.is_some_and(|it| it.cluster == token.token.cluster));
+    let args::ServerAddress { listen, name, .. } = args.address.clone();
+    match has_joined(HostRole::Server)? {
+        true => services::start(HostRole::Server).await?,
+        false => drop(join(args).await?),
+    }
+    match has_joined(HostRole::Agent)? {
+        true => services::start(HostRole::Agent).await?,
+        false => join_itself(global, listen, name).await?,
+    }
+    Ok(Code::Done)
+}
+
+/// Returns the identity in the default data folder of a daemon.
+pub(super) fn identity(role: HostRole) -> Result<Option<Identity>, Failure> {
+    let path = trust_dir(&default_data(role));
+    let stored =
+        path.exists().then(|| IdentityFolder::open(&path)?.load()).transpose().or_cannot("read", &path)?;
+    Ok(stored.flatten().map(|stored| stored.credentials.identity()))
+}
+
+/// Returns the address at which programs of this host reach its server.
+pub(super) fn local_address(listen: SocketAddr) -> String {
     let ip = if listen.ip().is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { listen.ip() };
-    let addresses = vec![SocketAddr::new(ip, listen.port()).to_string()];
-    let address = args::ServerAddress { advertise: None, listen, name: None };
-    join(args::Join { token, addresses, data: None, again: false, address }).await.map(drop)
+    SocketAddr::new(ip, listen.port()).to_string()
+}
+
+/// Joins the cluster as an agent, so that the host of a server runs containers too.
+async fn join_itself(global: &args::Global, listen: SocketAddr, name: Option<String>) -> Result<(), Failure> {
+    let token = create_token(&global.socket, HostRole::Agent).await?;
+    let addresses = vec![local_address(listen)];
+    let address = args::ServerAddress { advertise: None, listen, name };
+    join(args::Join { token, addresses, data: None, again: false, with_agent: false, address })
+        .await
+        .map(drop)
 }
 
 /// Returns a token of the server at this socket, with which one host can join.
@@ -118,7 +155,7 @@ async fn is_supervised(role: HostRole, data: &Path) -> bool {
 }
 
 pub async fn join(join: args::Join) -> Result<Code, Failure> {
-    let args::Join { token, addresses, data, again, address } = join;
+    let args::Join { token, addresses, data, again, address, with_agent: _ } = join;
     let token = JoinTokenText::parse(&token).or_fail("this host cannot join")?;
     let data = data.unwrap_or_else(|| default_data(token.role));
     let replacement = again.then(|| Replacement::begin(&data, token.role)).transpose()?;
@@ -261,7 +298,7 @@ pub(super) fn membership(
     Ok(Membership { name, listen, advertise, founded, contacts })
 }
 
-fn default_data(role: HostRole) -> PathBuf {
+pub(super) fn default_data(role: HostRole) -> PathBuf {
     PathBuf::from("/var/lib/wharf").join(role.as_str())
 }
 

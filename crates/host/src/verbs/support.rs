@@ -42,10 +42,7 @@ pub async fn run(global: &Global, args: args::Support) -> Result<Code, Failure> 
     let mut file = file.or_cannot("write", &path)?;
     let mut secrets = Secrets::default();
     let parts = [
-        (
-            "program",
-            format!("wharf {}, {}\n", env!("CARGO_PKG_VERSION"), utc(Timestamp(now.as_millis() as u64))),
-        ),
+        ("program", format!("wharf {}, {}\n", version::get(), utc(Timestamp(now.as_millis() as u64)))),
         ("kernel", read("/proc/version")),
         ("distribution", read("/etc/os-release")),
         ("memory", read("/proc/meminfo").lines().take(3).map(|line| format!("{line}\n")).collect()),

@@ -43,7 +43,7 @@ impl Membership {
     /// Raises the level in use once every member supports a higher one.
     pub(super) fn raise_level(&mut self, cluster: Cluster<'_>) {
         let lowest = cluster.all_members().map(|member| self.level_of(member)).min().flatten();
-        if let Some(to) = lowest.filter(|level| *level > cluster.proposed.level()) {
+        if let Some(to) = lowest.filter(|level| *level > cluster.proposed.level() && !self.holds_level) {
             self.outputs.push(Output::Propose(Command::Raise { to }));
         }
     }

@@ -70,6 +70,7 @@ impl LargeCluster {
         let config = Config {
             consensus,
             entries_per_snapshot: u64::MAX,
+            holds_level: false,
             progress_delay: Millis::ZERO,
             seed: 1,
             advertised: None,

@@ -121,6 +121,7 @@ impl Member {
             consensus,
             entries_per_snapshot,
             progress_delay,
+            holds_level: false,
             seed,
             advertised: None,
             contacts,

@@ -59,16 +59,15 @@ pub fn check_unused(data_dir: &Path, trust_dir: &Path) -> Result<IdentityFolder,
     if folder.load()?.is_some() {
         return Err(BootstrapError::InUse(trust_dir.to_owned()));
     }
-    // Files of an earlier attempt that was interrupted.
+    if is_unused(data_dir, trust_dir) { Ok(folder) } else { Err(BootstrapError::InUse(data_dir.to_owned())) }
+}
+
+/// Returns whether the data folder has at most the files of an interrupted [`create_cluster`].
+pub fn is_unused(data_dir: &Path, trust_dir: &Path) -> bool {
     let written = [CA_FILE, "founding.tmp", RANGE_FILE, "founding-range.tmp", "host.json", "host.tmp"];
     let written = written.map(|name| data_dir.join(name));
-    let is_expected = |path: PathBuf| path == trust_dir || written.contains(&path);
-    let is_used = fs::read_dir(data_dir)
-        .is_ok_and(|mut entries| entries.any(|entry| entry.is_ok_and(|entry| !is_expected(entry.path()))));
-    if is_used {
-        return Err(BootstrapError::InUse(data_dir.to_owned()));
-    }
-    Ok(folder)
+    let mut paths = fs::read_dir(data_dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.all(|path| path == trust_dir || written.contains(&path))
 }
 
 /// Creates a cluster of one server, which others can join. Afterwards `data_dir` and `trust_dir` contain everything

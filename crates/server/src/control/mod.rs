@@ -161,7 +161,7 @@ authorized_calls! {
 
         async fn get_version(&self, request: Request<v1::GetVersionRequest>) -> Answer<v1::GetVersionResponse> {
             self.authorizer.read(request)?;
-            let server_version = crate::VERSION.to_owned();
+            let server_version = version::get().to_owned();
             let feature_level = self.event_loop.local_view().level_of_requests().0;
             Ok(Response::new(v1::GetVersionResponse { server_version, feature_level }))
         }

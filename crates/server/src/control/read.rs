@@ -217,7 +217,7 @@ fn status(view: &View, wanted: &Wanted) -> v1::StatusResponse {
         services: services.map(|service| service_status(view, service, is_wanted, now)).collect(),
         nodes: if wanted.nodes { node_statuses(view) } else { Vec::new() },
         events: wanted.events.map(|limit| events(view, &wanted.services, limit)).unwrap_or_default(),
-        server_version: crate::VERSION.to_owned(),
+        server_version: version::get().to_owned(),
         now_unix_ms: now.0,
         narrowed_to: wanted.services.visible_namespaces(),
         stale: None,

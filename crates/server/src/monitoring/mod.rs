@@ -68,7 +68,7 @@ impl Monitoring {
         let status = self.event_loop.status().await.map_err(stopped)?;
         let view = self.event_loop.local_view();
         let mut page = Page::default();
-        page.process("wharf_server", crate::VERSION, self.local.started);
+        page.process("wharf_server", version::get(), self.local.started);
         describe_server(&mut page, status);
         page.file_system("wharf_server", &self.local.data_dir);
         if let Some(trust) = view.state.trust().and_then(|trust| TrustBundle::from_pem(&trust.bundle).ok()) {

@@ -54,6 +54,7 @@ impl World {
         let config = Config {
             consensus,
             entries_per_snapshot: self.plan.snapshot_every,
+            holds_level: false,
             progress_delay: server::ROLLOUT_PROGRESS_DELAY,
             seed,
             advertised: Some(name_and_address(server)),

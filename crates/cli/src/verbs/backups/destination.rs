@@ -9,6 +9,7 @@ use trust::{key_file, seal::KeyFile};
 use super::{change, status};
 use crate::{
     args::backups::Destination,
+    credentials::key_files::read_text,
     exit::{Failure, OrFail as _},
     output::{report, say},
     verbs::apply::warn_of,
@@ -19,6 +20,7 @@ pub(super) async fn set_up(client: &mut Client, destination: Destination) -> Res
     // A new key is on the disk before anything is encrypted with it.
     if !path.exists() && status(client, None).await?.location.as_ref() != Some(&storage.location) {
         key_file::read_or_create(&path).or_fail("the recovery key cannot be created")?;
+        say(format_args!("created a new key in {}", path.display()));
     }
     let own = path.exists().then(|| read_key(&path)).transpose()?;
     let access = v1::BackupAccess { storage: Some(storage), recovery_key: own.clone().unwrap_or_default() };
@@ -72,12 +74,6 @@ fn read_key(path: &Path) -> Result<String, Failure> {
     let key =
         KeyFile::decode(&text).or_fail(format!("{} has no recovery key", path.display())).map_err(help)?;
     Ok(key.encode().trim_end().to_owned())
-}
-
-fn read_text(path: &Path) -> Result<String, Failure> {
-    manifest::decode(std::fs::read(path).or_cannot("read", path)?)
-        .or_cannot("read", path)
-        .map(|text| text.replace('\u{feff}', ""))
 }
 
 fn storage(destination: &Destination) -> Result<v1::BackupStorage, Failure> {

@@ -1,7 +1,5 @@
 //! Shows which data returns, orders the restores, and waits for them.
 
-use std::io::{IsTerminal, stdin};
-
 use client::{Client, display::size, text::one_line};
 use model::{BackupSubject, Timestamp};
 use proto::v1::{self, restore_backups_request::Scope};
@@ -9,11 +7,12 @@ use proto::v1::{self, restore_backups_request::Scope};
 use super::{label, wait};
 use crate::{
     args::backups::Recovery,
-    exit::{Failure, OrFail as _},
+    exit::Failure,
     output::{
         clock::{self, Clock},
-        eprint, print, report,
+        eprint, print,
     },
+    verbs::confirm::confirm,
 };
 
 pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) -> Result<(), Failure> {
@@ -70,16 +69,4 @@ fn text(plan: &v1::RestoreBackupsResponse) -> String {
         (name, None) => format!("{name} has NO BACKUP, and begins again without data"),
     });
     client::text::lines(items.chain(plan.notes.iter().map(|note| one_line(note))))
-}
-
-fn confirm() -> Result<(), Failure> {
-    let mut answer = String::new();
-    if stdin().is_terminal() {
-        report("Continue? [y/N] ");
-        stdin().read_line(&mut answer).or_fail("the answer cannot be read")?;
-    }
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::new("nothing was changed").help("--yes carries out this plan")),
-    }
 }

@@ -5,7 +5,10 @@
 
 use std::path::Path;
 
-use client::{Client, nodes};
+use client::{
+    Client, nodes,
+    query::{self, StatusQuery},
+};
 use compose::Build;
 use model::PushedName;
 use owo_colors::OwoColorize;
@@ -32,6 +35,8 @@ async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
     input.builds().try_for_each(|(_, build)| check_context(build))?;
     let builder = Builder::find(&first.service).await?;
     nodes::wait_until_known(client).await?;
+    let nodes = query::status(&mut client.clone(), StatusQuery::nodes()).await?.nodes;
+    let of_nodes = Vec::from_iter(nodes.iter().map(|it| it.node.info.platform.architecture()));
     let store = Store::create("wharf-build-")?;
     // All images are built before the first push, so that a failed build leaves the cluster as it is.
     let mut built: Vec<(&Build, PushedName, Vec<u8>)> = Vec::new();
@@ -42,7 +47,9 @@ async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
             None => {
                 say(format_args!("building {} with {}", build.image.bold(), builder.program()));
                 let own = tempfile::tempdir_in(store.path()).or_fail("cannot create a temporary folder")?;
-                let id = builder.build(build, own.path()).await?;
+                let mut for_nodes = build.clone();
+                for_nodes.options.extend(platform_option(&build.options, std::env::consts::ARCH, &of_nodes));
+                let id = builder.build(&for_nodes, own.path()).await?;
                 match exported::find(&build.image, &id) {
                     Some(manifest) if has_parts(&client.images(), &name, &manifest).await => manifest,
                     Some(_) | None => {
@@ -62,6 +69,14 @@ async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Chooses the most common architecture of the nodes, unless the file names one, or a node has that of this machine.
+fn platform_option(options: &[String], processor: &str, of_nodes: &[&str]) -> Option<String> {
+    let own = if processor == "aarch64" { "arm64" } else { "amd64" };
+    let is_chosen = of_nodes.contains(&own) || options.iter().any(|it| it.starts_with("--platform"));
+    let common = of_nodes.iter().max_by_key(|one| of_nodes.iter().filter(|other| other == one).count());
+    common.filter(|_| !is_chosen).map(|it| format!("--platform=linux/{it}"))
+}
+
 fn has_same_result(one: &Build, other: &Build) -> bool {
     let Build { service: _, image: _, at: _, context, dockerfile, args, options, environment } = one;
     (context, dockerfile, args, options, environment)
@@ -78,4 +93,16 @@ fn check_context(build: &Build) -> Result<(), Failure> {
             .help("--no-build uses images that were pushed before"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::platform_option;
+
+    #[test]
+    fn an_arm_laptop_builds_for_the_nodes_unless_the_file_chooses() {
+        assert_eq!(platform_option(&[], "aarch64", &["amd64"]).as_deref(), Some("--platform=linux/amd64"));
+        assert_eq!(platform_option(&[], "aarch64", &["amd64", "arm64"]), None);
+        assert_eq!(platform_option(&["--platform=linux/arm64".to_owned()], "aarch64", &["amd64"]), None);
+    }
 }

@@ -63,6 +63,17 @@ pub async fn publish(client: &mut Client, args: Publish) -> Result<Code, Failure
     Ok(code)
 }
 
+/// Gives the dashboard the program of the agents, if it is published.
+pub async fn upgrade(client: &mut Client, timeout: Duration) -> Result<Code, Failure> {
+    let Some(service) = published(client).await? else { return Ok(Code::Done) };
+    let addresses = match service.spec.template.main.env.get(CLUSTER_VARIABLE) {
+        Some(EnvValue::Text(locator)) => locator.parse().map_or(Vec::new(), |it: Locator| it.addresses),
+        _ => Vec::new(),
+    };
+    let facts = facts(client, addresses).await?;
+    refresh(client, facts, &Waiting { wait: true, timeout }).await
+}
+
 pub async fn unpublish(client: &mut Client) -> Result<Code, Failure> {
     let Some(service) = published(client).await? else {
         say("the dashboard is not published");

@@ -1,0 +1,85 @@
+//! Arguments of `wharf host` and `wharf cluster upgrade`.
+
+use clap::{Args, Subcommand};
+use dial::ssh;
+use model::Name;
+
+use super::target::read_name;
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum Host {
+    /// Examine hosts, install wharf on them, and create or extend the cluster
+    #[command(
+        after_help = "The hosts need systemd, and a login as root or with sudo. They join the cluster of the current \
+        context, if there is one. After an interruption, run the same command again.\n\n\
+        Example:\n  wharf host add root@a.example root@b.example ubuntu@c.example"
+    )]
+    Add(Add),
+    /// Drain a host, remove its node and server, and uninstall wharf from it
+    Rm {
+        /// Name in the cluster, or destination of ssh
+        #[arg(value_parser = destination)]
+        host: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Stop all containers of this host, and remove wharf from it; its data stays in /var/lib/wharf
+    Uninstall,
+    /// Connect standard input and output to a server, for a context with SSH
+    #[command(hide = true)]
+    Relay {
+        /// Address of the server
+        server: String,
+    },
+    /// Execute one step for a command on another machine
+    #[command(hide = true)]
+    Step,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct Add {
+    /// Destinations of ssh: [USER@]HOST[:PORT], or an alias
+    #[arg(required = true, value_name = "HOST", value_parser = destination)]
+    pub hosts: Vec<String>,
+    /// Create another cluster, and a context with this name
+    #[arg(long, value_name = "NAME", value_parser = read_name)]
+    pub new: Option<Name>,
+    /// Number of servers to reach. By default 1, and 3 from three hosts on
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
+    pub servers: Option<u8>,
+    /// Address range of replicas in a new cluster, if your network uses the default, 10.64.0.0/10
+    #[arg(long, value_name = "SUBNET", value_parser = super::cluster::read_range)]
+    pub replica_range: Option<model::ReplicaRange>,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct Upgrade {
+    /// Destinations of ssh for the hosts that the context does not know yet
+    #[arg(value_name = "HOST", value_parser = destination)]
+    pub hosts: Vec<String>,
+    #[command(flatten)]
+    pub options: Options,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct Options {
+    /// Release with the programs for the hosts. By default, they get this program
+    #[arg(long, value_name = "FOLDER|URL", env = "WHARF_RELEASE", hide_env_values = true)]
+    pub from: Option<String>,
+    /// Only show the plan
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Do not ask for a confirmation on a terminal
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+fn destination(text: &str) -> Result<String, &'static str> {
+    let text = text.strip_prefix("ssh://").unwrap_or(text);
+    let is_valid = ssh::parse(&ssh::address(text, ssh::USUAL_SERVER)).is_some_and(|(read, _)| read == text);
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("write [USER@]HOST[:PORT], and put other options into ~/.ssh/config")
+}

@@ -1,0 +1,171 @@
+//! Chooses the names and the roles of the hosts that are added, and finds all obstacles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    cluster::Members,
+    ports::{OF_NODES, Reach, SERVER},
+    remote::Remote,
+};
+
+/// The difference from which `wharf status` reports a clock.
+const MAX_CLOCK_OFFSET_MS: u64 = 30_000;
+
+#[derive(Default)]
+pub(super) struct Plan {
+    /// In the order of the hosts.
+    pub parts: Vec<Part>,
+    pub obstacles: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Part {
+    pub name: String,
+    pub is_server: bool,
+    pub advertise: Option<String>,
+    /// The addresses of the servers with which the host joins.
+    pub servers: Vec<String>,
+}
+
+impl Plan {
+    pub fn new(hosts: &[Remote], members: &Members, reach: &Reach, servers: Option<u8>) -> Plan {
+        let (mut plan, mut warned) = (Plan::default(), BTreeMap::<_, Vec<_>>::new());
+        let mut names: BTreeSet<String> = members.names().map(str::to_owned).collect();
+        for host @ Remote { destination, facts, .. } in hosts {
+            // Images of providers give all hosts the same name.
+            let numbered = (2..).map(|number| format!("{:.59}-{number}", facts.name));
+            let free =
+                || [facts.name.clone()].into_iter().chain(numbered).find(|name| names.insert(name.clone()));
+            let name =
+                members.name_of(facts).map(str::to_owned).or_else(free).expect("the numbers do not end");
+            let is_server = facts.server.is_some_and(|it| !members.removed_servers.contains(&it.id));
+            plan.parts.push(Part { name, is_server, ..Part::default() });
+            plan.obstacles.extend(members.refuse_foreign(host));
+            if members.node_of(facts).is_some() {
+                continue;
+            }
+            let clock = (host.clock_offset_ms > MAX_CLOCK_OFFSET_MS).then(|| {
+                let seconds = host.clock_offset_ms / 1_000;
+                format!("its clock differs from this machine's by {seconds} s; run `timedatectl set-ntp true` on the wrong one")
+            });
+            let age = (facts.level < members.level)
+                .then(|| "the program is older than the cluster; use a newer release".to_owned());
+            plan.obstacles.extend(
+                facts.obstacles.iter().chain(&clock).chain(&age).map(|it| format!("{destination}: {it}")),
+            );
+            facts.warnings.iter().for_each(|text| warned.entry(text).or_default().push(destination));
+        }
+        plan.warnings.extend(
+            warned
+                .into_iter()
+                .map(|(text, hosts)| format!("{}: {text}", model::listing::first_few(hosts, 3))),
+        );
+        plan.choose_servers(
+            hosts,
+            members,
+            reach,
+            servers.map_or(if names.len() < 3 { 1 } else { 3 }, usize::from),
+        );
+        if plan.parts.iter().any(|part| part.is_server) || !members.servers.is_empty() {
+            plan.find_servers(hosts, members, reach);
+        }
+        plan.check_nodes(hosts, reach);
+        if !members.servers.is_empty() && hosts.iter().all(|host| members.name_of(&host.facts).is_none()) {
+            plan.warnings.push(
+                "no present host has tested the ports of the new ones; name one of them too for that"
+                    .to_owned(),
+            );
+        }
+        plan
+    }
+
+    fn choose_servers(&mut self, hosts: &[Remote], members: &Members, reach: &Reach, wanted: usize) {
+        let joining = hosts
+            .iter()
+            .zip(&self.parts)
+            .filter(|(host, part)| part.is_server && members.server_of(&host.facts).is_none());
+        let (mut count, mut closed) = (members.servers.len() + joining.count(), Vec::new());
+        let mut taken: Vec<String> = members.servers.iter().flat_map(|it| it.addresses.clone()).collect();
+        for (target, host) in hosts.iter().enumerate().filter(|(_, host)| host.facts.server.is_none()) {
+            let others = (0..hosts.len()).filter(|source| *source != target);
+            let reached: Vec<_> =
+                others.map(|source| (source, reach.addresses(source, target, SERVER))).collect();
+            if let Some((source, _)) = reached.iter().find(|(_, addresses)| addresses.is_empty()) {
+                closed.push(format!(
+                    "{} does not reach TCP port {} of {}; open it for all hosts, in the provider's firewall and in the host's",
+                    hosts[*source].destination, SERVER.0, host.destination
+                ));
+            } else if count < wanted {
+                // A server behind NAT may not reach its own public address, and learns that one by itself.
+                let own: Vec<_> =
+                    host.facts.addresses.iter().map(|it| format!("{it}:{}", SERVER.0)).collect();
+                let common = own.iter().filter(|it| reached.iter().all(|(_, all)| all.contains(it)));
+                let mut candidates = common.chain(&own).chain(reached.iter().flat_map(|(_, all)| all));
+                let advertise =
+                    candidates.find(|it| !taken.contains(it)).filter(|_| !reached.is_empty()).cloned();
+                taken.extend(advertise.clone());
+                (self.parts[target].is_server, self.parts[target].advertise) = (true, advertise);
+                count += 1;
+            }
+        }
+        if count < wanted {
+            self.obstacles.extend(closed);
+            self.obstacles.push(format!("only {count} of {wanted} servers are possible; name more hosts, or choose fewer with --servers"));
+        }
+    }
+
+    fn find_servers(&mut self, hosts: &[Remote], members: &Members, reach: &Reach) {
+        let servers: Vec<usize> = (0..hosts.len()).filter(|at| self.parts[*at].is_server).collect();
+        let founder = servers.first().filter(|_| members.servers.is_empty());
+        let is_early = |at: &&usize| Some(*at) == founder || members.server_of(&hosts[**at].facts).is_some();
+        for (source, host) in hosts.iter().enumerate() {
+            let mut addresses = reach.servers(source);
+            for target in servers.iter().filter(is_early) {
+                addresses.extend(reach.addresses(source, *target, SERVER));
+                addresses.extend((source == *target).then(|| host.facts.server_address.clone()));
+            }
+            if addresses.is_empty() {
+                self.obstacles.push(format!(
+                    "{} reaches no server; open TCP port {} of the servers for it",
+                    host.destination, SERVER.0
+                ));
+            }
+            let mut seen = BTreeSet::new();
+            self.parts[source].servers = addresses.into_iter().filter(|it| seen.insert(it.clone())).collect();
+        }
+    }
+
+    /// One direction is enough for two nodes.
+    fn check_nodes(&mut self, hosts: &[Remote], reach: &Reach) {
+        let new = || hosts.iter().enumerate().filter(|(_, host)| host.facts.agent.is_none());
+        let is_open =
+            |source, target| OF_NODES.iter().all(|port| !reach.addresses(source, target, *port).is_empty());
+        // A running agent answers no probes with UDP, so a new host behind a router is tested with TCP alone.
+        let has_tcp = |source, target| !reach.addresses(source, target, OF_NODES[0]).is_empty();
+        let is_cut = |new: usize, other: usize| {
+            !is_open(other, new)
+                && match hosts[other].facts.agent {
+                    None => other < new && !is_open(new, other),
+                    Some(agent) => agent.pid.is_some() && (has_tcp(other, new) || !has_tcp(new, other)),
+                }
+        };
+        for (one, host) in new() {
+            let cut: Vec<_> = hosts.iter().enumerate().filter(|(other, _)| is_cut(one, *other)).collect();
+            if cut.is_empty() {
+                continue;
+            }
+            let others = model::listing::first_few(cut.iter().map(|(_, it)| &it.destination), 3);
+            let text = format!(
+                "TCP or UDP port {} is closed between {} and {others}",
+                OF_NODES[0].0, host.destination
+            );
+            match host.facts.has_firewall || cut.iter().all(|(_, it)| it.facts.has_firewall) {
+                true => self.warnings.push(format!(
+                    "{text}; wharf opens it in the hosts' firewalls, but not in the provider's"
+                )),
+                false => self.obstacles.push(format!("{text}; open both in the provider's firewall")),
+            }
+        }
+    }
+}

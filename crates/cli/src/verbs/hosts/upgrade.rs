@@ -1,0 +1,249 @@
+//! `wharf cluster upgrade`: replaces the program of one host after the other.
+//!
+//! Upgraded servers hold the feature level, so every host can return to its previous program. When all hosts are healthy,
+//! they delete that program. Only then do the servers release the level.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use client::{
+    overview,
+    query::{self, StatusQuery},
+};
+use model::{ClusterId, Desired, Subject};
+
+use super::{
+    approve, as_cause,
+    cluster::{Cluster, Members, known_hosts},
+    remote::{self, Remote},
+    steps::{Daemon, Step},
+};
+use crate::{
+    args::{self, Global, hosts::Upgrade},
+    contexts,
+    exit::{Code, Failure, OrFail as _},
+    output::say,
+    verbs::{backup, ui},
+};
+
+/// The time for which a host has to be healthy, with the same processes.
+const STEADY: Duration = Duration::from_secs(6);
+const DASHBOARD_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub async fn run(global: &Global, args: Upgrade) -> Result<Code, Failure> {
+    let mut cluster = match Cluster::selected(global).await {
+        Ok(cluster) => cluster,
+        Err(failure) if failure.error().is_denied || !revert_servers(global, &args).await? => {
+            return Err(failure);
+        }
+        Err(failure) => {
+            return Err(failure.help("the servers have their previous program again; see `wharf status`"));
+        }
+    };
+    let (members, mut known) = (cluster.members().await?, known_hosts(&cluster.context)?);
+    known.retain(|name, _| members.names().any(|it| it == name));
+    let destinations = Vec::from_iter(args.hosts.iter().chain(known.values()).cloned());
+    let (mut hosts, failures) = remote::open_all(&destinations, &args.options.from).await;
+    client::nodes::wait_until_known(&cluster.client).await?;
+    let members = cluster.members().await?;
+    hosts.retain(|host| args.hosts.contains(&host.destination) || members.name_of(&host.facts).is_some());
+    // An interrupted upgrade may have left a host broken.
+    hosts.sort_by_key(|host| {
+        (
+            members.fault_of(&host.facts).is_none(),
+            host.facts.upgraded_at.is_none(),
+            host.facts.server.is_none(),
+        )
+    });
+
+    let mut obstacles = obstacles(&hosts, &members);
+    let is_blocked = !obstacles.is_empty();
+    obstacles.splice(..0, failures.into_iter().map(|(_, reason)| reason).filter(|_| is_blocked));
+    let lines = hosts.iter().map(|Remote { destination, facts, .. }| {
+        let present = members.node_of(facts).map_or("another version", |it| &it.node.info.agent_version);
+        let verb = if facts.is_current { "has".to_owned() } else { format!("changes from {present} to") };
+        format!("  {} ({destination}) {verb} {}", members.name_of(facts).unwrap_or_default(), facts.version)
+    });
+    if !approve(
+        &Vec::from_iter([format!("upgrade {}", cluster.title(&members))].into_iter().chain(lines)),
+        obstacles,
+        &args.options,
+    )? {
+        return Ok(Code::Done);
+    }
+
+    hosts.iter().try_for_each(|host| cluster.remember(host, &members))?;
+    if hosts.iter().any(|host| !host.facts.is_current) {
+        back_up(&cluster, &members).await?;
+    }
+    for host in hosts
+        .iter_mut()
+        .filter(|host| !host.facts.is_current || host.facts.upgraded_at == Some(members.level))
+    {
+        upgrade(&cluster, host, &members).await?;
+    }
+    finish(&cluster, &hosts).await?;
+    ui::publish::upgrade(&mut cluster.client, DASHBOARD_TIMEOUT).await
+}
+
+/// Takes back an interrupted upgrade that may have cost the quorum. Returns whether there was one.
+async fn revert_servers(global: &Global, args: &Upgrade) -> Result<bool, Failure> {
+    let known = known_hosts(&global.selected_context()?)?.into_values();
+    let (mut hosts, _) =
+        remote::open_all(&Vec::from_iter(known.chain(args.hosts.clone())), &args.options.from).await;
+    hosts.retain(|Remote { facts, .. }| {
+        facts.server.is_some() && facts.upgraded_at.is_some_and(|at| facts.holds_level || at == facts.level)
+    });
+    let plan = hosts
+        .iter()
+        .map(|host| format!("the cluster does not answer: give {} its previous program", host.destination));
+    if hosts.is_empty() || !approve(&Vec::from_iter(plan), Vec::new(), &args.options)? {
+        return Ok(false);
+    }
+    for host in &hosts {
+        let daemons = [Daemon::Server].into_iter().chain(host.facts.agent.map(|_| Daemon::Agent)).collect();
+        host.execute(Step::Revert { daemons }).await?;
+    }
+    Ok(true)
+}
+
+fn obstacles(hosts: &[Remote], members: &Members) -> Vec<String> {
+    let is_missing = |id| {
+        !hosts.iter().flat_map(|host| host.facts.server.iter().chain(&host.facts.agent)).any(|it| it.id == id)
+    };
+    let servers = members.servers.iter().filter(|it| is_missing(it.id)).map(|it| it.name.as_str());
+    let missing: BTreeSet<_> = members
+        .nodes
+        .iter()
+        .filter(|it| is_missing(it.node.info.id.0))
+        .map(|it| it.name())
+        .chain(servers)
+        .collect();
+    let mut all = Vec::from_iter(missing.iter().map(|name| {
+        format!("{name} was not examined; name its destination, as in `wharf cluster upgrade root@{name}`, or remove it if it is lost")
+    }));
+    for Remote { destination, facts, .. } in hosts {
+        let mut daemons = members
+            .server_of(facts)
+            .and(facts.server)
+            .into_iter()
+            .chain(members.node_of(facts).and(facts.agent));
+        let obstacle = match members.fault_of(facts) {
+            _ if members.name_of(facts).is_none() => "it is not a host of this cluster".to_owned(),
+            _ if facts.level < members.level => {
+                format!("{} is too old for the cluster's data; use a newer release", facts.version)
+            }
+            _ if facts.upgraded_at.is_some() || facts.is_current => continue,
+            Some(fault) => format!("{fault}; repair that first"),
+            None if daemons.any(|it| it.pid.is_none()) => {
+                "systemd does not run its daemons; upgrade by hand: deploy/upgrade.md".to_owned()
+            }
+            None => continue,
+        };
+        all.push(format!("{destination}: {obstacle}"));
+    }
+    all
+}
+
+async fn back_up(cluster: &Cluster, members: &Members) -> Result<(), Failure> {
+    let folder = contexts::path()?.with_file_name("backups");
+    std::fs::create_dir_all(&folder).or_cannot("create", &folder)?;
+    let file = folder.join(format!(
+        "{}-{}-level-{}",
+        ClusterId(members.cluster),
+        jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S"),
+        members.level
+    ));
+    let key = args::BackupKey { backup_key: None, backup_passphrase_file: None };
+    backup::run(&mut cluster.client.cluster(), args::Backup { file, key }).await.map(drop)
+}
+
+async fn upgrade(cluster: &Cluster, host: &mut Remote, members: &Members) -> Result<(), Failure> {
+    let (name, daemons) = (members.name_of(&host.facts).unwrap_or_default(), members.daemons_of(&host.facts));
+    wait_for_other_servers(cluster, host).await?;
+    // Only the previous program shows whether an interrupted upgrade has caused these symptoms.
+    if host.facts.upgraded_at == Some(members.level) && !symptoms(cluster, name).await?.is_empty() {
+        host.execute(Step::Revert { daemons: daemons.clone() }).await?;
+        cluster.wait(2 * STEADY, async |now| Ok(now.fault_of(&host.facts))).await?;
+    }
+    let before = symptoms(cluster, name).await?;
+    say(format_args!("upgrading {name}"));
+
+    host.execute(Step::Upgrade {
+        program: host.program.clone().into(),
+        daemons: daemons.clone(),
+        level: members.level,
+    })
+    .await?;
+    let checked = cluster.wait(STEADY, async |now| {
+        let processes = |host: &Remote| {
+            [
+                now.server_of(&host.facts).and(host.facts.server),
+                now.node_of(&host.facts).and(host.facts.agent),
+            ]
+        };
+        let earlier = processes(host);
+        host.examine().await?;
+        if processes(host) != earlier || earlier.iter().flatten().any(|it| it.pid.is_none()) {
+            return Ok(Some("a daemon ends again and again".to_owned()));
+        } else if !host.facts.is_current
+            || now.node_of(&host.facts).is_some_and(|it| it.node.info.agent_version != host.facts.version)
+        {
+            return Ok(Some("a daemon does not run the new program".to_owned()));
+        }
+        Ok(now.fault_of(&host.facts).or(symptoms(cluster, name).await?.difference(&before).next().cloned()))
+    });
+    let Err(fault) = checked.await else { return Ok(()) };
+    host.execute(Step::Revert { daemons }).await.map_err(|failure| failure.because(as_cause(&fault)))?;
+    Err(Failure::new(format!("{name} did not become healthy, and has its previous program again"))
+        .because(as_cause(&fault)))
+}
+
+/// A restart beside another failed server could cost the quorum.
+async fn wait_for_other_servers(cluster: &Cluster, host: &Remote) -> Result<(), Failure> {
+    let others = async |now: &Members| {
+        let failed = now
+            .servers
+            .iter()
+            .find(|server| !server.is_healthy && host.facts.server.is_none_or(|it| it.id != server.id));
+        Ok(failed.map(|server| format!("server {} does not work, so the upgrade stops", server.name)))
+    };
+    cluster.wait(Duration::ZERO, others).await
+}
+
+/// Describes what does not work on a node.
+async fn symptoms(cluster: &Cluster, node: &str) -> Result<BTreeSet<String>, Failure> {
+    let client = &mut cluster.client.clone();
+    let services = query::status(client, StatusQuery::all()).await?.services;
+    let there = services.iter().flat_map(|it| it.in_slots()).filter(|it| it.node.as_deref() == Some(node));
+    let unready = there
+        .filter(|it| it.replica.desired == Desired::Running && it.replica.run.is_none() && !it.is_ready());
+    // Servers below feature level 21 list no problems.
+    let problems = overview::problems(client, None).await.unwrap_or_default().problems;
+    let of_proxy =
+        problems.iter().find(|it| matches!(&it.subject, Subject::Proxy(Some(name)) if name.as_str() == node));
+    let unready = unready.map(|it| format!("a replica of {} is not ready", it.replica.service));
+    Ok(unready.chain(of_proxy.map(|_| "its proxy fails".to_owned())).collect())
+}
+
+async fn finish(cluster: &Cluster, hosts: &[Remote]) -> Result<(), Failure> {
+    let any_fault = async |now: &Members| Ok(hosts.iter().find_map(|host| now.fault_of(&host.facts)));
+    cluster.wait(Duration::ZERO, &any_fault).await?;
+    for host in hosts {
+        host.execute(Step::Confirm).await?;
+    }
+    for host in hosts {
+        if host.facts.holds_level {
+            host.execute(Step::ReleaseLevel).await?;
+            cluster.wait(STEADY / 3, &any_fault).await?;
+        }
+        host.execute(Step::DeleteUploads).await?;
+    }
+    let level = hosts.iter().map(|host| host.facts.level).min().unwrap_or_default();
+    cluster
+        .wait(Duration::ZERO, async |now| {
+            Ok((now.level < level).then(|| "the servers do not enable the new features".to_owned()))
+        })
+        .await?;
+    say(format_args!("all hosts are upgraded and healthy, at feature level {level}"));
+    Ok(())
+}

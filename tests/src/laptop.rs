@@ -1,0 +1,168 @@
+//! A user without root on the private host, who reaches hosts with the real `ssh`.
+
+use std::{fs, process::Command};
+
+use serde_json::json;
+
+use crate::{Hosts, application::compose::succeed, archive, busybox, cluster::output_of, program};
+
+pub const HOME: &str = "/srv/laptop";
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/ssh");
+/// A site in `~/site`, which needs the image in `~/box.tar`.
+const COMPOSE: &str = "
+services:
+  web:
+    image: box:1
+    command: sh -c 'mkdir /www; echo welcome >/www/index.html; exec httpd -f -h /www'
+    restart: always
+    deploy: {replicas: 3}
+    ports: ['8080:80']
+    x-wharf: {routes: [{host: site.test}]}
+";
+
+#[derive(Debug)]
+pub struct Laptop(());
+
+impl Laptop {
+    /// `config` is the beginning of the configuration of `ssh`.
+    pub fn new(config: &str) -> Laptop {
+        let config = format!(
+            "{config}\nHost *\nIdentityFile ${{HOME}}/key\nUserKnownHostsFile {HOME}/known\nStrictHostKeyChecking accept-new\n"
+        );
+        let image =
+            archive::image("box:1", json!({"Env": ["PATH=/bin"]}), &busybox::layer()).expect("an image");
+        fs::create_dir_all(format!("{HOME}/site")).expect("a folder");
+        for (name, content) in
+            [("config", config.as_bytes()), ("box.tar", &image), ("site/compose.yaml", COMPOSE.as_bytes())]
+        {
+            fs::write(format!("{HOME}/{name}"), content).expect("a file");
+        }
+        let script = format!(
+            "cd {HOME}; mkdir -p bin /run/user/65534; cp {TOOLS}/ssh bin; cp {} bin/wharf
+            ssh-keygen -q -t ed25519 -N '' -f key; chown -R nobody . /run/user/65534",
+            program().display()
+        );
+        succeed(Command::new("sh").args(["-ec", &script]));
+        Laptop(())
+    }
+
+    /// Returns the script that admits the laptop on a host: as root, as `ubuntu` with sudo, and as `admin` with the
+    /// password `it's me` for sudo.
+    pub fn admission(&self) -> String {
+        let key = fs::read_to_string(format!("{HOME}/key.pub")).expect("the key");
+        format!(
+            "set -e; for user in ubuntu admin; do useradd -mN -p '*' -s /bin/bash $user; done
+            for home in /root /home/*; do mkdir -p $home/.ssh; echo '{key}' >$home/.ssh/authorized_keys
+                chown -R --reference $home $home/.ssh; done
+            echo \"admin:it's me\" | chpasswd; echo 'printf Hello' >/home/admin/.bashrc; echo 127.0.1.1 $(hostname) >>/etc/hosts
+            printf 'ubuntu ALL=NOPASSWD: ALL\\nadmin ALL=ALL\\n' >/etc/sudoers"
+        )
+    }
+
+    /// Gives hosts an SSH server, and a stand-in for systemd.
+    pub fn rent(&self, hosts: &Hosts) {
+        for number in hosts.all() {
+            let (host, logs) = (hosts.host(number), hosts.folder(number).display().to_string());
+            fs::copy(format!("{TOOLS}/systemctl"), host.path("/srv/systemctl")).expect("a file");
+            host.sh(&format!(
+                "{}
+                mkdir -p /opt/local/bin /run/systemd/system /run/sshd; mount --bind /opt/local /usr/local; cd /usr/local/bin
+                mv /srv/systemctl .; printf '#!/bin/sh\\nshift 5; exec \"$@\"' >systemd-run; chmod 755 *
+                for daemon in server agent; do ln -s {logs}/$daemon.log /var/log/wharf-$daemon.service; done
+                usermod -p '*' root; ssh-keygen -A; /usr/sbin/sshd -f /dev/null",
+                self.admission()
+            ));
+        }
+    }
+
+    /// Checks the exit code of a script and parts of its output, and returns the output.
+    #[track_caller]
+    pub fn says(&self, script: &str, code: i32, parts: &[&str]) -> String {
+        let mut command = Command::new("setpriv");
+        command.args([
+            "--reuid=65534",
+            "--regid=65534",
+            "--clear-groups",
+            "bash",
+            "-ec",
+            &format!("exec 2>&1; {script}"),
+        ]);
+        command.env_clear().env("PATH", format!("{HOME}/bin:/usr/bin")).current_dir(HOME);
+        command.envs([
+            ("HOME", HOME),
+            ("TMPDIR", HOME),
+            ("USER", "alice"),
+            ("SHELL", "/bin/sh"),
+            ("XDG_RUNTIME_DIR", "/run/user/65534"),
+        ]);
+        let output = output_of(&mut command);
+        println!("$ {script}\n{}", output.stdout);
+        assert!(
+            output.code == code && parts.iter().all(|part| output.stdout.contains(part)),
+            "code {}, expected {parts:?}",
+            output.code
+        );
+        output.stdout
+    }
+
+    #[track_caller]
+    pub fn ok(&self, script: &str) -> String {
+        self.says(script, 0, &[])
+    }
+
+    /// Repeats a command while each of its steps is interrupted once, and returns the number of interruptions.
+    #[track_caller]
+    pub fn complete(&self, command: &str) -> usize {
+        let script = format!(
+            "until INTERRUPT=1 {command} >log 2>&1; do cat log; grep -q 'the connection to' log; ((++n < 40)); echo INTERRUPTED; done; cat log"
+        );
+        self.ok(&script).matches("INTERRUPTED").count()
+    }
+
+    /// Deploys the site, and requests it over HTTPS at an address.
+    #[track_caller]
+    pub fn deploy_site(&self, address: &str) {
+        self.ok("wharf image push -n site box.tar; cd site; wharf up -d; wharf proxy ca >../ca.pem");
+        self.says(&Laptop::visit(address), 0, &["welcome"]);
+    }
+
+    pub fn visit(address: &str) -> String {
+        format!("curl -fsS -m 20 --cacert ca.pem --connect-to ::{address} https://site.test/")
+    }
+
+    /// Upgrades the cluster of the hosts `a`, `b` and `c` while the site is visited, first to a program whose server does
+    /// not start. `upgrade` runs the second command.
+    pub fn check_upgrade(&self, address: &str, upgrade: impl Fn(&str)) {
+        self.deploy_site(address);
+        let containers = || self.ok("wharf ps -n site -o 'jsonpath={[*].containers[0].pid}'");
+        let before = containers();
+        self.ok(&format!(
+            "(until [ -e end ]; do {} || true; sleep 0.2; done) >visits 2>&1 &",
+            Laptop::visit(address)
+        ));
+        self.ok("for host in a b c; do ssh $host 'cat >/opt/wharf; chmod 755 /opt/wharf' <bin/wharf; done
+            mkdir broken; cd broken; printf '#!/bin/sh\\n[ $1 != server ] && exec /opt/wharf \"$@\"\\n' >wharf-linux-amd64
+            sha256sum wharf-* >SHA256SUMS");
+        self.says("wharf cluster upgrade a b --from broken", 1, &["was not examined", "nothing was changed"]);
+        self.says(
+            "wharf cluster upgrade a b c --from file://$HOME/broken",
+            1,
+            &["has its previous program again"],
+        );
+        self.ok("until wharf status && wharf cluster status | grep 'all reachable'; do ((++n < 60)); sleep 1; done");
+        self.says("wharf cluster status", 0, &["level    21"]);
+        upgrade("wharf cluster upgrade");
+        self.says(
+            "wharf cluster status; ls .config/wharf/backups; wharf status",
+            0,
+            &["level    22", "level-21.key"],
+        );
+        assert_eq!(containers(), before);
+        assert!(
+            self.ok("touch end; sort visits | uniq -c")
+                .lines()
+                .map(|line| line.ends_with(" welcome"))
+                .eq([true])
+        );
+    }
+}

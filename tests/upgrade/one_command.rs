@@ -1,0 +1,34 @@
+//! `wharf cluster upgrade` of the last release, with a published dashboard.
+
+use std::fs;
+
+use tests::{Hosts, hosts::FIRST_SERVER, laptop::Laptop};
+
+#[test]
+fn a_broken_program_is_taken_back_and_an_interrupted_upgrade_completes() {
+    let hosts = Hosts::unjoined(3);
+    let laptop = Laptop::new(
+        "User root\nHost a\nHostName 10.77.0.11\nHost b\nHostName 10.77.0.12\nHost c\nHostName 10.77.0.13",
+    );
+    laptop.rent(&hosts);
+    for host in hosts.all().map(|number| hosts.host(number)) {
+        fs::copy(
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../target/releases/b0025df5/wharf"),
+            host.path("/srv/old"),
+        )
+        .expect("the release");
+        host.sh(r#"echo '{"Install": {"program": "/srv/old"}}' | PATH=/usr/local/bin:$PATH wharf host step"#);
+    }
+    laptop.ok(&format!(
+        "ssh a wharf cluster init; for host in b c; do for role in server agent; do
+            ssh $host wharf join --token $(ssh a wharf cluster token create --role $role) {FIRST_SERVER}; done; done
+        wharf host add a; ssh a wharf ui publish dash.test"
+    ));
+    laptop.check_upgrade("10.77.0.11:443", |command| {
+        // All hosts have the new program at the first confirmation.
+        laptop.ok(&format!("until ssh c ls /usr/local/bin/wharf.previous; do ((++n < 9)); INTERRUPT=1 {command} || true; done"));
+        laptop.says(&format!("INTERRUPT=1 {command} || wharf cluster status"), 0, &["level    21"]);
+        assert!(laptop.complete(command) >= 5);
+    });
+    laptop.says("wharf exec wharf-dashboard/dashboard.1 -- /wharf host --help", 0, &["SSH"]);
+}
