@@ -60,7 +60,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("repository", &["backoff", "durable_file", "error_chain", "registry", "volumes"]),
     ("network", &["error_chain", "subnet"]),
     ("names", &["supervision", "error_chain", "model"]),
-    ("proxy", &["error_chain", "model", "supervision"]),
+    ("proxy", &["error_chain", "model", "supervision", "trust"]),
     ("runtime", &["tarball"]),
     ("agent_core", &["subnet", "backoff", "model"]),
     (
@@ -503,19 +503,8 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 /// Tables, code and long links cannot be wrapped.
 #[test]
 fn documents_are_wrapped_at_100_characters() {
-    let root = crates().join("..");
     let mut long = Vec::new();
-    for file in ["README.md", "crates/README.md", "tests/README.md", "manifests/README.md"]
-        .map(|file| root.join(file))
-        .into_iter()
-        .chain(
-            ["deploy", "deploy/ci"]
-                .into_iter()
-                .flat_map(|folder| fs::read_dir(root.join(folder)).expect("the manual"))
-                .map(|entry| entry.expect("a page").path()),
-        )
-        .filter(|file| file.extension().is_some_and(|extension| extension == "md"))
-    {
+    for file in documents() {
         let text = fs::read_to_string(&file).expect("a document");
         let mut is_code = false;
         for (number, line) in text.lines().enumerate() {
@@ -527,4 +516,46 @@ fn documents_are_wrapped_at_100_characters() {
         }
     }
     assert!(long.is_empty(), "{long:#?}");
+}
+
+fn documents() -> Vec<PathBuf> {
+    let folders = ". crates tests manifests deploy deploy/start deploy/guides deploy/reference".split(' ');
+    let files = folders.flat_map(|folder| fs::read_dir(crates().join("..").join(folder)).expect("a folder"));
+    let files = files.map(|entry| entry.expect("a file").path());
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "md")).collect()
+}
+
+/// Whether a file exists, and has the heading after `#` if the link has one. Anchors are formed as on GitHub.
+fn leads_somewhere(from: &Path, link: &str) -> bool {
+    let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let file = if path.is_empty() { from.to_owned() } else { from.with_file_name(path) };
+    let is_meant = |line: &str| {
+        let words = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        line.starts_with('#')
+            && words.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "") == anchor
+    };
+    file.exists()
+        && (anchor.is_empty() || fs::read_to_string(file).is_ok_and(|text| text.lines().any(is_meant)))
+}
+
+#[test]
+fn links_of_documents_and_messages_lead_to_existing_pages() {
+    let mut broken = Vec::new();
+    for file in documents() {
+        let text = fs::read_to_string(&file).expect("a document");
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let links = links.filter(|link| !link.starts_with("https://") && !leads_somewhere(&file, link));
+        broken.extend(links.map(|link| format!("{}: {link}", file.display())));
+    }
+    for file in rust_files(&crates()) {
+        let text = fs::read_to_string(&file).expect("a source file");
+        let words = text
+            .split(|c: char| !c.is_alphanumeric() && !"/.#-_".contains(c))
+            .map(|it| it.trim_end_matches('.'));
+        let links = words
+            .filter(|it| it.contains(".md") && (it.starts_with("deploy/") || it.starts_with("manifests/")));
+        let links = links.filter(|link| !leads_somewhere(&crates().join("../README.md"), link));
+        broken.extend(links.map(|link| format!("{}: {link}", file.display())));
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
 }

@@ -1,6 +1,6 @@
 //! Benchmarks of wharf and comparable programs, on the same host in the same run.
 //!
-//! `tests/README.md` has the modes, what they need, and their results.
+//! `tests/benchmarks.md` has the modes, what they need, and their results.
 //!
 //! Start reading at [`cases`], which measures services independently of the orchestrator; `wharf.rs` and `swarm.rs`
 //! implement the orchestrators. The kernel reports when processes run (`execs.rs`). Writes are measured in [`writes`].

@@ -123,7 +123,9 @@ fn previews_are_limited_and_deleted_by_a_command_or_after_their_time() {
         if audit.contains("previews.deleteAfter") { Ok(()) } else { Err(audit) }
     });
     assert!(cluster.ok(&["delete", "namespace", "shop-pr", "--all"]).contains("deleted its settings"));
-    cluster.ok(&["volume", "adopt", "shop-pr-2/rows"]);
+    let described = cluster.ok(&["volume", "describe", "shop-pr-2/rows"]);
+    let advice = described.split('`').find(|it| it.starts_with("wharf volume adopt")).expect(&described);
+    cluster.ok(&Vec::from_iter(advice.split(' ').skip(1)));
     assert!(cluster.ok(&["volume", "files", "shop-pr-2/rows"]).contains("order"));
     cluster.end();
 }

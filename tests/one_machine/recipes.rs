@@ -63,7 +63,7 @@ fn set_up<'a>(cluster: &Cluster, repository: &'a Repository, kind: Kind, heading
     let as_root = [("WHARF_SOCKET".to_owned(), cluster.socket().display().to_string())].into();
     let local = format!("--issuer {} --ca {}", issuer.url, issuer.authority.display());
     let mut printed = String::new();
-    for command in runbook::commands("ci/README.md", heading) {
+    for command in runbook::commands("ci.md", heading) {
         let command = command.replace(&format!("--issuer {}", kind.name()), &local);
         assert_eq!(command.contains("--issuer"), command.contains(&local), "tests use no public issuer");
         printed = repository.ok(&command, &as_root);

@@ -181,7 +181,7 @@ fn a_drill_changes_nothing_and_a_new_host_continues_a_lost_cluster() {
     drill.says("wharf backup now", 1, &["drill"]);
     hosts.host(2).lose_power();
 
-    real.says(&format!("wharf backup recover-cluster {DESTINATION} --yes"), 1, &["shop/db"]);
+    real.says(&format!("wharf backup recover-cluster {DESTINATION} --yes"), 2, &["into an empty one"]);
     hosts.host(1).lose_power();
     hosts.host(3).found_cluster();
     let new = recover(3, "");

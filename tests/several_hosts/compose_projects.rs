@@ -336,3 +336,19 @@ fn outside_client_fails_only_while_wharf_reports_a_problem() {
 fn outside_client_with_rare_errors_causes_no_problem_and_no_rollback() {
     passes("calm", &[]);
 }
+
+#[test]
+fn site_moves_from_nginx_without_a_failed_request() {
+    passes("move-site", &[]);
+}
+
+#[test]
+fn site_gets_certificates_through_dns() {
+    passes("dns-challenges", &[]);
+}
+
+#[test]
+#[ignore = "it needs PostgreSQL and MinIO: tests/run long"]
+fn outside_client_follows_the_guides_with_minio() {
+    passes("../guides/follow", &[]);
+}

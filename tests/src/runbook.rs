@@ -6,7 +6,7 @@ use crate::ProcessCluster;
 
 /// Returns the commands of a runbook between this heading and the next one. Commands are indented by four columns.
 pub fn commands(runbook: &str, heading: &str) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(runbook);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/reference").join(runbook);
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let section = text.split(&format!("\n## {heading}\n")).nth(1);
     let section = section.unwrap_or_else(|| panic!("{runbook} has no section {heading:?}"));

@@ -1,4 +1,4 @@
-//! Follows `deploy/upgrade.md` command by command.
+//! Follows `deploy/reference/upgrade.md` command by command.
 
 use tests::{ProcessCluster, program, runbook};
 

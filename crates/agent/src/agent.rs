@@ -286,6 +286,13 @@ impl Agent {
         if self.awaits_assignments {
             self.rebuild_ledger(Vec::new()).await?;
         }
+        if reason != ShutdownReason::Agent {
+            let noticed_at = Instant::now() + self.proxy.leave().await;
+            while Instant::now() < noticed_at {
+                timeout_at(noticed_at, self.turn()).await.unwrap_or(Ok(()))?;
+                self.release_and_commit();
+            }
+        }
         self.handle(Event::Shutdown(reason));
         self.release_and_commit();
         while !(self.core.is_closed() && self.journal.is_empty()) {

@@ -69,6 +69,8 @@ pub(crate) fn spawn(host: &Host, tls: Arc<HostTls>, configs: watch::Receiver<Loa
             ));
         }
         Server::builder()
+            .initial_stream_window_size(dial::STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(dial::CONNECTION_WINDOW_BYTES)
             .max_connection_age(MAX_CONNECTION_AGE)
             .add_service(copy::serve::service(host.images.clone()))
             .add_service(volumes::serve::service(host.clone()))

@@ -62,6 +62,7 @@ pub(crate) struct Order {
 enum Command {
     Apply { order: Order, done: oneshot::Sender<()> },
     GetStatus { serial: u64, answer: oneshot::Sender<v1::ProxyStatus> },
+    Leave,
     End { done: oneshot::Sender<()> },
 }
 
@@ -84,6 +85,17 @@ impl ProxyHandle {
     /// Requests the status of the proxy once it has the order with this serial number.
     pub(crate) fn request_status(&self, serial: u64, answer: oneshot::Sender<v1::ProxyStatus>) {
         let _ = self.0.send(Command::GetStatus { serial, answer });
+    }
+
+    /// Makes the health checks of load balancers fail. Returns how long these need to notice, if there are any.
+    pub(crate) async fn leave(&self) -> Duration {
+        let (answer, status) = oneshot::channel();
+        let _ = self.0.send(Command::Leave);
+        self.request_status(0, answer);
+        match timeout(PATIENCE, status).await {
+            Ok(Ok(status)) if status.is_health_checked => Duration::from_secs(20),
+            Ok(_) | Err(_) => Duration::ZERO,
+        }
     }
 
     /// Ends all processes and releases the ports.

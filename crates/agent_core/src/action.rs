@@ -131,9 +131,18 @@ pub enum StopSignal {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeTarget {
-    Http { address: SocketAddrV4, path: String },
-    Tcp { address: SocketAddrV4 },
-    Exec { command: Vec<String> },
+    /// `host` is that of a route of the service.
+    Http {
+        address: SocketAddrV4,
+        path: String,
+        host: Option<model::HostName>,
+    },
+    Tcp {
+        address: SocketAddrV4,
+    },
+    Exec {
+        command: Vec<String>,
+    },
 }
 
 /// The exit of a container, whether or not it was told to stop.
@@ -219,7 +228,7 @@ impl fmt::Display for StopSignal {
 impl fmt::Display for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ProbeTarget::Http { address, path } => write!(f, "http://{address}{path}"),
+            ProbeTarget::Http { address, path, .. } => write!(f, "http://{address}{path}"),
             ProbeTarget::Tcp { address } => write!(f, "tcp {address}"),
             ProbeTarget::Exec { command } => write!(f, "exec {command:?}"),
         }

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use model::{Directory, DirectoryUpdate, NodeId, ServiceKey, Timestamp};
+use model::{Directory, DirectoryUpdate, HostName, NodeId, ServiceKey, Timestamp};
 
 use subnet::Policies;
 
@@ -98,6 +98,14 @@ impl Balancer {
     /// See [`model::ListedService::listens`].
     pub(super) fn listens(&self, service: &ServiceKey) -> bool {
         self.directory.services().get(service).is_some_and(|listed| listed.listens)
+    }
+
+    /// Returns the first name under which clients reach the replicas of a service.
+    pub(super) fn routed_host(&self, service: &ServiceKey) -> Option<HostName> {
+        let mut routes = self.directory.services().get(service)?.routes.iter().map(|listed| &listed.route);
+        routes
+            .find(|it| it.redirect.is_none() && it.host.wildcard_parent().is_none())
+            .map(|it| it.host.clone())
     }
 
     /// Whether the last order includes all known changes.

@@ -77,9 +77,11 @@ impl Replica {
             Ok::<_, ActionError>(std::net::SocketAddrV4::new(host, number))
         };
         Ok(match action {
-            ProbeAction::Http { port, path } => {
-                ProbeTarget::Http { address: address(port)?, path: path.clone() }
-            }
+            ProbeAction::Http { port, path } => ProbeTarget::Http {
+                address: address(port)?,
+                path: path.clone(),
+                host: self.routed_host.clone(),
+            },
             ProbeAction::Tcp { port } => ProbeTarget::Tcp { address: address(port)? },
             ProbeAction::Exec { command } => ProbeTarget::Exec { command: command.clone() },
         })

@@ -397,6 +397,7 @@ impl Core {
             self.waiting_for_volumes.insert(id);
         }
         replica.other_writer = other_writer;
+        replica.routed_host = self.balancer.routed_host(&replica.record.assignment.service);
         replica.step(now, shutdown, self.lease, out);
         replica.last_balanced != Some(replica.balance_state())
     }

@@ -31,6 +31,8 @@ pub(super) struct Replica {
     pub(super) registration: Registration,
     /// Whether the directory has listed the service, so that others know its name.
     pub(super) is_listed: bool,
+    /// The name that its HTTP probes ask for.
+    pub(super) routed_host: Option<model::HostName>,
     pub(super) drain: Drain,
     /// Whether the proxy of this node has removed the replica, and still has requests to it.
     pub(super) has_proxy_requests: bool,
@@ -241,6 +243,7 @@ impl Replica {
             sandbox: Sandbox::Missing(Attempts::Idle),
             registration: Registration::Absent,
             is_listed: false,
+            routed_host: None,
             drain: Drain::NotRequested,
             has_proxy_requests: false,
             cleaning: Attempts::Idle,

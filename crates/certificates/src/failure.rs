@@ -11,7 +11,10 @@ use std::{collections::BTreeSet, net::IpAddr};
 use error_chain::chain;
 use model::{Certificate, HostName, Listeners, Millis, OrderFailure, OrderFailureCause as Cause, Timestamp};
 
-use crate::plan::{self, Memory};
+use crate::{
+    attempts::{self, Hope},
+    plan::{self, Memory},
+};
 
 const MAX_SHOWN: usize = 4;
 
@@ -45,13 +48,16 @@ pub fn record(
     setback: Setback,
     at: Timestamp,
 ) -> Result<OrderFailure, Setback> {
-    let mut count = record.failure.as_ref().map_or(0, |failure| failure.count);
+    let previous = record.failure.as_ref().map_or(0, |failure| failure.count);
+    let mut count = previous;
     memory.interruptions += 1;
     let short_pause = plan::pause_after_interruptions(memory.interruptions);
     let mut end_order = || {
         count = count.saturating_add(1);
         (record.order, memory.interruptions) = (None, 0);
-        plan::backoff(count, record.issued.as_ref().map(|issued| issued.not_after.since(at)))
+        // The next kind of challenge follows like a second order.
+        let failures = if std::mem::take(&mut memory.round.goes_on) { 1 } else { count };
+        plan::backoff(failures, record.issued.as_ref().map(|issued| issued.not_after.since(at)))
     };
     let (reason, cause, pause) = match setback {
         Setback::Superseded => return Err(setback),
@@ -64,7 +70,14 @@ pub fn record(
             (finding(&record.host, &found) + &advice, validation(&found), end_order())
         }
     };
-    Ok(record.failure.insert(OrderFailure { reason, cause, count, at, retry_at: at + pause }).clone())
+    let forgiven_at = Some(attempts::forgiven_after(record.failure.as_ref(), count - previous, at));
+    let mut failure = OrderFailure { reason, cause, count, at, retry_at: at + pause, forgiven_at };
+    if count > previous {
+        failure.retry_at = failure.retry_at.max(attempts::earliest(&failure, Hope::None));
+    }
+    // The proxies first need the challenge of the check.
+    memory.look_up_at = at + Millis::from_secs(3);
+    Ok(record.failure.insert(failure).clone())
 }
 
 /// Returns the likely cause of a failed validation, and the remedy. `kind` is the type of the CA's problem, `report`

@@ -4,26 +4,24 @@
 //!
 //! | limit | refill | here |
 //! |---|---|---|
-//! | 5 failed validations of a name | one in 12 minutes | [`backoff`], [`earliest_retry`] |
-//! | 1,152 of them in a row | one a day | [`backoff`] reaches a day; [`MAX_WATCHED_FAILURES`] |
+//! | 5 failed validations of a name | one in 12 minutes | [`crate::attempts`] |
+//! | 1,152 of them in a row | one a day | [`backoff`] reaches a day; [`crate::attempts`] |
 //! | 300 orders of an account | one in 36 seconds | `queue`; renewals are exempt |
 //! | 5 certificates for a name | one in 34 hours | [`removals`] keeps certificates without routes |
 
 use std::collections::BTreeMap;
 
 use backoff::Backoff;
-use model::{
-    Certificate, HostName, Issued, Issuer, Millis, Name, OrderFailure, OrderFailureCause, Timestamp,
-};
+use model::{Certificate, HostName, Issued, Issuer, Millis, Name, OrderFailure, Timestamp};
 use store::State;
 use trust::validity::Validity;
+
+use crate::attempts::{Hope, Round, earliest};
 
 pub const MINUTE: Millis = Millis::from_secs(60);
 pub const HOUR: Millis = Millis::from_secs(3_600);
 pub const DAY: Millis = Millis::from_secs(24 * 3_600);
 
-/// The number of failures after which a change of addresses causes no earlier retry. Some names change all the time.
-const MAX_WATCHED_FAILURES: u32 = 50;
 /// The most certificates that are kept without a route.
 const MAX_UNUSED: usize = 500;
 /// The largest difference between the clocks of two leaders, or correction of one clock, that is not a jump.
@@ -34,11 +32,11 @@ const AT_ONCE: Timestamp = Timestamp(0);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     IssueLocally,
-    /// Moves the next attempt to [`earliest_retry`].
+    /// Moves the next attempt to the earliest time that the CA allows.
     Hurry,
     /// Begins an order, or continues the stored one.
     Order,
-    /// Resolves the name, and hurries if its addresses have changed since the failure.
+    /// Checks whether a challenge would arrive, or the addresses have changed since the failure, and then hurries.
     LookUp,
     /// Asks the CA when to renew (ARI, RFC 9773).
     CheckRenewal,
@@ -64,6 +62,7 @@ pub struct Memory {
     pub interruptions: u32,
     /// Whether a user has asked for a retry.
     pub wants_retry: bool,
+    pub round: Round,
 }
 
 #[derive(Clone, Debug)]
@@ -78,15 +77,16 @@ pub fn wanted(state: &State) -> BTreeMap<HostName, Wanted> {
     let wanted = state.routes().filter_map(|(key, route)| {
         let issuer =
             route.issuer(settings).filter(|it| *it == Issuer::Local || !state.backups().is_drill())?;
-        Some((route.host, Wanted { namespace: key.namespace.clone(), issuer }))
+        Some((route.certified_name(settings).clone(), Wanted { namespace: key.namespace.clone(), issuer }))
     });
     wanted.collect()
 }
 
 /// Returns the issuer in [`wanted`] for one host.
 pub fn issuer_of(state: &State, host: &HostName) -> Option<Issuer> {
-    let (_, route) = state.routes().find(|(_, route)| route.host == *host)?;
-    route.issuer(state.routing().settings())
+    let settings = state.routing().settings();
+    let routes = state.routes().filter(|(_, route)| route.certified_name(settings) == host);
+    routes.filter_map(|(_, route)| route.issuer(settings)).last()
 }
 
 /// Returns the hosts that have or need a certificate of the local CA.
@@ -101,7 +101,6 @@ pub fn local_hosts(state: &State) -> Vec<HostName> {
 
 /// Returns the next task for a host, and its time.
 pub fn next(
-    host: &HostName,
     issuer: &Issuer,
     stored: Option<&Certificate>,
     memory: Memory,
@@ -118,15 +117,11 @@ pub fn next(
         // The clock was wrong when the certificate was issued.
         let is_early = issued.is_some_and(|issued| now < issued.not_before);
         return Some((if is_early { retry_at } else { needed_at.max(retry_at) }, Task::IssueLocally));
-    } else if host.wildcard_parent().is_some() {
-        return None;
     }
-    let can_hurry = failure.filter(|failure| now < retry_at && earliest_retry(failure) < retry_at);
+    let can_hurry = failure.filter(|failure| now < retry_at && earliest(failure, Hope::Strong) < retry_at);
     let other = match (can_hurry, issued) {
         (Some(_), _) if memory.wants_retry => Some((AT_ONCE, Task::Hurry)),
-        (Some(failure), _) if !is_ordered && (1..=MAX_WATCHED_FAILURES).contains(&failure.count) => {
-            Some((memory.look_up_at, Task::LookUp))
-        }
+        (Some(failure), _) if !is_ordered && failure.count > 0 => Some((memory.look_up_at, Task::LookUp)),
         (None, Some(issued)) if now < issued.renew_at && !is_ordered => {
             Some((memory.check_renewal_at, Task::CheckRenewal))
         }
@@ -168,7 +163,6 @@ fn remove_at(mut unused: Vec<&Certificate>, now: Timestamp) -> Vec<(Timestamp, T
 pub fn backoff(count: u32, time_left: Option<Millis>) -> Millis {
     let shortest = Millis(15 * MINUTE.0);
     match count {
-        // The second order uses the other kind of challenge.
         0 | 1 => Millis::from_secs(2),
         2 => Millis(2 * MINUTE.0),
         _ => {
@@ -184,18 +178,9 @@ pub fn pause_after_interruptions(count: u32) -> Millis {
     Millis::from(Backoff::from_secs(2, 600).pause_after(count))
 }
 
-/// Returns the earliest time of the next attempt, if there is reason to believe that it succeeds.
-pub fn earliest_retry(failure: &OrderFailure) -> Timestamp {
-    match failure.count {
-        _ if failure.cause == OrderFailureCause::DemandedPause => failure.retry_at,
-        0..=3 => failure.at,
-        _ => failure.at + Millis(15 * MINUTE.0),
-    }
-}
-
 /// Returns the pause until a name that has failed is resolved again.
 pub fn pause_between_lookups(failure: &OrderFailure, now: Timestamp) -> Millis {
-    Millis(now.since(failure.at).0 / 10).clamp(Millis::from_secs(2), MINUTE)
+    Millis(now.since(failure.at).0 / 10).clamp(Millis::from_secs(2), Millis::from_secs(20))
 }
 
 /// Returns the time of renewal without advice of the CA: after about two thirds of the lifetime.

@@ -80,7 +80,7 @@ impl Scheduler {
         let others = wanted.iter().filter_map(|(host, Wanted { namespace, issuer })| {
             let stored = state.routing().certificate(host).map(Arc::as_ref);
             let memory = self.memories.get(host).copied().unwrap_or_default();
-            let (at, task) = plan::next(host, issuer, stored, memory, now)?;
+            let (at, task) = plan::next(issuer, stored, memory, now)?;
             let is_renewal = stored.and_then(|it| it.issued.as_ref()).is_some_and(|it| it.issuer == *issuer);
             let payer = (task == Task::Order && !is_renewal).then(|| namespace.clone());
             Some(Planned { at, task, host: host.clone(), payer })
@@ -95,7 +95,8 @@ impl Scheduler {
             self.reconfigured.extend(wanted.keys().cloned());
         }
         for host in self.reconfigured.extract_if(.., |host| !self.running.contains_key(host)) {
-            self.memories.insert(host, Memory { wants_retry: true, ..Memory::default() });
+            let memory = self.memories.entry(host).or_default();
+            *memory = Memory { wants_retry: true, round: memory.round, ..Memory::default() };
         }
     }
 

@@ -1,7 +1,8 @@
 //! The state of a host's certificate, for users and metrics.
 
 use model::{
-    Certificate, ContentId, HostName, Issuer, Millis, Name, Route, Timestamp, Tls, ValueSetKey, ValueSetKind,
+    Certificate, ContentId, HostName, Issued, Issuer, Millis, Name, Route, Timestamp, Tls, ValueSetKey,
+    ValueSetKind,
     certificate::{CHAIN_KEY, PRIVATE_KEY},
     schedule::utc,
 };
@@ -40,6 +41,8 @@ pub enum Source {
     Acme,
     Local,
     Secret(Name),
+    /// The secret that the route had before it changed to a CA.
+    PreviousSecret,
 }
 
 impl Source {
@@ -47,7 +50,7 @@ impl Source {
         match self {
             Source::Acme => "acme",
             Source::Local => "local",
-            Source::Secret(_) => "secret",
+            Source::Secret(_) | Source::PreviousSecret => "secret",
         }
     }
 }
@@ -59,18 +62,25 @@ pub fn of_route(state: &State, namespace: &Name, route: &Route, now: Timestamp) 
             ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
         return Some(of_secret(state, &key, &route.host, now));
     }
-    let stored = state.routing().certificate(&route.host).map(|stored| &**stored);
-    Some(of_issuer(&route.host, &route.issuer(state.routing().settings())?, stored, now))
+    let (routing, settings) = (state.routing(), state.routing().settings());
+    let stored = routing.certificate(route.certified_name(settings)).map(|stored| &**stored);
+    Some(of_issuer(routing.issued_for(route), &route.issuer(settings)?, stored, now))
 }
 
 /// Whether the last order for a host has failed, and was not retried at once.
-pub fn has_failed_before(state: &State, host: &HostName) -> bool {
+pub fn has_failed_before(state: &State, route: &Route) -> bool {
+    let host = route.certified_name(state.routing().settings());
     let failure = state.routing().certificate(host).and_then(|stored| stored.failure.as_ref());
     failure.is_some_and(|failure| failure.retry_at.since(failure.at) > SHORT_PAUSE)
 }
 
-fn of_issuer(host: &HostName, issuer: &Issuer, stored: Option<&Certificate>, now: Timestamp) -> Status {
-    let in_use = stored.and_then(|stored| stored.issued.as_ref());
+fn of_issuer(
+    in_use: Option<&Issued>,
+    issuer: &Issuer,
+    stored: Option<&Certificate>,
+    now: Timestamp,
+) -> Status {
+    let brought = in_use.filter(|it| it.issuer == Issuer::User && now <= it.not_after);
     let issued = in_use.filter(|issued| issued.issuer == *issuer);
     let current = stored.filter(|stored| stored.issuer == *issuer);
     let failure = current.and_then(|current| current.failure.as_ref());
@@ -84,21 +94,25 @@ fn of_issuer(host: &HostName, issuer: &Issuer, stored: Option<&Certificate>, now
         Some(issued) if now <= issued.not_after => Phase::Valid,
         Some(_) if failure.is_some() => Phase::Expired,
         Some(_) => Phase::Pending,
-        None if *issuer != Issuer::Local && host.wildcard_parent().is_some() => {
-            reason =
-                Some("a public CA issues no wildcard for HTTP challenges; use `tls: {secret: NAME}`".into());
-            Phase::Failed
-        }
+        None if brought.is_some() => Phase::Valid,
         None if is_waiting => Phase::Failed,
         None => Phase::Pending,
     };
-    if issued.is_none() && in_use.is_some() {
+    if let Some(end) = brought.map(|it| utc(it.not_after)) {
+        reason = reason.map(|reason| {
+            format!("your certificate serves until {end}, and the CA has issued none yet: {reason}")
+        });
+    } else if issued.is_none() && in_use.is_some() {
         let note = "the certificate of the previous CA is still in use".to_owned();
         reason = Some(reason.map_or(note.clone(), |reason| format!("{reason}; {note}")));
     }
     Status {
         phase,
-        source: if *issuer == Issuer::Local { Source::Local } else { Source::Acme },
+        source: match issuer {
+            _ if brought.is_some() => Source::PreviousSecret,
+            Issuer::Local => Source::Local,
+            Issuer::Acme(_) | Issuer::User => Source::Acme,
+        },
         content: in_use.map(|issued| issued.content),
         not_after: in_use.map(|issued| issued.not_after),
         renew_at: issued.map(|issued| issued.renew_at),

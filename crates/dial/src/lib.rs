@@ -101,11 +101,18 @@ impl fmt::Debug for ServerEndpoint {
     }
 }
 
+/// The bytes of one call that a peer may send ahead. With a round trip of 100 ms, that allows about 30 MB/s.
+pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
+/// The same for all calls of a connection.
+pub const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
+
 /// Connects to a server. If the connection ends, the channel reconnects with the next call.
 pub async fn dial(way: ServerEndpoint, patience: Timeouts) -> Result<Channel, DialError> {
     let is_ssh = way.ssh_destination().is_some();
     let patience = if is_ssh { Timeouts { connect: ssh::TIMEOUT, ..patience } } else { patience };
     let endpoint = Endpoint::from_static("http://wharf.internal")
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .connect_timeout(patience.connect)
         .http2_keep_alive_interval(patience.silence)
         .keep_alive_timeout(patience.silence)

@@ -48,6 +48,8 @@ pub fn wire_types(root: &Path) -> Result<String, Box<dyn Error>> {
             ".wharf.v1.LogInResponse",
             ".wharf.v1.ValueSetContent",
             ".wharf.v1.IssuerAccount",
+            ".wharf.v1.AccountBinding",
+            ".wharf.v1.DnsZone",
             ".wharf.v1.BackupStorage",
             ".wharf.v1.BackupDestination",
             ".wharf.v1.BackupChange",

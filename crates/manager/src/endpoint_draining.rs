@@ -73,7 +73,10 @@ impl<C: Codec> Manager<C> {
         }
         let version = self.directory.last_change(node);
         let routes = self.state.service(&replica.service).map_or(&[][..], |service| &service.spec.routes);
-        let until = now + routes.iter().map(|route| route.timeouts.drain).max().unwrap_or(MAX_DELAY);
+        let holds = self.directory.gaps.holds(&replica.service);
+        let limits =
+            routes.iter().map(|it| if holds { it.timeouts.drain_while_holding() } else { it.timeouts.drain });
+        let until = now + limits.max().unwrap_or(MAX_DELAY);
         let address = self.observed.replica(id).and_then(|seen| seen.address);
         let draining = Draining { node, version, until, address, has_routes: !routes.is_empty() };
         let draining = *self.directory.draining.draining.entry(id).or_insert(draining);

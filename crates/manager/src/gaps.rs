@@ -53,12 +53,17 @@ impl Gaps {
                 && observed.replica(it.id).is_some_and(|seen| seen.address.is_some())
         };
         if service.spec.serve_unready
-            && self.open.get(key) == Some(&true)
+            && self.holds(key)
             && state.replicas_of(key).any(has_started)
             && self.starting.insert(key.clone())
         {
             self.ends.set(key, Some(now + Millis(service.spec.update.healthy_deadline.0 / 2)));
         }
+        self.holds(key)
+    }
+
+    /// Whether the clients of a service wait.
+    pub(crate) fn holds(&self, key: &ServiceKey) -> bool {
         self.open.get(key) == Some(&true)
     }
 

@@ -18,7 +18,7 @@ use crate::{
     namespaces::applied_namespace,
     proposals::{Origin, PreparedCommand},
     reads::LeaderReply,
-    running, value_warnings,
+    routes, running, value_warnings,
     volumes::Located,
 };
 
@@ -106,6 +106,11 @@ impl<C: Codec> Manager<C> {
         );
         let mut commands = self.restrictions_before(&change.commands);
         commands.extend(located.iter().flat_map(|located| located.commands(now)));
+        commands.extend(routes::keep_own_certificates(
+            self.proposed_state(),
+            &change.commands,
+            self.clock.wall(),
+        ));
         let first = commands.len();
         commands.append(&mut change.commands);
         let (before, prepared) = (self.proposed_state(), self.prepare(commands)?);

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use model::{
-    ListedProxies, ListedRoute, Name, ObjectKey, ProxyReport, RevisionNumber, Route, Service, ServiceKey,
-    Timestamp, Tls, ValueSetKey, ValueSetKind,
+    Certificate, ContentId, FeatureLevel, Issued, Issuer, ListedProxies, ListedRoute, Name, ObjectKey,
+    ProxyReport, RevisionNumber, Route, Scheduling, SecretText, Service, ServiceKey, Timestamp, Tls,
+    ValueSetKey, ValueSetKind,
+    certificate::{CHAIN_KEY, PRIVATE_KEY},
 };
-use store::State;
+use store::{Command, RoutingChange, State};
 
 use crate::{Codec, Manager, RequestError, SessionId, ValueError};
 
@@ -49,6 +51,51 @@ pub(crate) fn check<'a>(
     if missing.is_empty() { Ok(()) } else { Err(RequestError::Values(missing)) }
 }
 
+/// Returns the commands that keep the own certificates of hosts which change to a CA, until that has issued others.
+/// They are copies, because the same deploy may delete the secret. `now` is the time of day.
+pub(crate) fn keep_own_certificates(state: &State, commands: &[Command], now: Timestamp) -> Vec<Command> {
+    let mut kept = Vec::new();
+    for command in commands.iter().take_while(|_| state.level() >= FeatureLevel::SITE_MOVES) {
+        let Command::Apply(apply) = command else { continue };
+        let copies = apply.spec.all_routes().filter_map(|route| copy_own_certificate(state, &route, now));
+        kept.extend(
+            copies.map(|it| Command::Routing { change: RoutingChange::PutCertificate(it), at: apply.at }),
+        );
+    }
+    kept.dedup();
+    kept
+}
+
+fn copy_own_certificate(state: &State, new: &Route, now: Timestamp) -> Option<Certificate> {
+    let issuer = new.issuer(state.routing().settings())?;
+    let content = state.routed_services().find_map(|service| {
+        let old = service.spec.all_routes().find(|old| old.host == new.host)?;
+        let Tls::Secret(name) = &old.tls else { return None };
+        state.value_sets().current(&secret(service, name))
+    })?;
+    if state.routing().issued_for(new).is_some_and(|it| it.issuer == issuer && now < it.renew_at) {
+        return None;
+    }
+    let text = |key| Some(String::from_utf8_lossy(&content.values.get(key)?.0).into_owned());
+    let (chain, key) = (text(CHAIN_KEY)?, SecretText(text(PRIVATE_KEY)?));
+    let valid = trust::routes::inspect(chain.as_bytes(), key.0.as_bytes(), &new.host)
+        .ok()
+        .filter(|it| now < it.not_after)?;
+    let issued = Issued {
+        // Nodes cache by this id, and the secret can have further keys.
+        content: ContentId(!content.id.0),
+        issuer: Issuer::User,
+        chain,
+        key,
+        not_before: valid.not_before,
+        not_after: valid.not_after,
+        renew_at: now,
+    };
+    let stored = state.routing().certificate(&new.host).filter(|stored| stored.issuer == issuer);
+    let failure = stored.and_then(|stored| stored.failure.clone());
+    Some(Certificate { host: new.host.clone(), issuer, issued: Some(issued), order: None, failure })
+}
+
 fn secret(service: &Service, name: &Name) -> ValueSetKey {
     ValueSetKey { kind: ValueSetKind::Secret, namespace: service.key.namespace.clone(), name: name.clone() }
 }
@@ -70,7 +117,7 @@ pub(crate) fn listed(state: &State, service: &Service) -> Vec<ListedRoute> {
 fn listed_route(
     state: &State,
     service: &Service,
-    route: Route,
+    mut route: Route,
     revisions: &BTreeSet<RevisionNumber>,
 ) -> ListedRoute {
     let port = |number: &RevisionNumber| {
@@ -81,14 +128,18 @@ fn listed_route(
     let stored = state.routing().certificate(&route.host);
     let (certificate, challenge) = match &route.tls {
         Tls::Auto | Tls::Local => (
-            stored.and_then(|stored| Some(stored.issued.as_ref()?.content)),
-            stored.and_then(|stored| stored.order.as_ref()?.challenge.clone()),
+            state.routing().issued_for(&route).map(|issued| issued.content),
+            stored.and_then(|stored| stored.challenge()),
         ),
         Tls::Secret(name) => (content(name), None),
         Tls::Off => (None, None),
     };
     let (ports, users) =
         (revisions.iter().filter_map(port).collect(), route.basic_auth.as_ref().and_then(content));
+    if let Some(auth) = &route.forward_auth {
+        // Proxies below level 22 would admit everybody. With `basicAuth` and no users, they admit nobody.
+        route.basic_auth = Some(auth.service.clone());
+    }
     ListedRoute { route, ports, is_preview: false, certificate, users, challenge }
 }
 
@@ -97,5 +148,8 @@ pub(crate) fn listed_proxies(state: &State) -> ListedProxies {
     let settings = state.routing().settings();
     let nodes = (!settings.nodes.is_empty()).then(|| state.nodes()).into_iter().flatten();
     let except = nodes.filter(|node| !settings.runs_on(node)).map(|node| node.info.id).collect();
-    ListedProxies { listeners: settings.listeners.clone(), except }
+    let nodes = state.routed_services().take(1).flat_map(|_| state.nodes());
+    let drained = nodes.filter(|node| matches!(node.scheduling, Scheduling::Draining { .. }));
+    let leaving = drained.map(|node| node.info.id).collect();
+    ListedProxies { listeners: settings.listeners.clone(), except, leaving }
 }

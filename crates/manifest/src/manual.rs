@@ -17,10 +17,12 @@ pub(crate) struct Manual {
 #[derive(Debug)]
 struct Section {
     title: &'static str,
-    text: String,
+    about: String,
+    rows: Vec<Row>,
 }
 
 /// One line of a record's table.
+#[derive(Debug, PartialEq)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
     pub(crate) values: String,
@@ -40,13 +42,34 @@ impl Manual {
         if !self.sections.iter().any(|section| section.title == title) {
             // The sections of the fields come after this one.
             let index = self.sections.len();
-            self.sections.push(Section { title, text: String::new() });
-            let rows = rows(self);
-            let table: String = rows.iter().map(Row::to_markdown).collect();
-            self.sections[index].text =
-                format!("{}\n\n| field | value | |\n|---|---|---|\n{table}", wrap(about));
+            self.sections.push(Section { title, about: wrap(about), rows: Vec::new() });
+            self.sections[index].rows = rows(self);
         }
-        format!("[{title}](#{})", title.to_lowercase())
+        link(title)
+    }
+}
+
+fn link(title: &str) -> String {
+    format!("[{title}](#{})", title.to_lowercase())
+}
+
+impl Section {
+    /// Fields that an earlier section has in the same form are only named.
+    fn to_markdown(&self, earlier: &[Section]) -> String {
+        let (mut text, mut own) =
+            (format!("### {}\n\n{}\n", self.title, self.about), Vec::from_iter(&self.rows));
+        for section in earlier {
+            let shared = own.extract_if(.., |row| section.rows.contains(row));
+            let names = Vec::from_iter(shared.map(|row| format!("`{}`", row.name))).join(", ");
+            if !names.is_empty() {
+                text += &format!("\n{}\n", wrap(&format!("As in {}: {names}.", link(section.title))));
+            }
+        }
+        if !own.is_empty() {
+            text += "\n| field | value | |\n|---|---|---|\n";
+            text.extend(own.into_iter().map(Row::to_markdown));
+        }
+        text
     }
 }
 
@@ -78,6 +101,7 @@ impl Row {
             // The defaults of a record are in its own section.
             Some(Json::Null | Json::Array(_) | Json::Object(_)) | None => String::new(),
         };
+        let about = about.replace('|', "\\|");
         format!("| `{name}` | {values} | {required}{about}{default} |\n")
     }
 }
@@ -86,6 +110,6 @@ impl Row {
 pub fn manual() -> String {
     let mut manual = Manual::default();
     Kind::ALL.iter().for_each(|kind| describe::of_kind(*kind).add_sections(&mut manual));
-    let sections = manual.sections.iter().map(|Section { title, text }| format!("### {title}\n\n{text}"));
+    let sections = manual.sections.iter().enumerate().map(|(at, it)| it.to_markdown(&manual.sections[..at]));
     sections.collect::<Vec<_>>().join("\n")
 }

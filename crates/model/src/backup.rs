@@ -237,7 +237,7 @@ pub enum RestoreCause {
     Request,
     /// The restore is repeated until it succeeds.
     LostHost,
-    /// Like `LostHost`, and the whole namespace waits for the first attempt.
+    /// Like `LostHost`, and the whole namespace waits until it succeeds or is cancelled.
     LostCluster,
 }
 

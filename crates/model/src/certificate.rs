@@ -18,6 +18,8 @@ pub enum Issuer {
     Local,
     /// The URL of an ACME directory.
     Acme(String),
+    /// A secret that the route has used before. Only [`Issued`] has this issuer.
+    User,
 }
 
 /// The credentials with which the cluster gets certificates from one issuer.
@@ -39,6 +41,18 @@ pub struct Certificate {
     pub order: Option<Order>,
     /// Set from a failed attempt until the next success.
     pub failure: Option<OrderFailure>,
+}
+
+impl Certificate {
+    /// Returns the challenge that proxies answer. Between orders, that is one with which the leader finds out whether
+    /// the name leads to this cluster.
+    pub fn challenge(&self) -> Option<Challenge> {
+        if let Some(order) = &self.order {
+            return order.challenge.clone();
+        }
+        let at = self.failure.as_ref()?.at.0;
+        Some(Challenge { token: format!("check-{at}"), key_authorization: format!("{at}.wharf") })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +104,8 @@ pub struct OrderFailure {
     pub count: u32,
     pub at: Timestamp,
     pub retry_at: Timestamp,
+    /// The time at which the CA counts none of the failed validations any more. `None` below level 22.
+    pub forgiven_at: Option<Timestamp>,
 }
 
 /// The facts about a failure that decide whether it is retried early.

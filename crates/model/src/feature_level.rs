@@ -139,6 +139,8 @@ impl FeatureLevel {
     pub const HOST_FACTS: FeatureLevel = FeatureLevel(22);
     /// Off-site backups, [`crate::AfterRestore`], and the copies that outlive an expired preview.
     pub const BACKUPS: FeatureLevel = FeatureLevel(22);
+    /// [`crate::AcmeOptions`], `forwardAuth` and `scheme` of routes, and own certificates that outlast their secret.
+    pub const SITE_MOVES: FeatureLevel = FeatureLevel(22);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 

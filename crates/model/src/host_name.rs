@@ -40,6 +40,11 @@ impl HostName {
         self.0.strip_prefix("*.")
     }
 
+    /// Returns the wildcard that matches this name, if there can be one.
+    pub fn covering_wildcard(&self) -> Option<HostName> {
+        HostName::new(&format!("*.{}", self.0.split_once('.')?.1)).ok()
+    }
+
     /// Whether a request for `name`, which is in lower case, is meant for this host.
     pub fn matches(&self, name: &str) -> bool {
         match self.wildcard_parent() {

@@ -6,6 +6,7 @@
 //! Start reading at [`service`], then [`replica`] (the desired state) and [`observed`] (the state that agents report).
 //! These are separate types because each has exactly one writer.
 
+pub mod acme;
 mod after_restore;
 pub mod assignment;
 mod author;
@@ -70,6 +71,7 @@ mod volume_mounts;
 pub mod volume_names;
 pub mod waiting;
 
+pub use acme::{AccountBinding, AcmeOptions, DnsProvider, DnsZone, UpdateServer};
 pub use after_restore::{AfterRestore, RunningReplica};
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
@@ -135,7 +137,7 @@ pub use replica::{Desired, Replica, StopReason};
 pub use restriction::{RestrictedNamespace, Restriction};
 pub use revision::{Revision, RevisionHash, RevisionStatus};
 pub use rollout::{AwaitedRun, PauseCause, Rollout, RolloutPhase};
-pub use route::{BackendProtocol, Route, RouteTimeouts, Tls};
+pub use route::{BackendProtocol, ForwardAuth, Route, RouteTimeouts, Tls};
 pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, RunResult, Runs};
 pub use schedule::{Schedule, ScheduleError, Timetable};
 pub use script::{ScriptRuns, ScriptState};

@@ -1,6 +1,6 @@
 //! Problems: conditions of a cluster that need the attention of a person.
 //!
-//! The leader derives them from its view (crate `problems`), and stores none. `deploy/problems.md` says when each
+//! The leader derives them from its view (crate `problems`), and stores none. `deploy/reference/problems.md` says when each
 //! kind begins and ends.
 
 use std::fmt;

@@ -7,8 +7,8 @@ use std::{
 };
 
 use crate::{
-    AddressRange, Challenge, ContentId, ListedService, Node, NodeId, RevisionNumber, Route, ServiceKey,
-    Values,
+    AcmeOptions, AddressRange, Challenge, ContentId, ListedService, Node, NodeId, RevisionNumber, Route,
+    ServiceKey, Values,
 };
 
 /// The replicated settings of all proxies.
@@ -21,6 +21,7 @@ pub struct ProxySettings {
     pub acme_email: Option<String>,
     /// CA certificates in PEM with which to verify the ACME server, in addition to those of the host.
     pub acme_roots: Option<String>,
+    pub acme: AcmeOptions,
 }
 
 impl ProxySettings {
@@ -40,6 +41,7 @@ impl Default for ProxySettings {
             acme_directory: ProxySettings::LETS_ENCRYPT.to_owned(),
             acme_email: None,
             acme_roots: None,
+            acme: AcmeOptions::default(),
         }
     }
 }
@@ -73,6 +75,8 @@ pub struct ListedProxies {
     pub listeners: Listeners,
     /// The nodes that run no proxy.
     pub except: BTreeSet<NodeId>,
+    /// The drained nodes. Their proxies fail the health checks of load balancers.
+    pub leaving: BTreeSet<NodeId>,
 }
 
 /// A route in the directory. It names secrets and certificates by their contents, which nodes request.
@@ -95,7 +99,9 @@ pub struct ListedRoute {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyConfig {
     pub listeners: Listeners,
-    /// The services with routes.
+    /// Whether load balancers should stop sending clients to this node.
+    pub is_leaving: bool,
+    /// The services with routes, and those that their `forwardAuth` asks.
     pub services: BTreeMap<ServiceKey, ProxiedService>,
     /// The contents that the routes name, as far as the node has them.
     pub values: BTreeMap<ContentId, Values>,

@@ -43,7 +43,7 @@ mod tests {
     /// Reads the rows of the table of ports, such as `| TCP and UDP 7480 on nodes |`.
     #[test]
     fn ports_that_the_manual_lists_cannot_be_published() {
-        let manual = include_str!("../../../deploy/network.md");
+        let manual = include_str!("../../../deploy/reference/network.md");
         let rows = manual.lines().filter(|line| line.starts_with("| TCP ") || line.starts_with("| UDP "));
         let cells: Vec<&str> = rows.filter_map(|row| row.split('|').nth(1)).collect();
         assert!(cells.len() >= 4, "{cells:?}");

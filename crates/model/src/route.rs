@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     AddressRange, Bytes, HostName, Issuer, Listeners, Millis, Name, Port, Protocol, ProxySettings,
-    ReplicaTemplate, ServiceSpec, Strategy, probe::ProbePort,
+    ReplicaTemplate, ServiceKey, ServiceSpec, Strategy, probe::ProbePort,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub struct Route {
     /// The port of the replicas. `None` for a redirect, and for the only TCP port.
     pub port: Option<ProbePort>,
     pub protocol: BackendProtocol,
+    /// Whether the replicas expect TLS. Their certificates are not verified.
+    pub backend_tls: bool,
     /// Whether replicas get the path without [`Route::path`].
     pub strip_prefix: bool,
     /// The URL to which clients are redirected, with the rest of their path and their query appended.
@@ -25,6 +27,8 @@ pub struct Route {
     pub headers: BTreeMap<String, String>,
     /// The secret with the users: either a password for each key, or one value with lines of `user:password`.
     pub basic_auth: Option<Name>,
+    /// A route of a spec has at most one of this and `basic_auth`. In the directory, this one takes precedence.
+    pub forward_auth: Option<ForwardAuth>,
     /// The addresses of the clients that may use the route. Empty: all.
     pub allow_from: Vec<AddressRange>,
     /// Limit of the body of a request. `None`: unlimited.
@@ -41,6 +45,27 @@ pub struct Route {
     pub max_errors: Option<u8>,
 }
 
+/// The service that decides whether a request may pass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardAuth {
+    pub service: Name,
+    /// `None`: that of the route.
+    pub namespace: Option<Name>,
+    pub port: u16,
+    /// With an optional query.
+    pub path: String,
+    /// The headers of its answer that replicas get, and that clients cannot supply.
+    pub headers: Vec<String>,
+}
+
+impl ForwardAuth {
+    /// Returns the asked service, for a route in the namespace `own`.
+    pub fn key(&self, own: &Name) -> ServiceKey {
+        let namespace = self.namespace.as_ref().unwrap_or(own).clone();
+        ServiceKey { namespace, name: self.service.clone() }
+    }
+}
+
 /// The protocol between proxy and replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackendProtocol {
@@ -48,7 +73,6 @@ pub enum BackendProtocol {
     #[default]
     Auto,
     Http1,
-    /// HTTP/2 without TLS.
     Http2,
 }
 
@@ -72,6 +96,14 @@ impl Default for RouteTimeouts {
             hold: Millis::from_secs(60),
             drain: Millis::from_secs(30),
         }
+    }
+}
+
+impl RouteTimeouts {
+    /// Returns `drain` for the time in which all other clients wait for the next replica. The default is shorter then,
+    /// because one long poll would use it up.
+    pub fn drain_while_holding(self) -> Millis {
+        if self.drain == RouteTimeouts::default().drain { Millis::from_secs(5) } else { self.drain }
     }
 }
 
@@ -99,10 +131,12 @@ impl Route {
             path: "/".to_owned(),
             port: None,
             protocol: BackendProtocol::default(),
+            backend_tls: false,
             strip_prefix: false,
             redirect: None,
             headers: BTreeMap::new(),
             basic_auth: None,
+            forward_auth: None,
             allow_from: Vec::new(),
             max_body: None,
             timeouts: RouteTimeouts::default(),
@@ -122,11 +156,26 @@ impl Route {
 
     /// Returns the CA from which the cluster gets the certificate. `None` if it needs none from a CA.
     pub fn issuer(&self, settings: &ProxySettings) -> Option<Issuer> {
+        let is_listed = || settings.acme.domains.iter().any(|domain| self.host.is_within(domain.as_str()));
         match self.tls {
+            Tls::Auto if is_listed() => Some(Issuer::Acme(
+                settings.acme.domains_directory.as_ref().unwrap_or(&settings.acme_directory).clone(),
+            )),
             Tls::Auto if !self.host.is_private() => Some(Issuer::Acme(settings.acme_directory.clone())),
             Tls::Auto | Tls::Local => Some(Issuer::Local),
             Tls::Secret(_) | Tls::Off => None,
         }
+    }
+
+    /// Returns the name in the certificate that the cluster gets for the route: its host, or a shared wildcard.
+    pub fn certified_name<'a>(&'a self, settings: &'a ProxySettings) -> &'a HostName {
+        let wildcard = settings.acme.wildcards.iter().find(|it| it.matches(self.host.as_str()));
+        let has_same_ca = |wildcard: &&HostName| {
+            let issuer = self.issuer(settings);
+            matches!(issuer, Some(Issuer::Acme(_)))
+                && issuer == Route::new((*wildcard).clone()).issuer(settings)
+        };
+        wildcard.filter(has_same_ca).unwrap_or(&self.host)
     }
 
     /// Returns the ports of the proxy without which the route cannot work. With a certificate that needs no ACME

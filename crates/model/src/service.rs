@@ -194,6 +194,7 @@ impl ServiceSpec {
             (!routes.is_empty() || update.strategy != Strategy::Rolling, FeatureLevel::ROUTES),
             (routes.iter().any(|route| route.public), FeatureLevel::PUBLIC_ROUTES),
             (routes.iter().any(|route| route.max_errors.is_some()), FeatureLevel::RELEASES),
+            (routes.iter().any(|it| it.forward_auth.is_some() || it.backend_tls), FeatureLevel::SITE_MOVES),
             (!aliases.is_empty(), FeatureLevel::ALIASES),
             (!networks.is_empty(), FeatureLevel::NETWORKS),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),

@@ -1,4 +1,4 @@
-//! Derives the problems of a cluster from the view of its leader. `deploy/problems.md` lists them for users.
+//! Derives the problems of a cluster from the view of its leader. `deploy/reference/problems.md` lists them for users.
 //!
 //! Pure: nothing is remembered between two calls, so a new leader finds the same problems once it has the reports.
 //!

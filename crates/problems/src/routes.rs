@@ -159,6 +159,13 @@ pub fn closed_port(view: &View, service: &Service, route: &Route) -> Option<Stri
 
 /// Returns the content with the users of a route, or why nobody can log in.
 pub fn users(state: &State, namespace: &Name, route: &Route) -> Result<Option<ContentId>, String> {
+    if let Some(asked) = route.forward_auth.as_ref().map(|auth| auth.key(namespace))
+        && state.service(&asked).is_none()
+    {
+        return Err(format!(
+            "forwardAuth asks the service {asked}, which does not exist; deploy it, or correct the name"
+        ));
+    }
     let Some(name) = &route.basic_auth else { return Ok(None) };
     let key = ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
     let problem = match state.value_sets().current(&key) {
@@ -177,7 +184,7 @@ fn certificate(state: &State, namespace: &Name, route: &Route, now: Timestamp) -
     let is_overdue = status.renew_at.is_some_and(|at| at + RENEWAL < now)
         && end.is_some_and(|end| end.since(now) < CERTIFICATE_NOTICE);
     // The problem lasts during further attempts.
-    let is_retried = has_failed_before(state, &route.host);
+    let is_retried = has_failed_before(state, route);
     // A certificate of the previous CA may still serve.
     let missing = match end.is_some_and(|end| now < end) {
         true => (Severity::Warning, "no new certificate".to_owned()),

@@ -1,8 +1,8 @@
 //! Conversions of the certificates of routes, and of the command that changes them or the settings of the proxies.
 
 use model::{
-    Certificate, Challenge, ContentId, Issued, Issuer, IssuerAccount, Order, OrderFailure,
-    OrderFailureCause as Cause, SecretText, Timestamp,
+    AccountBinding, AcmeOptions, Certificate, Challenge, ContentId, DnsProvider, DnsZone, Issued, Issuer,
+    IssuerAccount, Order, OrderFailure, OrderFailureCause as Cause, SecretText, Timestamp, UpdateServer,
 };
 use store::RoutingChange;
 
@@ -42,6 +42,31 @@ table::conversions! {
         key_authorization: same,
     }
 
+    AcmeOptions as v1::AcmeOptions {
+        binding: optional,
+        domains: each(parsed),
+        domains_directory: same,
+        wildcards: each(parsed),
+        zones: list,
+    }
+
+    AccountBinding as v1::AccountBinding {
+        id: same,
+        key: newtype(SecretText),
+    }
+
+    DnsZone as v1::DnsZone {
+        name: same,
+        provider: oneof,
+        secret: newtype(SecretText),
+    }
+
+    UpdateServer as v1::UpdateServer {
+        address: same,
+        key_name: same,
+        algorithm: same,
+    }
+
     IssuerAccount as v1::IssuerAccount {
         issuer: with(|issuer| issuer_to_wire(issuer), |url| issuer_from_wire(url)),
         public: same,
@@ -53,14 +78,24 @@ fn issuer_to_wire(issuer: &Issuer) -> String {
     match issuer {
         Issuer::Local => String::new(),
         Issuer::Acme(url) => url.clone(),
+        Issuer::User => "user".to_owned(),
     }
 }
 
 fn issuer_from_wire(url: String) -> Issuer {
-    if url.is_empty() { Issuer::Local } else { Issuer::Acme(url) }
+    match url.as_str() {
+        "" => Issuer::Local,
+        "user" => Issuer::User,
+        _ => Issuer::Acme(url),
+    }
 }
 
 table::oneofs! {
+    DnsProvider as v1::dns_zone::Provider {
+        Cloudflare(url: same) => Cloudflare in "cloudflare",
+        Rfc2136(server: message) => Rfc2136 in "rfc2136",
+    }
+
     RoutingChange as Kind {
         Configure(settings: message) => Configure in "configure",
         PutCertificate(certificate: message) => PutCertificate in "put_certificate",
@@ -70,7 +105,7 @@ table::oneofs! {
 }
 
 impl From<&OrderFailure> for wire::Failure {
-    fn from(OrderFailure { reason, cause, count, at, retry_at }: &OrderFailure) -> Self {
+    fn from(OrderFailure { reason, cause, count, at, retry_at, forgiven_at }: &OrderFailure) -> Self {
         let resolution = match cause {
             Cause::Validation { first, more } => {
                 Some(wire::Resolution { first: first.iter().map(ToString::to_string).collect(), more: *more })
@@ -82,6 +117,7 @@ impl From<&OrderFailure> for wire::Failure {
             count: *count,
             at_unix_ms: at.0,
             retry_at_unix_ms: retry_at.0,
+            forgiven_at_unix_ms: forgiven_at.map(|at| at.0),
             is_pause_demanded: *cause == Cause::DemandedPause,
             resolution,
         }
@@ -101,6 +137,7 @@ impl TryFrom<wire::Failure> for OrderFailure {
             reason: wire.reason,
             cause: cause.unwrap_or(Cause::Other),
             count: wire.count,
+            forgiven_at: wire.forgiven_at_unix_ms.map(Timestamp),
             at,
             retry_at,
         })

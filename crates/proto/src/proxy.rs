@@ -22,6 +22,7 @@ table::conversions! {
         acme_directory: same,
         acme_email: same,
         acme_roots: same,
+        acme: unless_default,
     }
 
     Listeners as v1::ProxyListeners {
@@ -34,6 +35,7 @@ table::conversions! {
     ListedProxies as v1::ListedProxies {
         listeners: required,
         except: each(newtype(NodeId)),
+        leaving: each(newtype(NodeId)),
     }
 
     ListedRoute as v1::ListedRoute {
@@ -71,6 +73,7 @@ table::conversions! {
     }
 
     ProxyConfig as v1::ProxyConfig {
+        is_leaving: same,
         listeners: required,
         services: with(
             |services| services.iter().map(service_to_wire).collect(),

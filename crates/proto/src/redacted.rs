@@ -15,6 +15,8 @@ macro_rules! shows_only {
 
 shows_only! {
     v1::IssuerAccount as "IssuerAccount" { issuer }
+    v1::AccountBinding as "AccountBinding" { id }
+    v1::DnsZone as "DnsZone" { name }
     v1::BackupStorage as "BackupStorage" {}
     v1::BackupDestination as "BackupDestination" {}
     v1::BackupChange as "BackupChange" {}

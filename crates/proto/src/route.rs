@@ -1,8 +1,8 @@
 //! Conversions of routes, of the stages of rollouts, and of the domains of namespaces.
 
 use model::{
-    AddressRange, BlueGreen, Bytes, CanaryStep, HostName, Millis, RevisionNumber, Route, RouteTimeouts,
-    StageProgress, Strategy, Timestamp, Tls,
+    AddressRange, BlueGreen, Bytes, CanaryStep, ForwardAuth, HostName, Millis, RevisionNumber, Route,
+    RouteTimeouts, StageProgress, Strategy, Timestamp, Tls,
 };
 
 use crate::{
@@ -23,6 +23,8 @@ table::conversions! {
         port: optional,
         protocol: value(v1::BackendProtocol),
         strip_prefix: same,
+        backend_tls: same,
+        forward_auth: optional,
         redirect: same,
         headers: same,
         basic_auth: optional(parsed),
@@ -35,6 +37,14 @@ table::conversions! {
         access_log: same,
         public: same,
         max_errors: with(|share| share.map(u32::from), |wire| wire.map(|share| share.clamp(1, 100) as u8)),
+    }
+
+    ForwardAuth as v1::ForwardAuth {
+        service: parsed,
+        namespace: optional(parsed),
+        port: port,
+        path: same,
+        headers: same,
     }
 
     RouteTimeouts as v1::RouteTimeouts {

@@ -9,11 +9,16 @@ use std::{
 use bytes::Bytes;
 use error_chain::chain;
 use hyper::body::{Body, Frame, SizeHint};
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 
 use crate::{
-    backend::Lease, compress::Encoder, core::head::is_grpc_failure, counters::Verdict, exchange::Exchange,
-    tunnel::Tunnel, upload::Upload,
+    backend::{Lease, Socket},
+    compress::Encoder,
+    core::head::is_grpc_failure,
+    counters::Verdict,
+    exchange::Exchange,
+    tunnel::Tunnel,
+    upload::Upload,
 };
 
 pub(crate) type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
@@ -22,7 +27,7 @@ pub(crate) enum Source {
     Page(Bytes),
     Replica(Relayed, Option<Box<Encoder>>),
     /// The socket of a WebSocket, and the bytes that were already read from it.
-    Upgraded(TcpStream, Bytes),
+    Upgraded(Box<dyn Socket>, Bytes),
 }
 
 pub(crate) struct Relayed {

@@ -48,7 +48,8 @@ pub(crate) struct Outgoing {
     pub upload: Upload,
     pub entry: Arc<Entry>,
     pub origin: Origin,
-    pub is_websocket: bool,
+    /// The protocol to which the client wants to switch.
+    pub upgrade: Option<HeaderValue>,
     pub lot: Lot,
 }
 
@@ -99,7 +100,7 @@ pub(crate) async fn forward(
 impl Outgoing {
     /// Returns the replica of the sticky cookie if it works and is of the client's revision, or else the best one whose id
     /// is not in `tried`.
-    fn choose(&self, tried: &[u64], now: Instant) -> Option<&Arc<Target>> {
+    pub fn choose(&self, tried: &[u64], now: Instant) -> Option<&Arc<Target>> {
         let score = |target: &Arc<Target>| {
             let is_usable = !tried.contains(&target.replica.id)
                 && self.entry.opens(self.origin.client, Some(target.address.port()));
@@ -119,7 +120,7 @@ impl Outgoing {
         self.entry.route.sticky_cookie.iter().flat_map(|name| sticky_tokens(&self.head.headers, name))
     }
 
-    async fn attempt(
+    pub async fn attempt(
         &self,
         lease: &mut Lease,
         reuse: Reuse,
@@ -128,7 +129,7 @@ impl Outgoing {
     ) -> Result<(response::Parts, Instant), Failure> {
         if !lease.reuse(self.head.version, reuse, now) {
             let limit = if self.entry.targets().count() > tried + 1 { SHORT_CONNECT } else { LONG_CONNECT };
-            Box::pin(lease.connect(self.head.version, limit)).await?;
+            Box::pin(lease.connect(&self.entry.route, self.head.version, limit)).await?;
             now = Instant::now();
         }
         let timeouts = &self.entry.route.timeouts;
@@ -165,7 +166,11 @@ fn judge(
 }
 
 /// Waits for the next configuration, and returns the route in it.
-async fn hold(shared: &Shared, entry: &Arc<Entry>, started: Instant) -> Result<Arc<Entry>, Refusal> {
+pub(crate) async fn hold(
+    shared: &Shared,
+    entry: &Arc<Entry>,
+    started: Instant,
+) -> Result<Arc<Entry>, Refusal> {
     if shared.held.load(Relaxed) >= shared.limits.held_requests {
         return Err(Refusal::NoReplica);
     }
@@ -188,6 +193,8 @@ fn relay(
 ) -> Result<Response<Source>, Refusal> {
     let route = &request.entry.route;
     head.version = Version::HTTP_11;
+    let is_switch = head.status == StatusCode::SWITCHING_PROTOCOLS;
+    let chosen = is_switch.then(|| head.headers.remove(UPGRADE)).flatten();
     clean_response(&mut head.headers);
     request.entry.apply_headers(&mut head.headers);
     let token = exchange.target.as_ref().and_then(|it| it.token);
@@ -209,14 +216,14 @@ fn relay(
         true => Some(Verdict::Failed),
         false => Some(Verdict::Answered),
     };
-    let source = if head.status == StatusCode::SWITCHING_PROTOCOLS {
-        let Some((socket, unread)) = lease.into_upgraded().filter(|_| request.is_websocket) else {
+    let source = if is_switch {
+        let Some(((socket, unread), wanted)) = lease.into_upgraded().zip(request.upgrade.clone()) else {
             exchange.verdict = Some(Verdict::Failed);
-            exchange.log_error("status 101 for a request that is no WebSocket".to_owned());
+            exchange.log_error("status 101 for a request without an upgrade".to_owned());
             return Err(Refusal::BadGateway);
         };
         head.headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        head.headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+        head.headers.insert(UPGRADE, chosen.unwrap_or(wanted));
         exchange.settle();
         Source::Upgraded(socket, unread)
     } else {

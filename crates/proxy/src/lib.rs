@@ -20,6 +20,7 @@ mod counters;
 mod download;
 mod exchange;
 mod forward;
+mod forward_auth;
 mod limits;
 mod linger;
 #[cfg(test)]
@@ -50,7 +51,7 @@ use counters::Counters;
 pub use limits::Limits;
 use model::{ProxyConfig, Responses, RouteSample};
 use parking_lot::Mutex;
-use replicas::Replicas;
+use replicas::{Period, Replicas};
 pub use report::{AccessRecord, LATENCY_BOUNDS_US, RouteTraffic, Status};
 use table::{Builder, Table};
 use tokio::sync::{Notify, mpsc::unbounded_channel};
@@ -91,6 +92,10 @@ struct Shared {
     /// Notified after `is_retiring` is set.
     retired: Notify,
     tls: Arc<rustls::ServerConfig>,
+    /// For replicas that expect TLS: with HTTP/1.1, and with HTTP/2.
+    backend_tls: [Arc<rustls::ClientConfig>; 2],
+    /// Lasts for a minute after each health check.
+    health_checked: Period,
     limits: Limits,
     access_log: Option<AccessLog>,
     mailboxes: Vec<Mailbox>,
@@ -113,9 +118,12 @@ impl Proxy {
             .map(|(events, receiver)| (Mailbox { events, connections: Arc::default() }, receiver))
             .unzip();
         let table = Arc::new(ArcSwap::default());
+        let backend_tls = |protocol| trust::tls::unverified_client(protocol).map_err(io::Error::other);
         let shared = Arc::new(Shared {
             tls: Arc::new(tls::server_config(table.clone()).map_err(io::Error::other)?),
             table,
+            backend_tls: [backend_tls(b"http/1.1")?, backend_tls(tls::HTTP2)?],
+            health_checked: Period::default(),
             configured: Notify::new(),
             is_retiring: AtomicBool::new(false),
             retired: Notify::new(),
@@ -190,6 +198,7 @@ impl Proxy {
                 .collect(),
             traffic: self.0.state.lock().1.traffic(),
             connections: shared.connections() as u64,
+            is_health_checked: shared.health_checked.lasts(Instant::now().into()),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The limits that bound the time and memory that clients can use. deploy/routes.md lists them for users.
+//! The limits that bound the time and memory that clients can use. deploy/reference/routes.md lists them for users.
 
 use std::time::Duration;
 
@@ -10,10 +10,12 @@ pub(crate) const MAX_HEAD_BYTES: u32 = 32 << 10;
 pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 /// Limit of the concurrent requests on one HTTP/2 connection, of a client or to a replica.
 pub(crate) const MAX_STREAMS: u32 = 100;
-/// The bytes of a body that an HTTP/2 peer may send ahead.
+/// The bytes of a body that an HTTP/2 replica may send ahead.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// The bytes of all bodies that an HTTP/2 client may send ahead.
-pub(crate) const CLIENT_WINDOW_BYTES: u32 = 2 << 20;
+/// The same for a client, which can be far away. An upload advances by at most this much in each round trip.
+pub(crate) const UPLOAD_WINDOW_BYTES: u32 = 3 << 20;
+/// The bytes of all bodies that an HTTP/2 client may send ahead. One stalled upload leaves room for others.
+pub(crate) const CLIENT_WINDOW_BYTES: u32 = 4 << 20;
 /// Limit of the responses that one thread compresses at a time. Further ones are sent uncompressed.
 pub(crate) const MAX_ENCODERS: usize = 64;
 

@@ -27,6 +27,8 @@ pub struct Status {
     pub traffic: Vec<RouteTraffic>,
     /// The number of open connections of clients.
     pub connections: u64,
+    /// Whether a load balancer has asked for the health of this host within the last minute.
+    pub is_health_checked: bool,
 }
 
 /// The responses of one route and revision since the proxy started.

@@ -1,6 +1,6 @@
 //! The way of a request from its head to its route: checks, challenges and redirects. Start reading at [`handle`].
 
-use std::{borrow::Cow, rc::Rc, sync::Arc};
+use std::{rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::{
@@ -16,7 +16,7 @@ use crate::{
     client::Client,
     core::choice::Lot,
     core::{
-        forwarding::{FORWARDED_PREFIX, Origin, join_cookies},
+        forwarding::{FORWARDED_PREFIX, Origin, join_cookies, remove_identity},
         head::{self, HeadScan},
         pages::{Refusal, redirect},
         path,
@@ -24,16 +24,20 @@ use crate::{
     download::{Download, Source},
     exchange::Exchange,
     forward::{Outgoing, forward},
+    forward_auth,
     linger::Lingering,
     table::{Entry, Site, Table},
     upload::Upload,
 };
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+/// The path at which load balancers check a host, with any name or none.
+const HEALTH_PATH: &str = "/.well-known/wharf/health";
 
 enum Decision {
     Answer(Response<Bytes>),
-    Forward(Outgoing),
+    /// With the question for `forwardAuth`.
+    Forward(Outgoing, Option<Box<Parts>>),
 }
 
 /// Returns the response to a request. The request counts as running from the call, not from the first poll.
@@ -49,13 +53,18 @@ pub(crate) fn handle(
     let mut decision = decide(&mut exchange, request, scan.unwrap_or_default());
     async move {
         let relayed = match &mut decision {
-            Ok(Decision::Forward(outgoing)) => forward(&mut exchange, outgoing).await.map_err(|it| it.page()),
+            Ok(Decision::Forward(outgoing, None)) => {
+                forward(&mut exchange, outgoing).await.map_err(|it| it.page())
+            }
+            Ok(Decision::Forward(outgoing, Some(question))) => {
+                Box::pin(forward_auth::forward_if_admitted(&mut exchange, outgoing, question)).await
+            }
             Ok(Decision::Answer(response)) => Err(std::mem::take(response)),
             Err(refusal) => Err(refusal.page()),
         };
         // The rest of the request can still be on its way.
         let is_unread = match &decision {
-            Ok(Decision::Forward(outgoing)) => !outgoing.upload.has_ended(),
+            Ok(Decision::Forward(outgoing, _)) => !outgoing.upload.has_ended(),
             Ok(Decision::Answer(_)) => has_body,
             Err(refusal) => has_body || matches!(refusal, Refusal::Malformed(_)),
         };
@@ -86,11 +95,23 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
     let (client, (mut head, body)) = (exchange.client.clone(), request.into_parts());
     let body = Lingering::new(body, head.version);
     let table = client.worker.shared.table.load();
+    if head.uri.path() == HEALTH_PATH {
+        client.worker.shared.health_checked.begin(Duration::from_secs(60));
+        return if table.is_leaving {
+            Err(Refusal::Leaving)
+        } else {
+            Ok(Decision::Answer(Response::new("ok\n".into())))
+        };
+    }
     let authority = head::authority(&head, scan)?;
     let host = head::host_name(&authority)?;
     let direct = Origin { client: client.peer, is_secure: client.server_name.is_some(), is_relayed: false };
     let origin = direct.behind(&table.listeners.trusted_proxies, &head.headers);
-    let site = site(&table, &host, client.server_name.as_deref().filter(|_| !origin.is_relayed))?;
+    let site = site(
+        &table,
+        &host,
+        client.server_name.as_deref().filter(|name| !origin.is_relayed && !name.is_empty()),
+    )?;
     if let Some((challenge, _)) = &site.challenge
         && head.uri.path().strip_prefix(CHALLENGE_PATH) == Some(&challenge.token)
     {
@@ -111,7 +132,7 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
         };
         return Ok(Decision::Answer(redirect(&url, head.uri.path(), head.uri.query())));
     }
-    if entry.route.basic_auth.is_some() {
+    if entry.route.basic_auth.is_some() && entry.route.forward_auth.is_none() {
         let given = head.headers.remove(AUTHORIZATION);
         entry
             .users
@@ -128,14 +149,16 @@ fn decide(exchange: &mut Exchange, request: Request<Incoming>, scan: HeadScan) -
         return Err(Refusal::Overloaded);
     }
     let upload = Upload::new(body, entry.route.max_body, exchange.started)?;
-    let target = target_for(entry, path, &head.uri)?;
-    let is_websocket = head::is_websocket(&head) && upload.length() == Some(0);
+    let target = target_for(entry, &path, &head.uri)?;
+    let asked = entry.route.forward_auth.as_ref().map(|auth| (auth, path.into_owned()));
+    let upgrade = head::upgrade(&head).filter(|_| upload.length() == Some(0));
     origin.rewrite(&mut head.headers, &client.peer_text, &authority);
-    let entry = entry.clone();
+    let question = asked.map(|(auth, path)| forward_auth::question(auth, &head, &path, origin, &authority));
+    let question = question.map(|it| it.ok_or(Refusal::Unchecked)).transpose()?;
     let lot = Lot::of(entry.listed.split, &head.headers, fastrand::u32(..));
-    let mut outgoing = Outgoing { head, upload, entry, origin, is_websocket, lot };
+    let mut outgoing = Outgoing { head, upload, entry: entry.clone(), origin, upgrade, lot };
     address(&mut outgoing, authority, target)?;
-    Ok(Decision::Forward(outgoing))
+    Ok(Decision::Forward(outgoing, question))
 }
 
 /// Returns the site of a host. A connection with TLS serves the hosts that have its certificate, because HTTP/2 clients
@@ -152,9 +175,9 @@ fn site<'a>(table: &'a Table, host: &str, server_name: Option<&str>) -> Result<&
 }
 
 /// Returns the path and the query that a replica gets.
-fn target_for(entry: &Arc<Entry>, path: Cow<'_, str>, uri: &Uri) -> Result<PathAndQuery, Refusal> {
-    let path = match entry.prefix.rest(&path) {
-        _ if !entry.route.strip_prefix => &path,
+fn target_for(entry: &Arc<Entry>, path: &str, uri: &Uri) -> Result<PathAndQuery, Refusal> {
+    let path = match entry.prefix.rest(path) {
+        _ if !entry.route.strip_prefix => path,
         "" => "/",
         rest => rest,
     };
@@ -173,6 +196,9 @@ fn address(outgoing: &mut Outgoing, authority: HeaderValue, target: PathAndQuery
     let Outgoing { head: Parts { method, uri, version, headers, extensions, .. }, entry, .. } = outgoing;
     extensions.clear();
     join_cookies(headers);
+    if !entry.identity.is_empty() {
+        remove_identity(headers, &entry.identity);
+    }
     if entry.route.strip_prefix && entry.prefix.depth() > 0 {
         headers.extend(HeaderValue::try_from(&entry.route.path).map(|prefix| (FORWARDED_PREFIX, prefix)));
     }
@@ -181,8 +207,9 @@ fn address(outgoing: &mut Outgoing, authority: HeaderValue, target: PathAndQuery
         BackendProtocol::Http1 => false,
         BackendProtocol::Http2 => true,
     };
-    if is_http2 && !outgoing.is_websocket {
-        let absolute = Uri::builder().scheme("http").authority(authority.as_bytes()).path_and_query(target);
+    if is_http2 && outgoing.upgrade.is_none() {
+        let scheme = if entry.route.backend_tls { "https" } else { "http" };
+        let absolute = Uri::builder().scheme(scheme).authority(authority.as_bytes()).path_and_query(target);
         (*version, *uri) = (Version::HTTP_2, absolute.build().map_err(|_| Refusal::NoRoute)?);
         headers.remove(HOST);
         headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -190,9 +217,9 @@ fn address(outgoing: &mut Outgoing, authority: HeaderValue, target: PathAndQuery
     }
     (*version, *uri) = (Version::HTTP_11, target.into());
     headers.insert(HOST, authority);
-    if outgoing.is_websocket {
+    if let Some(protocol) = &outgoing.upgrade {
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+        headers.insert(UPGRADE, protocol.clone());
     }
     // The framing follows from the body that the proxy reads, whatever the client's headers said.
     match outgoing.upload.length() {

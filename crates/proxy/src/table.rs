@@ -29,6 +29,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Table {
     pub listeners: Listeners,
+    pub is_leaving: bool,
     exact: BTreeMap<String, Site>,
     /// By the part after `*.`.
     wildcards: BTreeMap<String, Site>,
@@ -56,6 +57,10 @@ pub(crate) struct Entry {
     ports: Vec<u16>,
     /// `None` if the route has no users, or if they are not available.
     pub users: Option<(ContentId, Users)>,
+    /// The way to the service of `forwardAuth`. `None` if the route has none, or may not use it.
+    pub gate: Option<Arc<Entry>>,
+    /// The headers that `forwardAuth` sets in any route of the service.
+    pub identity: Vec<HeaderName>,
     headers: Vec<(HeaderName, HeaderValue)>,
     /// The replicas, in groups with their shares in percent.
     pub groups: Vec<(u8, Vec<Arc<Target>>)>,

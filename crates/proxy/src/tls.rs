@@ -1,10 +1,10 @@
 //! TLS towards clients: the choice of the certificate by the name in the handshake, and the TLS-ALPN-01 challenge.
 
-use std::{fmt, sync::Arc};
+use std::{error::Error, fmt, sync::Arc};
 
 use arc_swap::ArcSwap;
 use model::{
-    Challenge, HostName, Values,
+    Challenge, HostName, Tls, Values,
     certificate::{CHAIN_KEY, PRIVATE_KEY},
 };
 use ring::digest::{SHA256, digest};
@@ -23,27 +23,37 @@ pub(crate) const ACME: &[u8] = b"acme-tls/1";
 
 /// Returns the settings for TLS 1.2 and 1.3. They take certificates from the table in effect, so that sessions can be
 /// resumed across changes.
-pub(crate) fn server_config(table: Arc<ArcSwap<Table>>) -> Result<ServerConfig, rustls::Error> {
+pub(crate) fn server_config(
+    table: Arc<ArcSwap<Table>>,
+) -> Result<ServerConfig, Box<dyn Error + Send + Sync>> {
+    let provisional = self_signed(&rcgen::CertificateParams::new(["provisional.invalid".to_owned()])?)?;
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(Resolver(table)));
+        .with_cert_resolver(Arc::new(Resolver { table, provisional }));
     config.alpn_protocols = [HTTP2, b"http/1.1", b"http/1.0", ACME].map(<[u8]>::to_vec).into();
     config.ticketer = Ticketer::new()?;
     config.send_tls13_tickets = 1;
     Ok(config)
 }
 
-struct Resolver(Arc<ArcSwap<Table>>);
+struct Resolver {
+    table: Arc<ArcSwap<Table>>,
+    /// For load balancers that name no host, and for a CDN that brings the first challenge of a host over HTTPS.
+    provisional: Arc<CertifiedKey>,
+}
 
 impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let table = self.0.load();
-        let site = table.site(hello.server_name()?.trim_end_matches('.'))?;
+        let Some(name) = hello.server_name() else { return Some(self.provisional.clone()) };
+        let table = self.table.load();
+        let site = table.site(name.trim_end_matches('.'))?;
         if hello.alpn().is_some_and(|offered| offered.eq([ACME])) {
             site.challenge.as_ref().map(|(_, key)| key.clone())
+        } else if let Some((_, key)) = &site.certificate {
+            Some(key.clone())
         } else {
-            site.certificate.as_ref().map(|(_, key)| key.clone())
+            site.entries.iter().any(|entry| entry.route.tls != Tls::Off).then(|| self.provisional.clone())
         }
     }
 }
@@ -91,6 +101,10 @@ pub(crate) fn answer(host: &HostName, challenge: &Challenge) -> Result<Arc<Certi
     let mut params = rcgen::CertificateParams::new([host.to_string()])?;
     let hash = digest(&SHA256, challenge.key_authorization.as_bytes());
     params.custom_extensions.push(rcgen::CustomExtension::new_acme_identifier(hash.as_ref()));
+    self_signed(&params)
+}
+
+fn self_signed(params: &rcgen::CertificateParams) -> Result<Arc<CertifiedKey>, CertificateError> {
     let pair = rcgen::KeyPair::generate()?;
     let key = any_supported_type(&PrivateKeyDer::Pkcs8(pair.serialize_der().into()));
     let chain = vec![params.self_signed(&pair)?.der().clone()];

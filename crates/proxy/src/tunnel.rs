@@ -1,4 +1,4 @@
-//! The copying of a WebSocket's bytes in both directions. A silent tunnel has no buffers.
+//! The copying of the bytes of a WebSocket or another upgrade in both directions. A silent tunnel has no buffers.
 
 use std::{
     future::poll_fn,
@@ -8,16 +8,17 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 
 use crate::{
     alarm::Alarm,
+    backend::Socket,
     client::{Link, Stream, poll_bytes},
     exchange::Exchange,
 };
 
 pub(crate) struct Tunnel {
-    pub replica: TcpStream,
+    pub replica: Box<dyn Socket>,
     /// The bytes that were already read from the replica.
     pub unread: Bytes,
     pub exchange: Exchange,

@@ -55,6 +55,8 @@ pub(crate) struct UploadBody {
 pub(crate) struct UploadError;
 
 impl Upload {
+    pub const NONE: Upload = Upload(None);
+
     pub fn new(source: Lingering, limit: Option<model::Bytes>, now: Instant) -> Result<Upload, Refusal> {
         if source.body().is_end_stream() {
             return Ok(Upload(None));

@@ -32,6 +32,7 @@ pub mod cluster;
 pub mod codec;
 pub mod connections;
 mod control;
+mod dns;
 pub mod event_loop;
 mod grpc_errors;
 mod https;

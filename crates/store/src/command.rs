@@ -148,6 +148,11 @@ impl Command {
             Command::PutNamespace(put) if put.allowance != model::Allowance::default() => {
                 put.allowance.needs()
             }
+            Command::Routing { change: RoutingChange::Configure(new), .. }
+                if new.acme != model::AcmeOptions::default() =>
+            {
+                FeatureLevel::SITE_MOVES
+            }
             Command::Routing { .. } | Command::PutNamespace(PutNamespace { domains: Some(_), .. }) => {
                 FeatureLevel::ROUTES
             }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::{
-    Certificate, HostName, Issuer, IssuerAccount, Name, Protocol, ProxySettings, Route, Service, ServiceKey,
-    ServiceSpec,
+    Certificate, HostName, Issued, Issuer, IssuerAccount, Name, Protocol, ProxySettings, Route, Service,
+    ServiceKey, ServiceSpec,
 };
 
 use crate::State;
@@ -82,6 +82,16 @@ impl Routing {
 
     pub fn certificate(&self, host: &HostName) -> Option<&Arc<Certificate>> {
         self.certificates.get(host)
+    }
+
+    /// Returns the certificate that serves a route whose `tls` names a CA. When a host joins or leaves a shared
+    /// wildcard, its previous certificate serves until there is a new one.
+    pub fn issued_for(&self, route: &Route) -> Option<&Issued> {
+        route.issuer(&self.settings)?;
+        let issued = |name: &HostName| self.certificate(name)?.issued.as_ref();
+        let shared =
+            || issued(&route.host.covering_wildcard()?).filter(|it| matches!(it.issuer, Issuer::Acme(_)));
+        issued(route.certified_name(&self.settings)).or_else(|| issued(&route.host)).or_else(shared)
     }
 
     /// Iterates over the certificates, including those of hosts that have no route any more.

@@ -24,6 +24,7 @@
 //! unchanged.
 
 mod explain;
+mod unverified;
 mod verify;
 
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use rustls::{
 };
 
 pub use explain::explain;
+pub use unverified::unverified_client;
 pub use verify::PeerError;
 
 use crate::{

@@ -51,6 +51,9 @@ http {{
     {temporary}
     keepalive_requests 1000000000;
     keepalive_timeout 300s;
+    client_max_body_size 0;
+    proxy_request_buffering off;
+    proxy_max_temp_file_size 0;
     upstream replica {{ server {replica}; keepalive 128; keepalive_requests 1000000000; }}
     proxy_http_version 1.1;
     proxy_set_header Connection \"\";
@@ -59,12 +62,12 @@ http {{
     proxy_set_header X-Forwarded-Host $host;
     proxy_set_header X-Forwarded-Proto $scheme;
     server {{
-        listen 127.0.0.1:{http} reuseport;
+        listen 0.0.0.0:{http} reuseport;
         server_name {PLAIN_HOST};
         location / {{ proxy_pass http://replica; }}
     }}
     server {{
-        listen 127.0.0.1:{https} ssl http2 reuseport;
+        listen 0.0.0.0:{https} ssl http2 reuseport;
         server_name {SECURE_HOST};
         ssl_protocols TLSv1.2 TLSv1.3;
         ssl_certificate {folder}/tls.crt;
@@ -95,8 +98,8 @@ defaults
     timeout client 300s
     timeout server 60s
 frontend web
-    bind 127.0.0.1:{http}
-    bind 127.0.0.1:{https} ssl crt {both} alpn h2,http/1.1
+    bind 0.0.0.0:{http}
+    bind 0.0.0.0:{https} ssl crt {both} alpn h2,http/1.1
     option forwardfor
     http-request set-header X-Forwarded-Host %[req.hdr(host)]
     http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]
@@ -117,7 +120,7 @@ fn caddy(site: &Site, Ports { http, https }: Ports) -> io::Result<Vec<String>> {
     admin off
     auto_https off
     ocsp_stapling off
-    default_bind 127.0.0.1
+    default_bind 0.0.0.0
     servers {{
         protocols h1 h2
     }}
@@ -162,8 +165,8 @@ tls:
         "\
 global: {{checkNewVersion: false, sendAnonymousUsage: false}}
 entryPoints:
-  plain: {{address: '127.0.0.1:{http}'}}
-  secure: {{address: '127.0.0.1:{https}'}}
+  plain: {{address: '0.0.0.0:{http}'}}
+  secure: {{address: '0.0.0.0:{https}'}}
 providers:
   file: {{filename: {file}, watch: false}}
 "

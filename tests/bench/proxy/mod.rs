@@ -9,6 +9,7 @@ mod configs;
 mod load;
 mod shown;
 mod subjects;
+mod transfers;
 
 use std::{
     os::unix::process::CommandExt as _,
@@ -76,6 +77,7 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
         }
     }
     println!("\n{}", shown::table(&columns, connections));
+    println!("{}", transfers::table(&site, &subjects));
     Ok(())
 }
 

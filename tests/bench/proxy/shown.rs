@@ -59,7 +59,7 @@ fn rates(label: &str, columns: &[Vec<f64>]) -> String {
         + &line("  wharf's as a multiple", columns.iter().map(|rates| format!("{:.2}x", multiple(rates))))
 }
 
-fn line(label: &str, cells: impl Iterator<Item = String>) -> String {
+pub(super) fn line(label: &str, cells: impl Iterator<Item = String>) -> String {
     cells.fold(format!("{label:LABEL$}"), |line, cell| format!("{line}{cell:>COLUMN$}")) + "\n"
 }
 

@@ -11,7 +11,7 @@ use error_chain::chain;
 use http_body_util::Empty;
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
-use model::Millis;
+use model::{HostName, Millis};
 use tokio::net::TcpStream;
 
 use crate::{containers::exec, fault::classify, host::Host};
@@ -39,7 +39,9 @@ async fn run_once(
     let attempt = async {
         match target {
             ProbeTarget::Tcp { address } => connect(&candidates(*address)).await.map(drop),
-            ProbeTarget::Http { address, path } => get(&candidates(*address), path).await,
+            ProbeTarget::Http { address, path, host } => {
+                get(&candidates(*address), path, host.as_ref()).await
+            }
             ProbeTarget::Exec { command } => exec::check(host, id, command).await,
         }
     };
@@ -58,17 +60,41 @@ async fn connect(addresses: &[SocketAddr]) -> Result<TcpStream, ActionError> {
     })
 }
 
-async fn get(addresses: &[SocketAddr], path: &str) -> Result<(), ActionError> {
+/// Many programs answer only for certain names. The name of the route comes first, because some log each refusal as an
+/// error. But it can lead to a redirect or a login, so the address decides next, unless the program refuses that.
+async fn get(addresses: &[SocketAddr], path: &str, routed: Option<&HostName>) -> Result<(), ActionError> {
+    let by_name = match routed {
+        Some(host) => status(addresses, path, Some(host.as_str())).await.ok(),
+        None => None,
+    };
+    if let Some(200..300) = by_name {
+        return Ok(());
+    }
+    let is_refusal = |status: &u16| matches!(status, 400 | 403 | 404 | 421);
+    let mut result = status(addresses, path, None).await?;
+    if is_refusal(&result) {
+        result = match by_name.filter(|it| !is_refusal(it)) {
+            Some(status) => status,
+            None => status(addresses, path, Some("localhost")).await.unwrap_or(result),
+        };
+    }
+    if (200..400).contains(&result) { Ok(()) } else { Err(failure(path, &format!("status {result}"))) }
+}
+
+fn failure(path: &str, reason: &str) -> ActionError {
     // Messages are stored and displayed, and the query may contain a token.
-    let shown = path.split('?').next().unwrap_or_default();
-    let failed =
-        |error: &dyn std::error::Error| ActionError::of_replica(format!("GET {shown}: {}", chain(error)));
+    ActionError::of_replica(format!("GET {}: {reason}", path.split('?').next().unwrap_or_default()))
+}
+
+/// Sends one request, for `name` or else for the address.
+async fn status(addresses: &[SocketAddr], path: &str, name: Option<&str>) -> Result<u16, ActionError> {
+    let failed = |error: &dyn std::error::Error| failure(path, &chain(error));
     let stream = connect(addresses).await?;
     let address = stream.peer_addr().map_err(|error| failed(&error))?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
     let request = Request::get(path)
-        .header(header::HOST, address.to_string())
+        .header(header::HOST, name.map_or_else(|| address.to_string(), str::to_owned))
         .header(header::USER_AGENT, "wharf-probe")
         .header(header::CONNECTION, "close")
         .body(Empty::<Bytes>::new())
@@ -81,10 +107,7 @@ async fn get(addresses: &[SocketAddr], path: &str) -> Result<(), ActionError> {
         // The connection is closed, but the response may have just arrived.
         _ = connection => response.await?,
     };
-    match response.status().as_u16() {
-        200..400 => Ok(()),
-        status => Err(ActionError::of_replica(format!("GET {shown}: status {status}"))),
-    }
+    Ok(response.status().as_u16())
 }
 
 #[cfg(test)]
@@ -121,10 +144,41 @@ mod tests {
             ),
         ] {
             let address = server(answer).await;
-            assert_eq!(get(&[address], "/healthz").await, expected, "{answer}");
+            assert_eq!(get(&[address], "/healthz", None).await, expected, "{answer}");
         }
         let address = server("").await;
-        assert!(get(&[address], "/healthz").await.is_err());
+        assert!(get(&[address], "/healthz", None).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn http_probe_finds_the_name_that_the_program_accepts() {
+        // The statuses for the route's host, the address and `localhost`.
+        for (statuses, passes) in [
+            ([200, 400, 400], true),
+            ([400, 400, 200], true),
+            ([401, 200, 400], true),
+            ([301, 400, 400], true),
+            ([301, 502, 200], false),
+            ([500, 400, 200], false),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            tokio::spawn(async move {
+                while let Ok((mut stream, _)) = listener.accept().await {
+                    let mut request = Vec::with_capacity(1024);
+                    stream.read_buf(&mut request).await.unwrap();
+                    let request = String::from_utf8(request).unwrap();
+                    let asked =
+                        ["shop.test", "127.0.0.1", "localhost"].iter().position(|it| request.contains(it));
+                    stream
+                        .write_all(format!("HTTP/1.1 {} X\r\n\r\n", statuses[asked.unwrap()]).as_bytes())
+                        .await
+                        .unwrap();
+                }
+            });
+            let result = get(&[address], "/", Some(&"shop.test".parse().unwrap())).await;
+            assert_eq!(result.is_ok(), passes, "{statuses:?}");
+        }
     }
 
     #[tokio::test]

@@ -9,11 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use model::{Millis, ProxyConfig, RouteTimeouts};
+use model::{Millis, ProxyConfig, RouteTimeouts, ServiceKey};
 
-/// The ends of the drain timeouts of replicas that have left the configuration.
+/// The ends of the drain timeouts of replicas that have left the configuration, with their services if known.
 #[derive(Debug, Default)]
-pub(super) struct Drains(BTreeMap<Ipv4Addr, Instant>);
+pub(super) struct Drains(BTreeMap<Ipv4Addr, (Instant, Option<ServiceKey>)>);
 
 impl Drains {
     /// Starts the timeouts of the replicas that only `old` has.
@@ -24,8 +24,15 @@ impl Drains {
                 new.services.get(key).is_some_and(|it| it.backends.contains_key(address))
             };
             for address in service.backends.keys().filter(|address| !stays(address)) {
-                self.0.insert(*address, after(now, limit.unwrap_or(Millis::ZERO)));
+                self.0.insert(*address, (after(now, limit.unwrap_or(Millis::ZERO)), Some(key.clone())));
             }
+        }
+        // The news that clients wait can arrive after the replica has left.
+        for (end, key) in self.0.values_mut() {
+            let holding = key.iter().filter_map(|key| new.services.get(key)).filter(|it| it.listed.holds);
+            let limits =
+                holding.flat_map(|it| &it.listed.routes).map(|it| it.route.timeouts.drain_while_holding());
+            *end = limits.max().map_or(*end, |limit| after(now, limit).min(*end));
         }
     }
 
@@ -34,7 +41,11 @@ impl Drains {
         self.0.retain(|address, _| draining.contains(address));
         // An earlier agent has removed the unknown ones.
         let default = after(now, RouteTimeouts::default().drain);
-        draining.iter().copied().filter(|address| now < *self.0.entry(*address).or_insert(default)).collect()
+        draining
+            .iter()
+            .copied()
+            .filter(|address| now < self.0.entry(*address).or_insert((default, None)).0)
+            .collect()
     }
 }
 

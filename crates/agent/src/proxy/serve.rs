@@ -181,12 +181,31 @@ pub(super) fn decode_config(encoded: Bytes) -> io::Result<ProxyConfig> {
 }
 
 fn status_to_wire(status: Status) -> v1::ProxyStatus {
-    let Status { is_listening, problem, routes, contents, challenges, traffic, connections } = status;
+    let Status {
+        is_listening,
+        problem,
+        routes,
+        contents,
+        challenges,
+        traffic,
+        is_health_checked,
+        connections,
+    } = status;
     let contents = contents.into_iter().map(|content| content.0).collect();
     let traffic = traffic.into_iter().map(traffic_to_wire).collect();
     // The agent binds the ports, and adds them.
     let open_ports = Vec::new();
-    v1::ProxyStatus { is_listening, problem, routes, contents, challenges, traffic, connections, open_ports }
+    v1::ProxyStatus {
+        is_listening,
+        problem,
+        routes,
+        contents,
+        challenges,
+        traffic,
+        is_health_checked,
+        connections,
+        open_ports,
+    }
 }
 
 fn traffic_to_wire(traffic: RouteTraffic) -> v1::RouteTraffic {

@@ -53,6 +53,7 @@ pub(super) struct Supervisor {
     /// The draining replicas as the core knows them.
     awaited: BTreeSet<Ipv4Addr>,
     count_responses_at: Instant,
+    is_shutting_down: bool,
 }
 
 impl Supervisor {
@@ -70,6 +71,7 @@ impl Supervisor {
             reported: None,
             awaited: BTreeSet::new(),
             count_responses_at: Instant::now(),
+            is_shutting_down: false,
             host,
         }
     }
@@ -100,6 +102,7 @@ impl Supervisor {
                         confirmations.push(done);
                     }
                     Command::GetStatus { serial, answer } => questions.push((serial, answer)),
+                    Command::Leave => (self.is_shutting_down, has_changed) = (true, true),
                     Command::End { done } => {
                         self.sockets.close();
                         self.processes.end().await;
@@ -147,11 +150,16 @@ impl Supervisor {
     async fn plan(&mut self) {
         let Some(Order { services, directory, .. }) = &self.order else { return };
         let routed = services.iter().filter(|(_, service)| !service.listed.routes.is_empty());
-        let services = routed.map(|(key, service)| {
+        let asked = routed.clone().flat_map(|(key, service)| {
+            let gates = service.listed.routes.iter().flat_map(|listed| &listed.route.forward_auth);
+            gates.filter_map(|auth| services.get_key_value(&auth.key(&key.namespace)))
+        });
+        let services = routed.chain(asked).map(|(key, service)| {
             (key.clone(), ProxiedService { listed: Arc::clone(&service.listed), backends: service.proxied() })
         });
         let listeners = directory.proxies().listeners.clone();
         let mut config = ProxyConfig { listeners, services: services.collect(), ..ProxyConfig::default() };
+        config.is_leaving = self.is_shutting_down || directory.proxies().leaving.contains(&self.node);
         self.goal.serves = !config.services.is_empty() && !directory.proxies().except.contains(&self.node);
         let served = config.services.values().map(|service| &service.listed).filter(|_| self.goal.serves);
         let needed = used_by_routes(served);

@@ -1,5 +1,4 @@
 use model::{ContentId, Order, OrderFailureCause, SecretText};
-use proptest::prelude::*;
 
 use super::*;
 
@@ -30,13 +29,13 @@ fn failure(count: u32, at: Timestamp) -> OrderFailure {
         count,
         at,
         retry_at: at + backoff(count, None),
+        forgiven_at: None,
     }
 }
 
 #[test]
 fn the_next_task_follows_from_the_record() {
-    let check =
-        |issuer: Issuer, stored: &Certificate, memory| next(&stored.host, &issuer, Some(stored), memory, NOW);
+    let check = |issuer: Issuer, stored: &Certificate, memory| next(&issuer, Some(stored), memory, NOW);
     let (new, forced) = (Memory::default(), Memory { wants_retry: true, ..Memory::default() });
     let checked = Memory { check_renewal_at: days(70), look_up_at: days(70), ..new };
 
@@ -67,23 +66,6 @@ fn the_next_task_follows_from_the_record() {
     assert_eq!(check(Issuer::Local, &local, new), Some((days(60), Task::IssueLocally)));
     let early = stored(Some(Issued { not_before: days(1), ..issued(Issuer::Local) }), None);
     assert_eq!(check(Issuer::Local, &early, new), Some((AT_ONCE, Task::IssueLocally)));
-    assert_eq!(next(&"*.shop.invalid".parse().unwrap(), &acme(), None, new, NOW), None);
-}
-
-proptest! {
-    #[test]
-    fn failed_validations_stay_within_the_limit_however_often_users_hurry(
-        hurries in prop::collection::vec(any::<bool>(), 60),
-        time_left in prop::option::of(0..30 * DAY.0),
-    ) {
-        let (refill, mut full_at, mut now) = (Millis(12 * MINUTE.0), NOW, NOW);
-        for (count, hurries) in (1..).zip(hurries) {
-            full_at = full_at.max(now) + refill;
-            prop_assert!(full_at.since(now).0 <= 5 * refill.0, "failure {count}");
-            let retry_at = now + backoff(count, time_left.map(Millis));
-            now = if hurries { earliest_retry(&failure(count, now)).min(retry_at) } else { retry_at };
-        }
-    }
 }
 
 #[test]
@@ -97,7 +79,7 @@ fn the_backoff_reaches_a_day_unless_the_certificate_expires_soon() {
 fn a_failure_under_a_clock_that_was_ahead_delays_nothing() {
     let check = |at| {
         let failed = stored(None, Some(failure(0, at)));
-        next(&failed.host, &acme(), Some(&failed), Memory::default(), NOW).map(|(at, _)| at)
+        next(&acme(), Some(&failed), Memory::default(), NOW).map(|(at, _)| at)
     };
     assert_eq!(check(days(400)), Some(AT_ONCE));
     assert!(check(NOW + MINUTE) > Some(NOW + MINUTE));

@@ -1,6 +1,6 @@
 //! Commands of kubectl, Docker, Nomad and Kamal, and their equivalents here.
 //!
-//! The table is the one in the manual, `deploy/commands.md`. Most of these commands work as they are, with `wharf` in
+//! The table is the one in the manual, `deploy/reference/commands.md`. Most of these commands work as they are, with `wharf` in
 //! place of the other program. For the others, [`improve`] adds the equivalent to the error. Tests check each row.
 
 mod options;
@@ -11,7 +11,7 @@ use clap::{
 };
 use client::text::nearest;
 
-const MANUAL: &str = include_str!("../../../../deploy/commands.md");
+const MANUAL: &str = include_str!("../../../../deploy/reference/commands.md");
 
 /// A command of another tool, such as `docker service scale SERVICE=N`. Words in upper case are placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]

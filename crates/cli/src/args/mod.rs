@@ -15,6 +15,7 @@ mod container;
 mod daemon;
 mod edit;
 pub(crate) mod foreign;
+pub(crate) mod groups;
 pub mod hosts;
 mod image;
 mod inspect;
@@ -69,7 +70,7 @@ pub use self::{
     node::{Cordon, Drain, Node, Uncordon},
     notify::{Format as NotifyFormat, NewReceiver, Notify},
     oidc::{NewRule, Oidc},
-    proxy::{ConfigureProxy, Maintenance, Proxy, ProxySetting},
+    proxy::{AddZone, ConfigureProxy, Maintenance, Proxy, ProxyDns, ProxySetting},
     rebalance::Rebalance,
     recovery::{Backup, BackupKey, DataKeys, LockKeys, Recover, Restore},
     registry::{Registry, RegistryLogin},
@@ -226,7 +227,7 @@ impl Args {
     }
 
     fn read_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Args, clap::Error> {
-        let mut command = without_empty_variables(Args::command());
+        let mut command = without_empty_variables(groups::with_grouped_help(Args::command()));
         let matches = command.try_get_matches_from_mut(line)?;
         let mut args = Args::from_arg_matches(&matches)?;
         args.global.complete(&matches);
@@ -254,7 +255,7 @@ fn without_empty_variables(command: Command) -> Command {
 pub enum Verb {
     /// Run a cluster on this machine for development, until Ctrl-C
     Dev(Dev),
-    /// Create or update services, jobs, configs, secrets and namespaces from manifests or Compose files
+    /// Create or update services and other objects from manifests or Compose files
     Apply(Apply),
     /// Show the changes that applying manifests would make
     Diff(Diff),

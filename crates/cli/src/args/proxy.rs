@@ -3,7 +3,7 @@
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum, value_parser};
-use model::{AddressRange, SubnetError};
+use model::{AddressRange, HostName, SubnetError};
 
 use super::{OneService, OutputFormat, target::read_label};
 
@@ -13,6 +13,11 @@ pub enum Proxy {
     Status(OutputFormat),
     /// Change settings of all proxies; the other settings stay as they are
     Configure(Box<ConfigureProxy>),
+    /// Order the certificates that have failed again, as soon as the limits of the CA allow it
+    Retry,
+    /// Let the cluster prove its names in DNS: for wildcards, and for names that do not lead to it
+    #[command(subcommand)]
+    Dns(ProxyDns),
     /// Print the certificate of the local CA, which signs for names such as shop.localhost
     #[command(after_help = "Example:
   wharf proxy ca > ca.pem && curl --cacert ca.pem https://shop.localhost")]
@@ -21,8 +26,7 @@ pub enum Proxy {
 
 #[derive(Clone, Debug, ClapArgs)]
 #[command(
-    after_help = "A list replaces the previous one. Each call, also without options, makes the cluster retry the
-certificates that have failed.
+    after_help = "A list replaces the previous one. Each call also retries the certificates that have failed.
 
 Examples:
   wharf proxy configure --acme-email ops@example.com
@@ -54,6 +58,21 @@ pub struct ConfigureProxy {
     /// File with CA certificates in PEM, to verify an ACME server that has a private certificate
     #[arg(long, value_name = "FILE")]
     pub acme_ca: Option<PathBuf>,
+    /// Key id of the external account binding, for a CA that requires one
+    #[arg(long, value_name = "ID", requires = "acme_eab_key_file")]
+    pub acme_eab: Option<String>,
+    /// File with the HMAC key of that binding, in base64
+    #[arg(long, value_name = "FILE", requires = "acme_eab")]
+    pub acme_eab_key_file: Option<PathBuf>,
+    /// Domains, such as corp, whose certificates come from your company's ACME server
+    #[arg(long, value_name = "DOMAIN", value_delimiter = ',')]
+    pub acme_domains: Option<Vec<HostName>>,
+    /// Directory of that server (default: the one for all other names)
+    #[arg(long, value_name = "URL")]
+    pub acme_domains_directory: Option<String>,
+    /// Wildcards, such as '*.preview.example.com', whose hosts share one certificate; they need `wharf proxy dns add`
+    #[arg(long, value_name = "WILDCARD", value_delimiter = ',')]
+    pub acme_wildcards: Option<Vec<HostName>>,
     /// Restore the defaults of these settings, before the other options apply
     #[arg(long, value_name = "SETTING", value_delimiter = ',')]
     pub reset: Vec<ProxySetting>,
@@ -74,6 +93,56 @@ pub enum ProxySetting {
     AcmeDirectory,
     AcmeEmail,
     AcmeCa,
+    AcmeEab,
+    AcmeDomains,
+    AcmeWildcards,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum ProxyDns {
+    /// Test and store the access to a zone, or replace it; `wharf proxy status` lists the zones
+    Add(Box<AddZone>),
+    /// Forget the access to a zone
+    Rm {
+        /// Name of the zone
+        #[arg(value_parser = read_domain)]
+        zone: String,
+    },
+}
+
+#[derive(Clone, Debug, ClapArgs)]
+#[command(after_help = "Examples:
+  wharf proxy dns add example.com --cloudflare --secret-file token.txt
+  wharf proxy dns add example.com --rfc2136 ns1.example.com --key-name wharf --secret-file key.txt")]
+pub struct AddZone {
+    /// Name of the zone, such as example.com
+    #[arg(value_parser = read_domain)]
+    pub zone: String,
+    /// The zone is at Cloudflare; a URL replaces that of its API
+    #[arg(long, value_name = "URL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "https://api.cloudflare.com/client/v4")]
+    #[arg(required_unless_present = "rfc2136", conflicts_with_all = ["rfc2136", "key_name", "algorithm"])]
+    pub cloudflare: Option<String>,
+    /// Primary name server, which accepts signed updates
+    #[arg(long, value_name = "HOST[:PORT]", requires = "key_name")]
+    pub rfc2136: Option<String>,
+    /// Name of the TSIG key
+    #[arg(long, value_name = "NAME", value_parser = read_domain)]
+    pub key_name: Option<String>,
+    /// Algorithm of the TSIG key
+    #[arg(long, default_value = "hmac-sha256", value_parser = ["hmac-sha256", "hmac-sha384", "hmac-sha512"])]
+    pub algorithm: String,
+    /// File with the API token, or with the TSIG key in base64
+    #[arg(long, value_name = "FILE")]
+    pub secret_file: PathBuf,
+    /// Do not write a record as a test
+    #[arg(long)]
+    pub force: bool,
+}
+
+/// The server checks the result.
+fn read_domain(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(text.trim_end_matches('.').to_ascii_lowercase())
 }
 
 /// Parses a range in CIDR notation, or a single address.

@@ -100,7 +100,7 @@ fn json_and_yaml() {
 /// The table in the manual lists the fields of each object.
 #[test]
 fn manual_lists_all_fields_of_json() {
-    let manual = include_str!("../../../../deploy/commands.md");
+    let manual = include_str!("../../../../deploy/reference/commands.md");
     let check = |object: &str, json: &serde_json::Value| {
         let start = format!("| {object} | ");
         let row = manual.lines().find_map(|line| line.strip_prefix(&start)).unwrap_or_default();
@@ -231,7 +231,7 @@ fn plans_of_an_apply() {
 #[test]
 fn help() {
     let mut text = String::new();
-    let mut command = Args::command().term_width(100);
+    let mut command = crate::args::groups::with_grouped_help(Args::command()).term_width(100);
     command.build();
     text.push_str(&command.render_long_help().to_string());
     let names: Vec<String> = command.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();

@@ -155,7 +155,7 @@ async fn settings(client: &mut ClusterClient, wanted: ClusterSettings) -> Result
         return Err(Failure::new(
             "the leader has an earlier version, which does not support --replica-range",
         )
-        .help("upgrade all servers first: deploy/upgrade.md"));
+        .help("upgrade all servers first: deploy/reference/upgrade.md"));
     }
     let (lost_after, range) = (settings.node_lost_after, settings.replica_range.range());
     let text = || format!("node lost after  {lost_after}\nreplica range    {range}\n");

@@ -1,6 +1,6 @@
 //! `wharf proxy`: shows and configures the proxies, and prints the local CA.
 
-use std::fs;
+use std::path::Path;
 
 use client::{
     Client,
@@ -10,13 +10,14 @@ use client::{
     text::{count, lines},
     views,
 };
-use model::ProxySettings;
+use model::{AccountBinding, AcmeOptions, DnsProvider, DnsZone, ProxySettings, SecretText, UpdateServer};
 use proto::v1;
 
 use super::apply::warn_of;
 use crate::{
-    args::{ConfigureProxy, Output, Proxy, ProxySetting},
-    exit::{Code, Failure, OrFail as _},
+    args::{AddZone, ConfigureProxy, Output, Proxy, ProxyDns, ProxySetting},
+    credentials::key_files::read_text,
+    exit::{Code, Failure},
     output::{eprint, print, table::Table},
 };
 
@@ -25,6 +26,11 @@ pub async fn run(client: &mut Client, verb: Proxy) -> Result<Code, Failure> {
     match verb {
         Proxy::Status(format) => status(client, &settings, &format.output).await?,
         Proxy::Configure(wanted) => configure(client, settings, *wanted).await?,
+        Proxy::Retry => {
+            store(client, &settings, false).await?;
+            print("certificates that have failed are ordered again; `wharf get routes -A` shows when\n")?;
+        }
+        Proxy::Dns(verb) => change_zones(client, settings, verb).await?,
         Proxy::Ca => {
             let help =
                 "it is created for the first route that has `tls: local` or a name such as shop.localhost";
@@ -66,11 +72,10 @@ async fn status(client: &mut Client, settings: &ProxySettings, output: &Output) 
 async fn configure(client: &mut Client, known: ProxySettings, wanted: ConfigureProxy) -> Result<(), Failure> {
     let (output, force) = (wanted.format.output.clone(), wanted.force);
     let settings = changed(known.clone(), wanted)?;
-    let request = v1::ConfigureProxyRequest { settings: Some((&settings).into()), force };
-    let answer = client.cluster().configure_proxy(request).await?.into_inner();
+    let warnings = store(client, &settings, force).await?;
     let view = views::proxy_settings(&settings);
     print(&output.render(&view, || text(&view))?)?;
-    warn_of(&answer.warnings);
+    warn_of(&warnings);
     if settings == known {
         eprint("the settings are unchanged; certificates that have failed are tried again\n");
     }
@@ -86,10 +91,59 @@ async fn configure(client: &mut Client, known: ProxySettings, wanted: ConfigureP
     Ok(())
 }
 
+/// Replaces the settings, and returns the warnings of the server.
+async fn store(client: &Client, settings: &ProxySettings, force: bool) -> Result<Vec<String>, Failure> {
+    let wire = v1::ProxySettings { acme: Some((&settings.acme).into()), ..settings.into() };
+    let answer =
+        client.cluster().configure_proxy(v1::ConfigureProxyRequest { settings: Some(wire), force }).await?;
+    let none = AcmeOptions::default();
+    if settings.acme != none && routes::setup(client).await?.settings.acme == none {
+        let reason = "the servers are too old for DNS zones, account bindings, ACME domains and wildcards";
+        return Err(Failure::new(reason).help("upgrade them with `wharf cluster upgrade`"));
+    }
+    Ok(answer.into_inner().warnings)
+}
+
+async fn change_zones(client: &Client, mut settings: ProxySettings, verb: ProxyDns) -> Result<(), Failure> {
+    let zones = &mut settings.acme.zones;
+    let (force, result) = match verb {
+        ProxyDns::Add(wanted) => {
+            let AddZone { zone, cloudflare, rfc2136, key_name, algorithm, secret_file, force } = *wanted;
+            let provider = match rfc2136.zip(key_name) {
+                Some((address, key_name)) => {
+                    DnsProvider::Rfc2136(UpdateServer { address, key_name, algorithm })
+                }
+                None => DnsProvider::Cloudflare(cloudflare.unwrap_or_default()),
+            };
+            zones.retain(|known| known.name != zone);
+            zones.push(DnsZone { name: zone.clone(), provider, secret: read_secret(&secret_file)? });
+            (force, format!("the names in {zone} now get their certificates through DNS\n"))
+        }
+        ProxyDns::Rm { zone } => {
+            let unknown =
+                || Failure::new(format!("there is no zone {zone}")).help("see `wharf proxy status`");
+            zones.remove(zones.iter().position(|known| known.name == zone).ok_or_else(unknown)?);
+            (false, format!("{zone} was removed; only its names that lead to the cluster can be renewed\n"))
+        }
+    };
+    warn_of(&store(client, &settings, force).await?);
+    print(&result)
+}
+
+fn read_secret(path: &Path) -> Result<SecretText, Failure> {
+    match read_text(path)?.trim() {
+        "" => {
+            Err(Failure::new(format!("{} is empty", path.display())).help("put the token or the key into it"))
+        }
+        text => Ok(SecretText(text.to_owned())),
+    }
+}
+
 fn changed(mut settings: ProxySettings, wanted: ConfigureProxy) -> Result<ProxySettings, Failure> {
     wanted.reset.iter().for_each(|setting| reset(&mut settings, *setting));
-    let ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots } = settings;
-    let roots = wanted.acme_ca.map(|path| fs::read_to_string(&path).or_cannot("read", &path)).transpose()?;
+    let ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots, acme } = settings;
+    let roots = wanted.acme_ca.map(|path| read_text(&path)).transpose()?;
+    let key = wanted.acme_eab_key_file.as_deref().map(read_secret).transpose()?;
     Ok(ProxySettings {
         listeners: model::Listeners {
             http_port: wanted.http_port.unwrap_or(listeners.http_port),
@@ -101,6 +155,13 @@ fn changed(mut settings: ProxySettings, wanted: ConfigureProxy) -> Result<ProxyS
         acme_directory: wanted.acme_directory.unwrap_or(acme_directory),
         acme_email: wanted.acme_email.or(acme_email),
         acme_roots: roots.or(acme_roots),
+        acme: AcmeOptions {
+            binding: wanted.acme_eab.zip(key).map(|(id, key)| AccountBinding { id, key }).or(acme.binding),
+            domains: wanted.acme_domains.unwrap_or(acme.domains),
+            domains_directory: wanted.acme_domains_directory.or(acme.domains_directory),
+            wildcards: wanted.acme_wildcards.unwrap_or(acme.wildcards),
+            zones: acme.zones,
+        },
     })
 }
 
@@ -115,6 +176,11 @@ fn reset(settings: &mut ProxySettings, setting: ProxySetting) {
         ProxySetting::AcmeDirectory => settings.acme_directory = default.acme_directory,
         ProxySetting::AcmeEmail => settings.acme_email = None,
         ProxySetting::AcmeCa => settings.acme_roots = None,
+        ProxySetting::AcmeEab => settings.acme.binding = None,
+        ProxySetting::AcmeDomains => {
+            (settings.acme.domains, settings.acme.domains_directory) = Default::default()
+        }
+        ProxySetting::AcmeWildcards => settings.acme.wildcards.clear(),
     }
 }
 
@@ -122,6 +188,9 @@ fn reset(settings: &mut ProxySettings, setting: ProxySetting) {
 fn text(settings: &views::ProxySettings) -> String {
     let labels: Vec<String> = settings.nodes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let roots = settings.acme_ca.as_ref().map(|pem| pem.matches("BEGIN CERTIFICATE").count() as u64);
+    let zones =
+        Vec::from_iter(settings.dns_zones.iter().map(|(name, provider)| format!("{name} ({provider})")));
+    let directory = settings.acme_domains_directory.as_ref().map(|url| format!(" from {url}"));
     let rows = [
         ("http-port", settings.http_port.to_string()),
         ("https-port", settings.https_port.to_string()),
@@ -131,6 +200,10 @@ fn text(settings: &views::ProxySettings) -> String {
         ("acme-directory", settings.acme_directory.clone()),
         ("acme-email", or_dash(settings.acme_email.as_ref())),
         ("acme-ca", or_dash(roots.map(|number| count(number, "certificate")))),
+        ("acme-eab", or_dash(settings.acme_eab.as_ref())),
+        ("acme-domains", text_or_dash(&settings.acme_domains.join(",")) + &directory.unwrap_or_default()),
+        ("acme-wildcards", text_or_dash(&settings.acme_wildcards.join(","))),
+        ("dns", text_or_dash(&zones.join(", "))),
     ];
     lines(rows.map(|(name, value)| format!("{name:<20} {value}")))
 }
@@ -152,10 +225,11 @@ mod tests {
     #[test]
     fn options_change_and_reset_only_their_own_setting() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        fs::write(file.path(), "-----BEGIN CERTIFICATE-----").expect("a file");
+        std::fs::write(file.path(), "-----BEGIN CERTIFICATE-----").expect("a file");
         let options = format!(
             "--http-port 81 --https-port 444 --nodes a=b,c=d --trusted-proxies 10.0.0.1,fd00::/8 \
-             --proxy-protocol-from 10.1.0.0/16 --acme-directory https://ca.test --acme-email a@b.test --acme-ca {}",
+             --proxy-protocol-from 10.1.0.0/16 --acme-directory https://ca.test --acme-email a@b.test --acme-ca {0} \
+             --acme-eab team --acme-eab-key-file {0} --acme-domains corp --acme-wildcards *.a.test",
             file.path().display()
         );
         let all = configured(&ProxySettings::default(), &options);

@@ -1,7 +1,7 @@
 //! Serializable views of the objects of a cluster, as `-o json` and `-o yaml` print them.
 //!
 //! Each function creates the view of the same name. The names and the order of the fields are a stable interface, which
-//! `deploy/commands.md` documents. Durations and sizes have their unit in the name of the field.
+//! `deploy/reference/commands.md` documents. Durations and sizes have their unit in the name of the field.
 
 mod access;
 mod cluster;

@@ -84,12 +84,24 @@ pub struct ProxySettings {
     pub acme_email: Option<String>,
     /// In PEM.
     pub acme_ca: Option<String>,
+    /// The key id of the external account binding.
+    pub acme_eab: Option<String>,
+    pub acme_domains: Vec<String>,
+    pub acme_domains_directory: Option<String>,
+    pub acme_wildcards: Vec<String>,
+    /// The providers by the names of the zones.
+    pub dns_zones: BTreeMap<String, String>,
 }
 
 pub fn proxy_settings(settings: &model::ProxySettings) -> ProxySettings {
-    let model::ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots } = settings.clone();
+    let model::ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots, acme } =
+        settings.clone();
     let Listeners { http_port, https_port, trusted_proxies, proxy_protocol_from } = listeners;
     let texts = |ranges: Vec<AddressRange>| ranges.iter().map(ToString::to_string).collect();
+    let zones = acme.zones.into_iter().map(|zone| match zone.provider {
+        model::DnsProvider::Cloudflare(_) => (zone.name, "cloudflare".to_owned()),
+        model::DnsProvider::Rfc2136(server) => (zone.name, format!("rfc2136 {}", server.address)),
+    });
     ProxySettings {
         http_port,
         https_port,
@@ -99,6 +111,11 @@ pub fn proxy_settings(settings: &model::ProxySettings) -> ProxySettings {
         acme_directory,
         acme_email,
         acme_ca: acme_roots,
+        acme_domains_directory: acme.domains_directory,
+        acme_eab: acme.binding.map(|it| it.id),
+        acme_domains: acme.domains.iter().map(ToString::to_string).collect(),
+        acme_wildcards: acme.wildcards.iter().map(ToString::to_string).collect(),
+        dns_zones: zones.collect(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The extension field `x-wharf`, which Docker ignores. `deploy/compose-keys.md` describes it.
+//! The extension field `x-wharf`, which Docker ignores. `deploy/reference/compose-keys.md` describes it.
 //!
 //! `skip` and `ignore` remove parts of the project before anything else reads it. The other fields of a service are
 //! those of a manifest, and are merged over the translation.

@@ -77,7 +77,7 @@ fn visit(field: Field<'_>, path: &str) {
                 let known: Vec<&str> = rows_at(path).map(|(known, _)| known).collect();
                 let help = match manifest::nearest(key, &known) {
                     Some(near) => format!("did you mean `{near}`?"),
-                    None => "deploy/compose-keys.md lists all keys; those of other tools begin with `x-`"
+                    None => "deploy/reference/compose-keys.md lists all keys; those of other tools begin with `x-`"
                         .to_owned(),
                 };
                 entry.refuse_key(format!("unknown key `{key}`"), help);
@@ -86,7 +86,7 @@ fn visit(field: Field<'_>, path: &str) {
     }
 }
 
-/// Returns the tables of all keys in Markdown, for `deploy/compose-keys.md`.
+/// Returns the tables of all keys in Markdown, for `deploy/reference/compose-keys.md`.
 pub fn keys_manual() -> String {
     let mut text = String::new();
     for section in table::SECTIONS {

@@ -95,7 +95,7 @@ impl<'a> Assembler<'a> {
         }
         lifecycle::treat_as_script(workload, &mut spec);
         // Stages and overlapping runs need two replicas in a slot, and scheduled jobs have no model under Docker.
-        if ["update.canary", "update.blueGreen", "update.strategy", "overlap", "schedule", "trigger"]
+        if ["update.steps", "update.blueGreen", "overlap", "schedule", "trigger"]
             .iter()
             .all(|key| owner.get(&format!("x-wharf.{key}")).is_none())
         {

@@ -25,7 +25,7 @@ use routers::Router;
 use settings::Settings;
 
 const OWN_ROUTES: &str = "write `x-wharf: { routes: [{ host: shop.example.com, port: 8080 }] }` in the routed service; \
-                          these replace its labels, and can have `basicAuth` and `allowFrom`";
+                          these replace its labels, and can have `basicAuth`, `forwardAuth` and `allowFrom`";
 
 /// A label whose key is in lower case, and without the parts that have been matched.
 #[derive(Clone)]
@@ -202,6 +202,15 @@ impl<'a> Traefik<'a> {
             if let Some(secret) = login_secret(context, &effects, sets) {
                 route["basicAuth"] = json!({ "secret": secret });
             }
+            if let Some(gate) = &effects.gate {
+                match forward_auth(context, gate.value, &effects.identity) {
+                    Some(auth) => route["forwardAuth"] = auth,
+                    None => gate.field.refuse(
+                        "the address has to be `http://SERVICE:PORT/PATH`, with a service of this project",
+                        OWN_ROUTES,
+                    ),
+                }
+            }
             let is_restricted = effects.restricts() || !found.clients.is_empty();
             candidates.push(Candidate {
                 rank: (is_restricted, !router.is_plain()),
@@ -211,6 +220,17 @@ impl<'a> Traefik<'a> {
         }
         candidates
     }
+}
+
+fn forward_auth(context: &Context<'_>, url: &str, headers: &[&str]) -> Option<Json> {
+    let rest = url.strip_prefix("http://")?;
+    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let (host, port) = authority.split_once(':').unwrap_or((authority, "80"));
+    let is_meant =
+        |service: Field<'_>| service.key == host || service.text_at("container_name") == Some(host);
+    let asked = context.workloads.all.iter().find(|workload| workload.members().any(is_meant))?;
+    let (port, path) = (port.parse::<u16>().ok()?, format!("/{}", path.trim_start_matches('/')));
+    Some(json!({ "service": asked.name.as_str(), "port": port, "path": path, "headers": headers }))
 }
 
 /// Traefik uses the lowest port of a container, which can also be one that only the image declares.

@@ -180,7 +180,7 @@ fn refuses_more_services_or_list_items_than_the_limits() {
 #[test]
 fn manual_lists_all_keys_and_has_valid_examples() {
     const MARKER: &str = "<!-- From here on, `UPDATE_EXPECT=1 cargo test -p compose` writes this file. -->\n";
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/compose-keys.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/reference/compose-keys.md");
     let text = fs::read_to_string(&path).unwrap();
     let (introduction, _) = text.split_once(MARKER).unwrap();
     compare(&path, &format!("{introduction}{MARKER}{}", compose::keys_manual()));

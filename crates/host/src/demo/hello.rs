@@ -28,7 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use cli::{eprint, say};
-use http_body_util::Full;
+use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, Response, StatusCode, body::Incoming, header, service::service_fn};
 use hyper_util::rt::TokioIo;
 use tokio::{
@@ -184,13 +184,13 @@ async fn drain(listener: TcpListener, mut connections: JoinSet<()>, hello: Arc<H
 async fn answer(stream: tokio::net::TcpStream, hello: Arc<Hello>) {
     let service = service_fn(move |request| {
         let hello = hello.clone();
-        async move { Ok::<_, Infallible>(respond(&hello, &request).await) }
+        async move { Ok::<_, Infallible>(respond(&hello, request).await) }
     });
     // Fails only if the client closes the connection early.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-async fn respond(hello: &Hello, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+async fn respond(hello: &Hello, mut request: Request<Incoming>) -> Response<Full<Bytes>> {
     if hello.hang {
         std::future::pending::<()>().await;
     }
@@ -199,6 +199,12 @@ async fn respond(hello: &Hello, request: &Request<Incoming>) -> Response<Full<By
             (StatusCode::INTERNAL_SERVER_ERROR, "failing (HELLO_FAIL_HEALTH)\n".to_owned())
         }
         "/healthz" => (StatusCode::OK, "ok\n".to_owned()),
+        // These two measure the speed of a link.
+        "/download" => (StatusCode::OK, "\0".repeat(32 << 20)),
+        "/upload" => {
+            while let Some(Ok(_)) = request.body_mut().frame().await {}
+            (StatusCode::OK, "ok\n".to_owned())
+        }
         "/metrics" => {
             (StatusCode::OK, format!("hello_requests_total {}\n", hello.served.load(Ordering::Relaxed)))
         }

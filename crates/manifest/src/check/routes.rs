@@ -1,8 +1,6 @@
 //! Rules of the routes of one service. The servers check conflicts with other services.
 
-use model::{
-    BackendProtocol, HostName, Port, Protocol, Route, RouteTimeouts, ServiceSpec, Tls, probe::ProbePort,
-};
+use model::{BackendProtocol, HostName, Port, Protocol, Route, RouteTimeouts, ServiceSpec, probe::ProbePort};
 
 use super::{Violation, repeated};
 use crate::leaf::route::Url;
@@ -43,6 +41,10 @@ pub(super) fn check(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
                 violations
                     .push(Violation::new(path(i).at("stripPrefix"), message, help).involving_path(path(i)));
             }
+        }
+        if route.basic_auth.is_some() && route.forward_auth.is_some() {
+            let (message, help) = ("the route has both `basicAuth` and `forwardAuth`", "remove one of them");
+            violations.push(Violation::new(path(i).at("forwardAuth"), message, help).involving_path(path(i)));
         }
         violations.extend(certificate(i, routes));
     }
@@ -102,6 +104,8 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
         access_log: _,
         public: _,
         max_errors: _,
+        backend_tls,
+        forward_auth,
     } = route;
     let for_replicas = [
         ("port", port.is_some()),
@@ -111,6 +115,8 @@ fn options_of_redirect(index: usize, route: &Route) -> impl Iterator<Item = Viol
         ("timeouts", *timeouts != RouteTimeouts::default()),
         ("stickyCookie", sticky_cookie.is_some()),
         ("compress", *compress),
+        ("scheme", *backend_tls),
+        ("forwardAuth", forward_auth.is_some()),
     ];
     for_replicas.into_iter().filter(|(_, is_set)| *is_set).map(move |(field, _)| {
         let message = format!("a route with `redirect` has no `{field}`");
@@ -140,19 +146,12 @@ fn redirect_loop(index: usize, routes: &[Route]) -> Option<Violation> {
 fn certificate(index: usize, routes: &[Route]) -> Option<Violation> {
     let (Route { host, tls, .. }, at) = (&routes[index], path(index).at("tls"));
     let first = routes.iter().position(|route| route.host == *host)?;
-    let violation = if routes[first].tls != *tls {
+    (routes[first].tls != *tls).then(|| {
         let message = format!("the routes for `{host}` differ in `tls`");
         let violation =
             Violation::new(at, message, "a host has one certificate: write the same in all of them");
         let involves = vec![path(first).at("tls"), path(first)];
         Violation { involves, label: Some("the first route for this host"), ..violation }
-    } else if first == index && *tls == Tls::Auto && host.wildcard_parent().is_some() && !host.is_private() {
-        let message = format!("wharf cannot order a certificate for the wildcard `{host}`");
-        let help = "CAs require a DNS challenge for it: provide your own with `tls: { secret: NAME }`, write \
-                    `tls: local`, or write a route for each name";
-        Violation::new(at, message, help)
-    } else {
-        return None;
-    };
-    Some(violation.involving_path(path(index)))
+            .involving_path(path(index))
+    })
 }

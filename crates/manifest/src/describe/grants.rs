@@ -19,7 +19,11 @@ const MAX_ITEMS: usize = 256;
 pub(super) fn grants() -> Record<Grants> {
     let set = |item| Set(List { item, min: 0, max: MAX_ITEMS });
     let host_path = folder("HostPathGrant", "A file, or a folder with everything below it.", HOST_PATH);
-    let nfs = folder("NfsGrant", "Exactly this folder: a link could lead out of one below it.", NFS_FOLDER);
+    let nfs = folder(
+        "NfsGrant",
+        "One folder. Subfolders are not granted, because a link could lead outside.",
+        NFS_FOLDER,
+    );
     let list = |item| List { item, min: 0, max: MAX_ITEMS };
     let fields = Fields::<Grants>::new()
         .field("hostPaths", "The paths of nodes that `hostPath` may mount.", list(host_path), lens!(host_paths))

@@ -58,7 +58,7 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
         .required(
             "target",
             "An absolute path in the container. A config, secret or image with the target of a volume is \
-             [copied into it](../deploy/volumes.md#files-of-a-deploy).",
+             [copied into it](../deploy/reference/volumes.md#files-of-a-deploy).",
             PATH,
             lens!(target),
         )
@@ -314,7 +314,7 @@ fn host_path() -> Record<HostPath> {
         )
         .field(
             "pin",
-            "Whether the path is [data on one node](../deploy/volumes.md#folders-of-hosts), to which it ties \
+            "Whether the path is [data on one node](../deploy/reference/volumes.md#folders-of-hosts), to which it ties \
              the replicas. Write `false` if all nodes have the same files there.",
             BOOLEAN,
             lens!(pin),

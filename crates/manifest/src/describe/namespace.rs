@@ -52,7 +52,7 @@ fn make_document() -> Record<NamespaceDocument> {
     );
     let spec = spec.optional(
         "grants",
-        "The [access to hosts](../deploy/grants.md) that the role `ci` may give to services. Without it, none.",
+        "The [access to hosts](../deploy/reference/grants.md) that the role `ci` may give to services. Without it, none.",
         super::grants::grants(),
         lens!(allowance.grants),
     );

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::{BackendProtocol, Bytes, HostName, Millis, Name, Route, RouteTimeouts, Tls};
+use model::{BackendProtocol, Bytes, ForwardAuth, HostName, Millis, Name, Route, RouteTimeouts, Tls};
 
 use super::allow_from::ADDRESSES;
 use super::no_name;
 use super::template::{DAY, HOUR};
 use crate::leaf::amount::{Memory, Span};
 use crate::leaf::route::{
-    COOKIE_NAME, HEADER_VALUE, HOST, PATH_PREFIX, REDIRECT, SHARE, TLS_WORD, TOKEN_PATTERN, is_token,
+    COOKIE_NAME, HEADER_VALUE, HOST, IDENTITY_HEADER, PATH_PREFIX, REDIRECT, REQUEST_TARGET,
+    RESERVED_HEADERS, SHARE, TLS_WORD, TOKEN_PATTERN, is_token,
 };
 use crate::leaf::word::{NAME, PROBE_PORT};
-use crate::leaf::{BOOLEAN, OneOf};
+use crate::leaf::{BOOLEAN, Int, OneOf};
 use crate::shape::checked::Checked;
 use crate::shape::or_text::OrText;
 use crate::shape::record::{Fields, Lens, Record, lens};
@@ -23,22 +24,6 @@ type Headers = BTreeMap<String, String>;
 /// Limits of the headers of one route. Every node receives them, and every response contains them.
 const MAX_HEADERS: usize = 32;
 const MAX_HEADER_BYTES: usize = 8 << 10;
-
-/// The headers that describe one connection, or how the body is transferred. Source: RFC 9110, sections 7.6.1 and 8.
-const RESERVED_HEADERS: [&str; 12] = [
-    "connection",
-    "content-encoding",
-    "content-length",
-    "content-range",
-    "keep-alive",
-    "proxy-authenticate",
-    "proxy-authorization",
-    "proxy-connection",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
 
 pub(super) fn routes() -> List<Record<Route>> {
     let placeholder = HostName::new("unnamed.localhost").expect("it is a host name");
@@ -66,9 +51,15 @@ fn destination() -> Fields<Route> {
         .optional("port", "One of the service's TCP ports. By default its only one.", PROBE_PORT, lens!(port))
         .field(
             "protocol",
-            "The protocol from the proxy to the replicas, always without TLS. `auto`: HTTP/2 for gRPC, otherwise HTTP/1.1.",
+            "The protocol from the proxy to the replicas. `auto`: HTTP/2 for gRPC, otherwise HTTP/1.1.",
             PROTOCOL,
             lens!(protocol),
+        )
+        .field(
+            "scheme",
+            "`https` for replicas that accept only TLS. Their certificates are not verified.",
+            OneOf(&[("http", false), ("https", true)]),
+            lens!(backend_tls),
         )
         .field("stripPrefix", "Whether replicas get requests without `path`.", BOOLEAN, lens!(strip_prefix))
         .optional(
@@ -95,6 +86,7 @@ fn with_options(fields: Fields<Route>) -> Fields<Route> {
     fields
         .field("headers", "Headers to set in all responses. An empty text removes one.", headers(), lens!(headers))
         .optional("basicAuth", "Asks clients for a user name and a password.", users, lens!(basic_auth))
+        .optional("forwardAuth", "Asks another service whether a request may pass.", forward_auth(), lens!(forward_auth))
         .field(
             "allowFrom",
             "The addresses of the clients that may use the route. By default all.",
@@ -129,6 +121,33 @@ fn with_options(fields: Fields<Route>) -> Fields<Route> {
         )
         .field("compress", "Whether the proxy compresses responses that contain text.", BOOLEAN, lens!(compress))
         .field("accessLog", "Whether requests are recorded for `wharf logs --access`.", BOOLEAN, lens!(access_log))
+}
+
+fn forward_auth() -> Record<ForwardAuth> {
+    let fields = Fields::<ForwardAuth>::new()
+        .required("service", "The service to ask.", NAME, lens!(service))
+        .optional("namespace", "Its namespace. By default that of the route.", NAME, lens!(namespace))
+        .required("port", "Its port for plain HTTP.", Int { min: 1, max: u16::MAX }, lens!(port))
+        .field("path", "The path of the question, with an optional query.", REQUEST_TARGET, lens!(path))
+        .field(
+            "headers",
+            "The headers of its answer that replicas get. Clients cannot send them to any route of this service.",
+            List { item: IDENTITY_HEADER, min: 0, max: MAX_HEADERS },
+            lens!(headers),
+        );
+    let default = ForwardAuth {
+        service: no_name(),
+        namespace: None,
+        port: 80,
+        path: "/".to_owned(),
+        headers: Vec::new(),
+    };
+    Record::new(
+        "ForwardAuth",
+        "A service that admits a request with a status of 2xx. Clients get its other answers.",
+        default,
+        fields,
+    )
 }
 
 /// Returns a record of the form `{ secret: NAME }`.

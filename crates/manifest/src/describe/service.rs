@@ -26,7 +26,7 @@ pub(crate) fn spec() -> Via<Record<Written>, ServiceSpec> {
         let names = outside_template_of_service();
         let (last, others) = names.split_last().expect("there are such fields");
         let others = others.join("`, `");
-        format!("How replicas are replaced when anything of the spec but `{others}` and `{last}` changes.")
+        format!("How replicas are replaced. Changes of these fields replace none: `{others}` and `{last}`.")
     });
     let fields = Fields::<Written>::new()
         .field(
@@ -122,15 +122,15 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
         )
         .field(
             "imageVolumes",
-            "`keep`: an apply adds [a volume](../deploy/volumes.md#volumes-of-images) for each path that an \
+            "`keep`: an apply adds [a volume](../deploy/reference/volumes.md#volumes-of-images) for each path that an \
              image declares with `VOLUME`. `discard`: these files are lost with their replica.",
             OneOf(&[("discard", ImageVolumes::Discard), ("keep", ImageVolumes::Keep)]),
             lens!(image_volumes),
-        ).field("backup", "The [off-site backups](../deploy/backups.md) of the volumes.", backup::policy(), lens!(backup))
+        ).field("backup", "The [off-site backups](../deploy/reference/backups.md) of the volumes.", backup::policy(), lens!(backup))
         .field(
             "networks",
             "Services of any namespace with [a common \
-             network](../deploy/network.md#networks-between-namespaces) may connect to each other, and find \
+             network](../deploy/reference/network.md#networks-between-namespaces) may connect to each other, and find \
              each other by name.",
             List { item: NAME, min: 0, max: 64 },
             lens!(networks),
@@ -182,7 +182,7 @@ fn settings() -> Fields<ServiceSpec> {
         )
         .field(
             "serveUnready",
-            "Whether connections by name and at published ports go to replicas that are not ready while none is. Routes use \
+            "If no replica is ready, whether unready ones get connections by name and at published ports. Routes use \
              ready replicas only. A change replaces no replica.",
             BOOLEAN,
             lens!(serve_unready),

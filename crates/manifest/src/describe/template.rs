@@ -213,7 +213,7 @@ fn restart() -> Record<RestartPolicy> {
         .field(
             "policy",
             "`always`, `on-failure` (after an exit code other than 0, or a signal) or `never`. `once` is for \
-             [scripts](../deploy/jobs.md#scripts), which only a deploy starts.",
+             [scripts](../deploy/reference/jobs.md#scripts), which only a deploy starts.",
             WHEN,
             lens!(when),
         )

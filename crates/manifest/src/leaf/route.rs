@@ -157,6 +157,48 @@ pub(crate) fn is_token(name: &str) -> bool {
 
 pub(crate) const TOKEN_PATTERN: &str = "^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$";
 
+/// The headers that describe one connection, or how the body is transferred. Source: RFC 9110, sections 7.6.1 and 8.
+pub(crate) const RESERVED_HEADERS: [&str; 12] = [
+    "connection",
+    "content-encoding",
+    "content-length",
+    "content-range",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// A header with which `forwardAuth` describes the user.
+pub(crate) const IDENTITY_HEADER: Leaf<String> = Leaf {
+    expected: "the name of a header such as `Remote-User`",
+    read: |scalar| match text(scalar)? {
+        name if RESERVED_HEADERS.iter().chain(&["host"]).any(|it| it.eq_ignore_ascii_case(name)) => {
+            refuse("cannot be copied", "remove it: the proxy manages this header")
+        }
+        name if is_token(name) => Ok(name.to_owned()),
+        _ => Err(Invalid::Value),
+    },
+    write: |name| json!(name),
+    schema: || json!({ "type": "string", "pattern": TOKEN_PATTERN }),
+};
+
+pub(crate) const REQUEST_TARGET: Leaf<String> = Leaf {
+    expected: "a path such as `/oauth2/auth`, in which spaces and quotes are written as `%20` and `%22`",
+    read: |scalar| {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "/-._~%!&'()*+,;=:@?".contains(c);
+        let path = text(scalar)?;
+        let is_valid = path.starts_with('/') && path.len() <= MAX_PATH_BYTES && path.chars().all(is_allowed);
+        if is_valid { Ok(path.to_owned()) } else { Err(Invalid::Value) }
+    },
+    write: |path| json!(path),
+    schema: || json!({ "type": "string", "pattern": "^/[!-~]*$", "maxLength": MAX_PATH_BYTES }),
+};
+
 pub(crate) const HEADER_VALUE: Leaf<String> = Leaf {
     expected: "one line of at most 4096 ASCII characters",
     read: |scalar| match text(scalar)? {

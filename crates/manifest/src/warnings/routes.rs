@@ -19,7 +19,6 @@ pub(super) fn of(document: &Node, spec: &ServiceSpec) -> Vec<Fault> {
         found.extend(closed(i, route, spec));
         found.extend(likely_loop(i, &spec.routes));
     }
-    found.extend(not_probed(spec));
     found.extend(labels_of_other_proxies(document).filter(|_| spec.routes.is_empty() && !spec.is_job()));
     let fault = |(at, message, help): Warning| Fault {
         message,
@@ -88,19 +87,6 @@ fn likely_loop(index: usize, routes: &[Route]) -> Option<Warning> {
             "the target of this redirect matches its own route".to_owned(),
             help.to_owned(),
         )
-    })
-}
-
-fn not_probed(spec: &ServiceSpec) -> Option<Warning> {
-    let port = spec.routes.iter().find_map(|route| port_of(route, spec))?;
-    let mut probes = spec.template.containers().map(|container| &container.health);
-    (!probes.any(|health| health.readiness.is_some() || health.startup.is_some())).then(|| {
-        let message = "without a readiness probe, a rollout can stop the old replicas before the new ones listen";
-        let help = format!(
-            "add `health: {{ readiness: {{ tcp: {{ port: {} }} }} }}`, or the same as `startup` if the image has a HEALTHCHECK",
-            port.name
-        );
-        (Path::of("spec.routes"), message.to_owned(), help)
     })
 }
 

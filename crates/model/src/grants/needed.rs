@@ -137,6 +137,8 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
             access_log: _,
             public: _,
             max_errors: _,
+            backend_tls: _,
+            forward_auth: _, // The `allowFrom` of the other service bounds it.
         } = route;
     }
 }

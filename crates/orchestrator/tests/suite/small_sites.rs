@@ -1,4 +1,4 @@
-//! Whole rollouts of one replica with the defaults of Compose, under random traffic. `deploy/canaries.md` has the table.
+//! Whole rollouts of one replica with the defaults of Compose, under random traffic. `deploy/reference/canaries.md` has the table.
 
 use model::{
     CountOrPercent, Desired, IdSource, Millis, RevisionNumber, RolloutPhase, Route, ServiceSpec, UpdateOrder,
@@ -88,6 +88,7 @@ fn the_manual_states_the_shares_of_missed_and_needless_rollbacks() {
         table += "\n";
     }
     let manual =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/canaries.md")).unwrap();
-    assert!(manual.contains(&table), "deploy/canaries.md lacks these rows:\n{table}");
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/reference/canaries.md"))
+            .unwrap();
+    assert!(manual.contains(&table), "deploy/reference/canaries.md lacks these rows:\n{table}");
 }

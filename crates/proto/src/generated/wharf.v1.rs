@@ -874,6 +874,12 @@ pub struct Route {
     /// The percentage of failed requests above which the route is a problem. Absent: 50.
     #[prost(uint32, optional, tag = "19")]
     pub max_errors: ::core::option::Option<u32>,
+    /// The replicas expect TLS.
+    #[prost(bool, tag = "20")]
+    pub backend_tls: bool,
+    /// Optional.
+    #[prost(message, optional, tag = "21")]
+    pub forward_auth: ::core::option::Option<ForwardAuth>,
     /// Absent: a certificate from ACME, or from the local CA for a private name.
     #[prost(oneof = "route::Tls", tags = "14, 15, 16")]
     pub tls: ::core::option::Option<route::Tls>,
@@ -895,6 +901,22 @@ pub mod route {
         #[prost(message, tag = "16")]
         Off(Off),
     }
+}
+/// The service that decides whether a request may pass.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForwardAuth {
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// Absent: that of the route.
+    #[prost(string, optional, tag = "2")]
+    pub namespace: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "3")]
+    pub port: u32,
+    #[prost(string, tag = "4")]
+    pub path: ::prost::alloc::string::String,
+    /// The headers of its answer that replicas get.
+    #[prost(string, repeated, tag = "5")]
+    pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RouteTimeouts {
@@ -3695,6 +3717,69 @@ pub struct ProxySettings {
     /// Further CA certificates in PEM with which to verify the ACME server.
     #[prost(string, optional, tag = "5")]
     pub acme_roots: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent: the defaults, or in a request of a user the stored options.
+    #[prost(message, optional, tag = "6")]
+    pub acme: ::core::option::Option<AcmeOptions>,
+}
+/// Answers have empty secrets. In a request, an entry keeps its secret if it is as the answer had it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AcmeOptions {
+    /// Optional.
+    #[prost(message, optional, tag = "1")]
+    pub binding: ::core::option::Option<AccountBinding>,
+    /// The private domains whose certificates come from the ACME server.
+    #[prost(string, repeated, tag = "2")]
+    pub domains: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The hosts that match one of these share its certificate.
+    #[prost(string, repeated, tag = "3")]
+    pub wildcards: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub zones: ::prost::alloc::vec::Vec<DnsZone>,
+    /// The directory for `domains`. Absent: that for all other names.
+    #[prost(string, optional, tag = "5")]
+    pub domains_directory: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct AccountBinding {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// In base64.
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+}
+/// A zone in which the leader may write the records of challenges.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct DnsZone {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The API token, or the TSIG key in base64.
+    #[prost(string, tag = "4")]
+    pub secret: ::prost::alloc::string::String,
+    #[prost(oneof = "dns_zone::Provider", tags = "2, 3")]
+    pub provider: ::core::option::Option<dns_zone::Provider>,
+}
+/// Nested message and enum types in `DnsZone`.
+pub mod dns_zone {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[prost(skip_debug)]
+    pub enum Provider {
+        /// The URL of its API.
+        #[prost(string, tag = "2")]
+        Cloudflare(::prost::alloc::string::String),
+        #[prost(message, tag = "3")]
+        Rfc2136(super::UpdateServer),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateServer {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub key_name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub algorithm: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProxyListeners {
@@ -3709,7 +3794,7 @@ pub struct ProxyListeners {
     #[prost(string, repeated, tag = "4")]
     pub proxy_protocol_from: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// In the following messages, an issuer is the URL of an ACME directory, or empty for the local CA.
+/// In the following messages, an issuer is the URL of an ACME directory, empty for the local CA, or `user`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
 pub struct IssuerAccount {
@@ -3788,6 +3873,9 @@ pub mod route_certificate {
         /// Set after a failed validation.
         #[prost(message, optional, tag = "6")]
         pub resolution: ::core::option::Option<Resolution>,
+        /// When the CA counts none of the failed validations any more.
+        #[prost(uint64, optional, tag = "7")]
+        pub forgiven_at_unix_ms: ::core::option::Option<u64>,
     }
     /// The addresses of the host: the lowest ones, and the number of the others.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3812,6 +3900,9 @@ pub struct ListedProxies {
     /// The nodes that run no proxy.
     #[prost(fixed64, repeated, tag = "2")]
     pub except: ::prost::alloc::vec::Vec<u64>,
+    /// The drained nodes.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub leaving: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListedRoute {
@@ -4032,6 +4123,9 @@ pub struct ProxyStatus {
     /// The ports at which the proxy gets connections. Routes that need no others work even without `is_listening`.
     #[prost(uint32, repeated, tag = "8")]
     pub open_ports: ::prost::alloc::vec::Vec<u32>,
+    /// A load balancer has asked for the health of this host within the last minute.
+    #[prost(bool, tag = "9")]
+    pub is_health_checked: bool,
 }
 /// The responses of one route and revision.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7261,7 +7355,7 @@ pub struct GetOverviewRequest {
     #[prost(bool, tag = "2")]
     pub only_problems: bool,
 }
-/// A condition that needs the attention of a person. `deploy/problems.md` lists the kinds.
+/// A condition that needs the attention of a person. `deploy/reference/problems.md` lists the kinds.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Problem {
     /// Such as `crash-loop`. Newer servers may have further kinds.
@@ -8130,6 +8224,8 @@ pub mod forecast_drain_response {
         pub name: ::prost::alloc::string::String,
         #[prost(string, tag = "2")]
         pub text: ::prost::alloc::string::String,
+        #[prost(bool, tag = "3")]
+        pub moves: bool,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -13018,6 +13114,9 @@ pub struct ProxyConfig {
     /// By the ids of the contents.
     #[prost(btree_map = "fixed64, message", tag = "3")]
     pub values: ::prost::alloc::collections::BTreeMap<u64, GetValuesResponse>,
+    /// Health checks of load balancers fail.
+    #[prost(bool, tag = "4")]
+    pub is_leaving: bool,
 }
 /// Nested message and enum types in `ProxyConfig`.
 pub mod proxy_config {

@@ -43,7 +43,16 @@ pub(crate) fn route() -> BoxedStrategy<Route> {
         .prop_map(|(target, (basic_auth, allow_from, max_body), headers, timeouts, sticky_cookie, flags)| {
             let (host, path, port, protocol, redirect, tls) = target;
             let [strip_prefix, compress, access_log, public] = flags;
+            let forward_auth = basic_auth.clone().map(|service| model::ForwardAuth {
+                namespace: public.then(|| service.clone()),
+                service,
+                port: 9091,
+                path: path.clone(),
+                headers: headers.keys().cloned().collect(),
+            });
             Route {
+                forward_auth,
+                backend_tls: compress,
                 host,
                 path,
                 port,
@@ -102,6 +111,7 @@ fn listeners() -> impl Strategy<Value = Listeners> {
 pub(crate) fn proxy_settings() -> BoxedStrategy<ProxySettings> {
     let some = (listeners(), map(), text(), option::of(text()), option::of(text())).prop_map(
         |(listeners, nodes, acme_directory, acme_email, acme_roots)| ProxySettings {
+            acme: acme_email.as_deref().map(acme_options).unwrap_or_default(),
             listeners,
             nodes,
             acme_directory,
@@ -112,8 +122,32 @@ pub(crate) fn proxy_settings() -> BoxedStrategy<ProxySettings> {
     prop_oneof![Just(ProxySettings::default()), some].boxed()
 }
 
+fn acme_options(text: &str) -> model::AcmeOptions {
+    let secret = SecretText(text.to_owned());
+    let server = model::UpdateServer {
+        address: "ns.test".into(),
+        key_name: "key".into(),
+        algorithm: "hmac-sha256".into(),
+    };
+    let providers =
+        [model::DnsProvider::Cloudflare("https://dns.test".into()), model::DnsProvider::Rfc2136(server)];
+    model::AcmeOptions {
+        zones: providers
+            .map(|provider| model::DnsZone { name: "a.test".into(), provider, secret: secret.clone() })
+            .into(),
+        binding: Some(model::AccountBinding { id: "id".into(), key: secret }),
+        domains_directory: Some(text.to_owned()),
+        domains: vec!["corp".parse().unwrap()],
+        wildcards: vec!["*.a.test".parse().unwrap()],
+    }
+}
+
 fn issuer() -> impl Strategy<Value = Issuer> {
-    prop_oneof![Just(Issuer::Local), text().prop_map(|path| Issuer::Acme(format!("https://ca.test/{path}")))]
+    prop_oneof![
+        Just(Issuer::Local),
+        Just(Issuer::User),
+        text().prop_map(|path| Issuer::Acme(format!("https://ca.test/{path}")))
+    ]
 }
 
 fn challenge() -> impl Strategy<Value = Option<Challenge>> {
@@ -136,8 +170,10 @@ pub(crate) fn certificate() -> BoxedStrategy<Certificate> {
     let validation = (vec(any::<std::net::IpAddr>(), 0..3), any::<u32>())
         .prop_map(|(first, more)| Cause::Validation { first, more });
     let cause = prop_oneof![Just(Cause::Other), Just(Cause::DemandedPause), validation];
-    let failure = (text(), cause, any::<u32>(), time(), time())
-        .prop_map(|(reason, cause, count, at, retry_at)| OrderFailure { reason, cause, count, at, retry_at });
+    let failure =
+        (text(), cause, any::<u32>(), time(), time()).prop_map(|(reason, cause, count, at, retry_at)| {
+            OrderFailure { reason, cause, count, at, retry_at, forgiven_at: (at < retry_at).then_some(at) }
+        });
     (host(), issuer(), option::of(issued), option::of(order), option::of(failure))
         .prop_map(|(host, issuer, issued, order, failure)| Certificate {
             host,
@@ -162,8 +198,11 @@ pub(crate) fn routing_change() -> BoxedStrategy<RoutingChange> {
 }
 
 pub(crate) fn listed_proxies() -> BoxedStrategy<Arc<ListedProxies>> {
-    let some = (listeners(), btree_set(node_id(), 0..3))
-        .prop_map(|(listeners, except)| ListedProxies { listeners, except });
+    let some = (listeners(), btree_set(node_id(), 0..3)).prop_map(|(listeners, except)| ListedProxies {
+        listeners,
+        leaving: except.iter().skip(1).copied().collect(),
+        except,
+    });
     prop_oneof![Just(ListedProxies::default()), some].prop_map(Arc::new).boxed()
 }
 
@@ -194,8 +233,14 @@ pub(crate) fn listed_routing() -> BoxedStrategy<ListedService> {
 pub(crate) fn proxy_config() -> impl Strategy<Value = ProxyConfig> {
     let service = (listed_routing().prop_map(Arc::new), btree_map(address(), number(), 0..3))
         .prop_map(|(listed, backends)| ProxiedService { listed, backends });
-    (listeners(), btree_map(key(), service, 0..3), btree_map(content_id(), values(), 0..3))
-        .prop_map(|(listeners, services, values)| ProxyConfig { listeners, services, values })
+    (listeners(), btree_map(key(), service, 0..3), btree_map(content_id(), values(), 0..3)).prop_map(
+        |(listeners, services, values)| ProxyConfig {
+            is_leaving: values.is_empty(),
+            listeners,
+            services,
+            values,
+        },
+    )
 }
 
 pub(crate) fn proxy_report() -> impl Strategy<Value = ProxyReport> {

@@ -70,6 +70,7 @@ fn certificate() -> Certificate {
         }),
         order: Some(Order { url: "https://ca.test/order/1".to_owned(), key, challenge, started_at: AT }),
         failure: Some(OrderFailure {
+            forgiven_at: None,
             reason: "refused".to_owned(),
             cause: OrderFailureCause::Other,
             count: 1,

@@ -17,8 +17,9 @@ use hyper::{
     http::{request, response},
 };
 use rustix::net::{RecvFlags, recv, sockopt::set_tcp_user_timeout};
-use tokio::{io::AsyncWrite, net::TcpStream, time::Instant};
+use tokio::{io::AsyncWrite, time::Instant};
 
+use super::socket::Socket;
 use crate::{
     alarm::Alarm,
     client::poll_bytes,
@@ -37,7 +38,7 @@ const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(2);
 const IDLE_OUTPUT_BYTES: usize = 4 << 10;
 
 pub(crate) struct Http1 {
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
     /// The bytes of the request that the socket has not taken yet.
     output: Vec<u8>,
     /// `None` once all of the body is in `output`.
@@ -58,7 +59,7 @@ pub(crate) struct Http1 {
 }
 
 impl Http1 {
-    pub fn new(stream: TcpStream) -> Box<Http1> {
+    pub fn new(stream: Box<dyn Socket>) -> Box<Http1> {
         Box::new(Http1 {
             stream,
             output: Vec::new(),
@@ -114,7 +115,9 @@ impl Http1 {
         }
         let more = loop {
             let can_go_on = self.write_some(cx)?;
-            match poll_bytes(&mut self.stream, cx)? {
+            // TLS keeps what the socket has not taken. The reading side finds any error.
+            drop(Pin::new(&mut self.stream).poll_flush(cx));
+            match poll_bytes(&mut *self.stream, cx)? {
                 Poll::Ready(more) => break more,
                 Poll::Pending if can_go_on => {}
                 Poll::Pending => return Poll::Pending,
@@ -164,15 +167,13 @@ impl Http1 {
             return false;
         }
         self.output.shrink_to(IDLE_OUTPUT_BYTES);
-        let is_silent =
-            self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        self.has_ended |= !is_silent || !std::mem::take(&mut self.input).is_empty();
+        self.has_ended |= !self.stream.is_silent() || !std::mem::take(&mut self.input).is_empty();
         !self.has_ended
     }
 
     /// Asks the kernel whether the replica has closed the connection, which it knows earlier than the runtime.
     pub fn is_open(&self) -> bool {
-        recv(&self.stream, &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT)
+        recv(self.stream.tcp(), &mut [0; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT)
             == Err(rustix::io::Errno::AGAIN)
     }
 
@@ -181,14 +182,14 @@ impl Http1 {
     pub fn expect_acknowledgment(&mut self, is_expected: bool) {
         let timeout_ms = if is_expected { ACKNOWLEDGE_TIMEOUT.as_millis() as u32 } else { 0 };
         if self.expects_acknowledgment != is_expected
-            && set_tcp_user_timeout(&self.stream, timeout_ms).is_ok()
+            && set_tcp_user_timeout(self.stream.tcp(), timeout_ms).is_ok()
         {
             self.expects_acknowledgment = is_expected;
         }
     }
 
     /// Returns the socket of an upgraded connection, and the bytes that were already read from it.
-    pub fn into_upgraded(mut self: Box<Http1>) -> (TcpStream, Bytes) {
+    pub fn into_upgraded(mut self) -> (Box<dyn Socket>, Bytes) {
         self.expect_acknowledgment(false);
         (self.stream, self.input)
     }

@@ -16,8 +16,9 @@ use hyper::{
     http::response,
 };
 use hyper_util::rt::TokioIo;
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 
+use super::socket::Socket;
 use crate::{
     alarm::Alarm,
     core::retry::Failure,
@@ -47,7 +48,7 @@ pub(super) struct Stream {
 }
 
 impl Http2 {
-    pub async fn open(stream: TcpStream) -> hyper::Result<Http2> {
+    pub async fn open(stream: Box<dyn Socket>) -> hyper::Result<Http2> {
         // The window of the connection covers all streams, so that a slow client does not stall the others.
         let (sender, connection) = Builder::new(LocalExecutor)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)

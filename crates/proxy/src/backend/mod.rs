@@ -3,6 +3,7 @@
 mod http1;
 mod http2;
 mod pool;
+mod socket;
 
 use std::{
     future::poll_fn,
@@ -23,12 +24,16 @@ use hyper::{
     header::{CONNECTION, HeaderValue},
     http::{request, response},
 };
+use model::Route;
 pub(crate) use pool::Pool;
 use rustix::io::Errno;
+use rustls::pki_types::ServerName;
+pub(crate) use socket::Socket;
 use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
 };
+use tokio_rustls::TlsConnector;
 
 use crate::{
     core::{
@@ -100,7 +105,7 @@ impl Lease {
         self.was_reused
     }
 
-    pub async fn connect(&mut self, version: Version, limit: Duration) -> Result<(), Failure> {
+    pub async fn connect(&mut self, route: &Route, version: Version, limit: Duration) -> Result<(), Failure> {
         let connected = timeout(limit, TcpStream::connect(self.target.address)).await;
         let stream = connected.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
             match Errno::from_io_error(self.cause.insert(error)) {
@@ -113,6 +118,13 @@ impl Lease {
         })?;
         const CLOSED: Failure = Failure::Closed { was_reused: false, was_sent: false };
         stream.set_nodelay(true).map_err(|_| CLOSED)?;
+        let stream: Box<dyn Socket> = match route.backend_tls {
+            false => Box::new(stream),
+            true => Box::pin(self.encrypt(stream, route, version)).await.map_err(|error| {
+                self.cause = Some(error);
+                Failure::Refused
+            })?,
+        };
         self.channel = Some(if version == Version::HTTP_2 {
             let shared = Http2::open(stream).await.map_err(|_| CLOSED)?;
             self.worker.pool.put_http2(&self.target, shared.clone());
@@ -126,6 +138,20 @@ impl Lease {
             Channel::Http1(connection)
         });
         Ok(())
+    }
+
+    async fn encrypt(
+        &self,
+        stream: TcpStream,
+        route: &Route,
+        version: Version,
+    ) -> io::Result<Box<dyn Socket>> {
+        let shared = &self.worker.shared;
+        let connector =
+            TlsConnector::from(shared.backend_tls[usize::from(version == Version::HTTP_2)].clone());
+        // A wildcard is no valid name, and an address is not sent.
+        let name = ServerName::try_from(route.host.to_string()).unwrap_or((*self.target.address.ip()).into());
+        Ok(Box::new(timeout(shared.limits.handshake, connector.connect(name, stream)).await??))
     }
 
     /// Sends a request, and returns the head of its response with the time of its arrival. `deadline` can change while
@@ -213,7 +239,7 @@ impl Lease {
     }
 
     /// Returns the socket after a response with status 101, and the bytes that were already read from it.
-    pub fn into_upgraded(mut self) -> Option<(TcpStream, Bytes)> {
+    pub fn into_upgraded(mut self) -> Option<(Box<dyn Socket>, Bytes)> {
         match self.channel.take()? {
             Channel::Http1(connection) => Some(connection.into_upgraded()),
             Channel::Http2(_) => None,

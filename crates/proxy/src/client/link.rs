@@ -18,7 +18,11 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{core::head::HeadScan, limits::BUFFER_BYTES, worker::Worker};
+use crate::{
+    core::head::{HeadScan, escape_target},
+    limits::BUFFER_BYTES,
+    worker::Worker,
+};
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -32,7 +36,7 @@ pub(crate) struct Client {
     pub peer_text: HeaderValue,
     /// Whether the connection began with a PROXY header.
     pub is_balanced: bool,
-    /// The name in the TLS handshake. `None` without TLS.
+    /// The name in the TLS handshake, which can be empty. `None` without TLS.
     pub server_name: Option<String>,
     pub stream: RefCell<Box<dyn Stream>>,
     /// The bytes that were read ahead.
@@ -101,6 +105,11 @@ impl Activity {
         }
     }
 
+    /// Whether the next byte begins an HTTP/1 request.
+    fn is_between_requests(&self) -> bool {
+        self.waiting.get() + self.sending.get() == 0 && self.head.get().is_some_and(|head| !head.has_begun)
+    }
+
     fn note_read(&self, bytes: &[u8]) {
         if let Some(mut head) = self.head.get().filter(|_| self.waiting.get() + self.sending.get() == 0) {
             let had_begun = head.has_begun;
@@ -148,6 +157,14 @@ impl AsyncRead for Link {
             if unread.is_empty() {
                 *unread = Bytes::new();
             }
+        }
+        if self.0.activity.is_between_requests()
+            && let Some(escaped) = escape_target(&buffer.filled()[before..])
+        {
+            buffer.set_filled(before);
+            let (now, later) = escaped.split_at(escaped.len().min(buffer.remaining()));
+            buffer.put_slice(now);
+            *unread = [later, &unread].concat().into();
         }
         self.0.activity.note_read(&buffer.filled()[before..]);
         Poll::Ready(Ok(()))

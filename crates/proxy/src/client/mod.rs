@@ -32,7 +32,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     alarm::Alarm,
     core::head::HeadScan,
-    limits::{BUFFER_BYTES, CLIENT_WINDOW_BYTES, MAX_HEAD_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES},
+    limits::{BUFFER_BYTES, CLIENT_WINDOW_BYTES, MAX_HEAD_BYTES, MAX_STREAMS, UPLOAD_WINDOW_BYTES},
     request::handle,
     tunnel::Tunnel,
     worker::{Accepted, Worker},
@@ -142,7 +142,7 @@ async fn serve_http2(client: &Rc<Client>) {
         http2::Builder::new(streams::Streams(client.clone()))
             .max_concurrent_streams(MAX_STREAMS)
             .max_header_list_size(MAX_HEAD_BYTES)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_stream_window_size(UPLOAD_WINDOW_BYTES)
             .initial_connection_window_size(CLIENT_WINDOW_BYTES)
             .max_send_buf_size(BUFFER_BYTES)
             .serve_connection(TokioIo::new(socket), service)

@@ -56,7 +56,7 @@ pub(super) async fn open(
                 Some(tls::ACME) => Protocol::Acme,
                 _ => Protocol::Http1,
             };
-            let name = session.server_name()?.trim_end_matches('.').to_owned();
+            let name = session.server_name().unwrap_or_default().trim_end_matches('.').to_owned();
             (Box::new(stream), protocol, Some(name), Bytes::new())
         }
     };

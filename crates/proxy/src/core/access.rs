@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hyper::header::HeaderValue;
 use model::{
-    ListedRule, ListedSource, Protocol, Values,
+    ListedRule, ListedSource, Protocol, ServiceKey, Values,
     basic_auth::{self, UsersError},
 };
 use ring::digest::{Digest, SHA256, digest};
@@ -21,6 +21,16 @@ pub(crate) fn service_allows(rules: Option<&[ListedRule]>, client: IpAddr, port:
         ListedSource::Service(_) | ListedSource::Namespace(_) => false,
     };
     rules.is_none_or(|rules| rules.iter().any(allows))
+}
+
+/// Whether the `allowFrom` of a service lets the replicas of another one use a port.
+pub(crate) fn service_allows_caller(rules: Option<&[ListedRule]>, caller: &ServiceKey, port: u16) -> bool {
+    let names = |rule: &ListedRule| match &rule.from {
+        ListedSource::Service(service) => service == caller,
+        ListedSource::Namespace(namespace) => *namespace == caller.namespace,
+        ListedSource::Addresses(_) => false,
+    };
+    rules.is_none_or(|rules| rules.iter().any(|rule| names(rule) && rule.opens((Protocol::Tcp, port))))
 }
 
 /// The users of basic authentication (RFC 7617), as hashes of `user:password`. Hashes all have one length, so the time

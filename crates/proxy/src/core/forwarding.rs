@@ -10,9 +10,9 @@ use model::AddressRange;
 
 use super::elements;
 
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 pub(crate) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 
 /// The sender of a request.
@@ -45,7 +45,10 @@ impl Origin {
             }
         }
         let scheme = elements(headers, FORWARDED_PROTO).next_back();
-        let is_secure = scheme.map_or(self.is_secure, |scheme| scheme.eq_ignore_ascii_case(b"https"));
+        // Traefik has `wss` for WebSockets.
+        let is_secure = scheme.map_or(self.is_secure, |it| {
+            it.eq_ignore_ascii_case(b"https") || it.eq_ignore_ascii_case(b"wss")
+        });
         Origin { client, is_secure, is_relayed: true }
     }
 
@@ -87,12 +90,29 @@ pub(crate) fn clean_response(headers: &mut HeaderMap) {
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
+    // HTTP/2 clients accept only one length. The parser has checked that all are equal.
+    let repeated = elements(headers, CONTENT_LENGTH).nth(1).map(HeaderValue::from_bytes);
+    if let Some(Ok(length)) = repeated {
+        headers.insert(CONTENT_LENGTH, length);
+    }
     remove(headers, |_| false);
 }
 
 /// Removes forwarding headers from the trailers of a request, because some servers merge trailers and headers.
 pub(crate) fn clean_trailers(trailers: &mut HeaderMap) {
     remove(trailers, |name| is_forwarding(&name.replace('_', "-")));
+}
+
+/// Removes the headers with which a client could claim an identity. CGI programs read `_` as `-`, and some servers merge
+/// announced trailers into the headers.
+pub(crate) fn remove_identity(headers: &mut HeaderMap, identity: &[HeaderName]) {
+    let spelling = |name: &str| name.replace('_', "-");
+    let identity: Vec<String> = identity.iter().map(|name| spelling(name.as_str())).collect();
+    let claimed =
+        headers.keys().filter(|name| *name == "trailer" || identity.contains(&spelling(name.as_str())));
+    for name in claimed.cloned().collect::<Vec<_>>() {
+        headers.remove(name);
+    }
 }
 
 /// Removes the hop-by-hop headers, those that `Connection` names, and those that are `unwanted`.

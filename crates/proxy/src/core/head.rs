@@ -7,6 +7,7 @@ use hyper::{
     header::{CONNECTION, HOST, HeaderValue, TRANSFER_ENCODING, UPGRADE},
     http::request::Parts,
 };
+use percent_encoding::percent_encode_byte;
 
 use super::{elements, has_element, media_type, pages::Refusal};
 
@@ -50,13 +51,36 @@ pub(crate) fn host_name(authority: &HeaderValue) -> Result<Cow<'_, str>, Refusal
     Ok(if is_lower { name.into() } else { name.to_ascii_lowercase().into() })
 }
 
-/// Whether a request opens a WebSocket. Other upgrades are ignored: after one to `h2c`, a client could send requests
-/// that the proxy does not check.
-pub(crate) fn is_websocket(head: &Parts) -> bool {
-    head.version == Version::HTTP_11
-        && head.headers.get(UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
-        && head.method == Method::GET
-        && has_element(&head.headers, CONNECTION, "upgrade")
+/// Returns the protocol to which a request wants to switch. Those that carry HTTP are ignored, because a client could
+/// then send requests that the proxy does not check.
+pub(crate) fn upgrade(head: &Parts) -> Option<HeaderValue> {
+    let wanted = head.headers.get(UPGRADE)?;
+    let names = wanted.to_str().ok()?.to_ascii_lowercase();
+    let carries_http = names.contains("h2c")
+        || names.split([',', ' ', '\t', '/', ';']).any(|name| matches!(name, "h2" | "http" | "tls"));
+    let is_valid = head.version == Version::HTTP_11 && has_element(&head.headers, CONNECTION, "upgrade");
+    (is_valid && !carries_http).then(|| wanted.clone())
+}
+
+/// Percent-encodes the characters in the target of an HTTP/1 request that scripts send and hyper refuses. Returns `None`
+/// if there are none, or if the bytes do not begin with a whole request line.
+pub(crate) fn escape_target(bytes: &[u8]) -> Option<Vec<u8>> {
+    let is_refused = |byte: &u8| matches!(byte, b'"' | b'<' | b'>');
+    let (line, rest) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n')?);
+    if !line.iter().any(is_refused) {
+        return None;
+    }
+    let query = line.iter().position(|byte| *byte == b'?').unwrap_or(line.len());
+    let has_method = line.iter().take_while(|byte| **byte != b' ').all(u8::is_ascii_uppercase);
+    let mut escaped = Vec::with_capacity(bytes.len());
+    for (index, byte) in line.iter().enumerate() {
+        match is_refused(byte) && (*byte != b'"' || index > query) {
+            true => escaped.extend(percent_encode_byte(*byte).bytes()),
+            false => escaped.push(*byte),
+        }
+    }
+    escaped.extend(rest);
+    (has_method && (line.ends_with(b" HTTP/1.1\r") || line.ends_with(b" HTTP/1.0\r"))).then_some(escaped)
 }
 
 /// Whether a request is a gRPC call. gRPC-Web is not, and works with HTTP/1.1.

@@ -21,6 +21,10 @@ pub(crate) enum Refusal {
     BadGateway,
     NoReplica,
     NoCertificate,
+    /// The service of `forwardAuth` gave no answer.
+    Unchecked,
+    /// The answer to a health check while the node is drained or shuts down.
+    Leaving,
     Overloaded,
     Maintenance(String),
     TimedOut,
@@ -44,6 +48,8 @@ impl Refusal {
             }
             Refusal::NoReplica => (503, "The service has no ready replica. Try again in a moment."),
             Refusal::NoCertificate => (503, "This host name has no certificate yet. Try again in a moment."),
+            Refusal::Unchecked => (503, "The login service does not answer. Try again in a moment."),
+            Refusal::Leaving => (503, "This host is being taken out of service."),
             Refusal::Overloaded => (503, "The proxy has too many requests. Try again in a moment."),
             Refusal::Maintenance(text) if text.is_empty() => (503, "The service is down for maintenance."),
             Refusal::Maintenance(text) => (503, text),

@@ -2,7 +2,7 @@
 //!
 //! Programs differ in how they read a path: some resolve `..`, decode `%2F`, ignore `;parameters` or ignore case. No
 //! such reading may lead to the path of a route whose password or address check the request has not passed. So replicas
-//! get the path that was matched, without dot segments and empty segments, and [`select`] refuses the remaining
+//! get no dot segments, and no empty segments where they could change the match, and [`select`] refuses the remaining
 //! spellings that could mean a guarded route.
 
 use std::borrow::Cow;
@@ -18,11 +18,17 @@ pub(crate) struct Prefix {
     segments: Vec<Vec<u8>>,
     /// Whether the route restricts its clients.
     pub is_guarded: bool,
+    /// Whether another service admits requests by their paths, which therefore have to be unambiguous.
+    pub is_judged: bool,
 }
 
 impl Prefix {
     pub fn new(path: &str) -> Prefix {
-        Prefix { segments: segments(path).map(Cow::into_owned).collect(), is_guarded: false }
+        Prefix {
+            segments: segments(path).map(Cow::into_owned).collect(),
+            is_guarded: false,
+            is_judged: false,
+        }
     }
 
     pub fn depth(&self) -> usize {
@@ -58,7 +64,7 @@ fn segments(path: &str) -> impl Iterator<Item = Cow<'_, [u8]>> {
 }
 
 /// Returns the route with the longest matching prefix, and the path to use from now on. `routes` are sorted by
-/// decreasing depth. If the only route is `/`, nothing depends on the path, and it stays as it is.
+/// decreasing depth. The route `/` gets its paths as they are, unless a deeper one is guarded.
 pub(crate) fn select<'r, 'p, T>(
     routes: &'r [T],
     prefix: impl Fn(&T) -> &Prefix,
@@ -66,17 +72,31 @@ pub(crate) fn select<'r, 'p, T>(
 ) -> Result<(&'r T, Cow<'p, str>), Refusal> {
     if let [only] = routes
         && prefix(only).depth() == 0
+        && !prefix(only).is_judged
     {
         return Ok((only, path.into()));
     }
-    let path = normalize(path)?;
-    let found = routes.iter().position(|route| prefix(route).matches(&path)).ok_or(Refusal::NoRoute)?;
-    let depth = prefix(&routes[found]).depth();
-    let mut deeper = routes.iter().map(&prefix).take_while(|other| other.depth() > depth);
-    if deeper.any(|other| other.is_guarded && other.resembles(&path)) {
+    let normal = normalize(path);
+    let found = routes.iter().find(|route| prefix(route).matches(normal.as_deref().unwrap_or(path)));
+    let found = found.ok_or(Refusal::NoRoute)?;
+    let depth = prefix(found).depth();
+    let guards = || routes.iter().map(&prefix).filter(|other| other.is_guarded && other.depth() > depth);
+    if depth == 0 && !prefix(found).is_judged && guards().next().is_none() {
+        return Ok((found, path.into()));
+    }
+    let normal = normal?;
+    if guards().any(|other| other.resembles(&normal)) {
         return Err(Refusal::AmbiguousPath);
     }
-    Ok((&routes[found], path))
+    // Image resizers and object stores need `//`. At the beginning, also after `stripPrefix`, it would start a host.
+    let keeps_slashes = || {
+        path.split('/').skip(1).take(depth + 1).all(|it| !it.is_empty())
+            && segments(path).eq(segments(&normal))
+    };
+    Ok((
+        found,
+        if normal != path && !prefix(found).is_judged && keeps_slashes() { path.into() } else { normal },
+    ))
 }
 
 /// Removes empty segments and dot segments (RFC 3986, section 5.2.4). Refuses those that only some programs would see.
@@ -129,6 +149,10 @@ mod tests {
             ("/../..", "/", "/"),
             ("/api/a%2Fb;c", "/api", "/api/a%2Fb;c"),
             ("/API", "/", "/API"),
+            ("/resize/https://a.test/b", "/", "/resize/https://a.test/b"),
+            ("/api/a//b", "/api", "/api/a//b"),
+            ("/api//b", "/api", "/api/b"),
+            ("//host/admin", "/", "/host/admin"),
         ] {
             assert_eq!(route(path), Ok((expected, forwarded.to_owned())), "{path}");
         }
@@ -138,9 +162,17 @@ mod tests {
     }
 
     #[test]
-    fn the_only_route_of_a_host_gets_the_path_unchanged() {
-        let routes = [Prefix::new("/")];
+    fn the_root_of_a_host_without_guards_gets_the_path_unchanged() {
+        let routes = [Prefix::new("/api"), Prefix::new("/")];
+        assert_eq!(select(&routes, |prefix| prefix, "/api/..%2fb").unwrap_err(), Refusal::AmbiguousPath);
         assert_eq!(select(&routes, |prefix| prefix, "//a/../b").unwrap().1, "//a/../b");
+    }
+
+    #[test]
+    fn a_root_whose_paths_another_service_judges_gets_no_dot_segments() {
+        let routes = [Prefix { is_judged: true, ..Prefix::new("/") }];
+        assert_eq!(select(&routes, |prefix| prefix, "/public/../a//b").unwrap().1, "/a/b");
+        assert!(select(&routes, |prefix| prefix, "/public/..;/admin").is_err());
     }
 
     #[test]

@@ -9,7 +9,12 @@ use rustls::sign::CertifiedKey;
 
 use super::{Entry, Site, Table, Target};
 use crate::{
-    core::{access::Users, choice::sticky_token, forwarding::is_hop_by_hop, path::Prefix},
+    core::{
+        access::{Users, service_allows_caller},
+        choice::sticky_token,
+        forwarding::is_hop_by_hop,
+        path::Prefix,
+    },
     counters::{Counters, NO_REVISION},
     replicas::Replicas,
     tls,
@@ -37,7 +42,11 @@ impl<'a> Builder<'a> {
     }
 
     pub fn build(mut self) -> Table {
-        let mut table = Table { listeners: self.config.listeners.clone(), ..Table::default() };
+        let mut table = Table {
+            listeners: self.config.listeners.clone(),
+            is_leaving: self.config.is_leaving,
+            ..Table::default()
+        };
         for (key, service) in &self.config.services {
             for listed in &service.listed.routes {
                 let host = &listed.route.host;
@@ -91,7 +100,15 @@ impl<'a> Builder<'a> {
     fn entry(&mut self, key: &ServiceKey, service: &ProxiedService, listed: &ListedRoute) -> Entry {
         let route = &listed.route;
         let mut prefix = Prefix::new(&route.path);
-        prefix.is_guarded = route.basic_auth.is_some() || !route.allow_from.is_empty();
+        prefix.is_judged = route.forward_auth.is_some();
+        prefix.is_guarded =
+            route.basic_auth.is_some() || route.forward_auth.is_some() || !route.allow_from.is_empty();
+        let identity =
+            service.listed.routes.iter().flat_map(|it| &it.route.forward_auth).flat_map(|it| &it.headers);
+        // Programs verify these two themselves, and their unguarded routes need them.
+        let is_claim = |name: &HeaderName| {
+            route.forward_auth.is_some() || !matches!(name.as_str(), "authorization" | "cookie")
+        };
         Entry {
             service: key.clone(),
             listed: service.listed.clone(),
@@ -100,11 +117,36 @@ impl<'a> Builder<'a> {
             is_preview: listed.is_preview,
             ports: listed.ports.values().copied().collect(),
             users: self.users(listed),
+            gate: self.gate(key, route).map(Arc::new),
+            identity: identity.filter_map(|name| name.parse().ok()).filter(is_claim).collect(),
             headers: self.headers(route),
             groups: self.groups(key, service, listed),
             traffic: self.counters.traffic_of(key, route, NO_REVISION),
             clients: self.counters.clients_of(key, route),
         }
+    }
+
+    fn gate(&mut self, guarded: &ServiceKey, route: &Route) -> Option<Entry> {
+        let auth = route.forward_auth.as_ref()?;
+        let key = auth.key(&guarded.namespace);
+        let service = self.config.services.get(&key)?;
+        // Clients get the answers, so a route must not reach more than the replicas of its namespace could.
+        if key.namespace != guarded.namespace
+            && !service_allows_caller(service.listed.allow_from.as_deref(), guarded, auth.port)
+        {
+            self.problems
+                .push(format!("{}: `forwardAuth` needs {guarded} in the `allowFrom` of {key}", route.name()));
+            return None;
+        }
+        let listed = ListedRoute {
+            route: Route { public: true, timeouts: route.timeouts, ..Route::new(route.host.clone()) },
+            ports: service.backends.values().map(|revision| (*revision, auth.port)).collect(),
+            is_preview: false,
+            certificate: None,
+            users: None,
+            challenge: None,
+        };
+        Some(self.entry(&key, service, &listed))
     }
 
     fn users(&mut self, listed: &ListedRoute) -> Option<(ContentId, Users)> {

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used)] // Clippy exempts tests, but not the functions around them.
 
+mod applications;
 mod bodies;
 mod deploys;
+mod forward_auth;
 mod frames;
 mod http2;
 mod limits;

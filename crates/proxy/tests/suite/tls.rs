@@ -141,3 +141,40 @@ fn answers_both_challenges_and_redirects_once_there_is_a_certificate() {
     certificate.install(&mut setup);
     assert_eq!(client.ask("GET /a?b", "").head().get("location"), Some("https://shop.test:8443/a?b"));
 }
+
+#[test]
+fn a_provisional_certificate_serves_clients_without_a_name_and_the_first_challenge() {
+    let (mut setup, certificate) = (Setup::new(), Certificate::new(ECDSA));
+    setup.ready.clear();
+    setup.service.routes[0].challenge =
+        Some(Challenge { token: "abc".into(), key_authorization: "abc.key".into() });
+    setup.change(|route| route.tls = Tls::Auto);
+    assert_eq!(certificate.curl(&setup, "-k https://shop.test/.well-known/acme-challenge/abc"), "2,200");
+    certificate.install(&mut setup);
+    assert_eq!(certificate.curl(&setup, "-k -H Host:shop.test https://127.0.0.1"), "2,503");
+}
+
+#[test]
+fn a_replica_with_tls_gets_large_bodies_on_one_connection() {
+    use rustls::pki_types::pem::PemObject;
+    let (mut setup, certificate) = (Setup::new(), Certificate::new(ECDSA));
+    setup.change(|route| route.backend_tls = true);
+    let chain = vec![PemObject::from_pem_slice(certificate.read("crt").as_bytes()).unwrap()];
+    let key = PemObject::from_pem_slice(certificate.read("key").as_bytes()).unwrap();
+    let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key).unwrap();
+    let (mut client, length) = (setup.client(), 8 << 20);
+    let client = std::thread::spawn(move || {
+        let first =
+            client.ask("PUT /", &format!("Content-Length: {length}\n")).send(&"x".repeat(length)).status();
+        [first, client.ask("GET /", "").status()]
+    });
+    let session = rustls::ServerConnection::new(config.into()).unwrap();
+    let stream = rustls::StreamOwned::new(session, setup.accept(1).0.into_inner());
+    let mut replica = crate::wire::Wire(std::io::BufReader::new(stream));
+    assert_eq!(replica.message().1.len(), length);
+    replica.reply(201, "").serve();
+    assert_eq!(
+        (client.join().unwrap(), replica.0.get_ref().conn.server_name()),
+        ([201, 200], Some("shop.test"))
+    );
+}

@@ -9,6 +9,7 @@
 //! - `audit`: the audit logs of all servers.
 //! - `backup`: a stream of the replicated state.
 
+mod acme_options;
 pub(crate) mod audit;
 mod authority;
 mod backup;

@@ -16,7 +16,7 @@ use store::RoutingChange;
 use tonic::{Status, codegen::http::Uri};
 
 use super::{
-    ClusterService,
+    ClusterService, acme_options,
     proxy_ports::{Obstacles, obstacles},
 };
 use crate::{access::Authorized, grpc_errors::invalid};
@@ -38,8 +38,9 @@ impl ClusterService {
         let state = self.state().await?;
         let (settings, has_routes) = (state.routing().settings(), state.routed_services().next().is_some());
         let nodes = state.nodes().filter(|node| has_routes && settings.runs_on(node));
+        let acme = Some((&settings.acme.clone().without_secrets()).into());
         Ok(v1::GetProxyResponse {
-            settings: Some((&**settings).into()),
+            settings: Some(v1::ProxySettings { acme, ..(&**settings).into() }),
             addresses_ipv4: nodes.map(|node| node.info.address.to_bits()).collect(),
             local_authority: state.routing().account(&Issuer::Local).map(|account| account.public.clone()),
         })
@@ -51,12 +52,22 @@ impl ClusterService {
     ) -> Result<v1::ConfigureProxyResponse, Status> {
         let v1::ConfigureProxyRequest { settings, force } = asked.into_inner();
         let settings = settings.ok_or_else(|| invalid("the request has no settings"))?;
-        let settings = ProxySettings::try_from(settings).map_err(invalid)?;
+        let knows_options = settings.acme.is_some();
+        let mut settings = ProxySettings::try_from(settings).map_err(invalid)?;
         let state = self.state().await?;
+        let stored = &state.routing().settings().acme;
+        if knows_options {
+            settings.acme.restore_secrets(stored)
+        } else {
+            settings.acme.clone_from(stored)
+        }
         let members = state.members().filter(|member| member.part != MemberPart::Removed);
         let server_ports: Vec<u16> =
             members.filter_map(|member| reserved_ports::of_address(&member.address)).collect();
         check(&settings, &server_ports).map_err(invalid)?;
+        if !force {
+            acme_options::test_zones(&settings, stored).await.map_err(Status::failed_precondition)?;
+        }
         let Obstacles { for_routes, others } = obstacles(&self.relays, &state, &settings).await;
         if !for_routes.is_empty() && !force {
             return Err(Status::failed_precondition(format!(
@@ -74,7 +85,7 @@ impl ClusterService {
 }
 
 fn check(settings: &ProxySettings, server_ports: &[u16]) -> Result<(), String> {
-    let ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots } = settings;
+    let ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots, acme } = settings;
     let Listeners { http_port, https_port, trusted_proxies, proxy_protocol_from } = listeners;
     if http_port == https_port {
         return Err(format!(
@@ -107,6 +118,8 @@ fn check(settings: &ProxySettings, server_ports: &[u16]) -> Result<(), String> {
         check_label_value(value).map_err(|error| error.to_string())?;
     }
     check_directory(acme_directory)?;
+    acme.domains_directory.as_deref().map_or(Ok(()), check_directory)?;
+    acme_options::check(acme)?;
     acme_email.as_deref().map_or(Ok(()), check_email)?;
     acme_roots.as_deref().map_or(Ok(()), check_roots)
 }

@@ -37,12 +37,6 @@ fn of_routes(state: &State, content: ContentId) -> Option<Values> {
         let is_used = *kind == ValueSetKind::Secret && is_current && used.any(|used| used == name);
         return is_used.then(|| stored.values.clone());
     }
-    let (host, issued) = state.routing().certificates().find_map(|certificate| {
-        let issued = certificate.issued.as_ref().filter(|issued| issued.content == content)?;
-        Some((&certificate.host, issued))
-    })?;
-    let mut routes = state.routes().map(|(_, route)| route);
-    let is_used =
-        routes.any(|route| route.host == *host && route.issuer(state.routing().settings()).is_some());
-    is_used.then(|| issued.values())
+    let mut in_use = state.routes().filter_map(|(_, route)| state.routing().issued_for(&route));
+    in_use.find(|issued| issued.content == content).map(|issued| issued.values())
 }

@@ -60,9 +60,9 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The most concurrent calls on one connection of a host. An agent uses one connection, also for the logs of all its
 /// replicas.
 const MAX_HOST_CALLS: u32 = 10_000;
-/// The unread bytes of all calls of a host. Each call can have 1 MiB. With the same window for the connection, one user
+/// The unread bytes of all calls of a host. With the usual window for the connection, one user
 /// who does not read a backup or a log would block the heartbeats of the node.
-const HOST_WINDOW_BYTES: u32 = 256 << 20;
+const HOST_WINDOW_BYTES: u32 = 256 * dial::STREAM_WINDOW_BYTES;
 /// The most concurrent calls on one connection without a certificate; further calls wait in the client. `wharf` needs a
 /// few: a watch, the logs of all replicas as one call, and some requests beside them.
 const MAX_USER_CALLS: u32 = 128;
@@ -99,7 +99,9 @@ impl Services<'_> {
     {
         let (services, close) = (self.services(), close.shared());
         let server = || {
-            let server = Server::builder();
+            let server = Server::builder()
+                .initial_stream_window_size(dial::STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(dial::CONNECTION_WINDOW_BYTES);
             let server =
                 server.http2_keepalive_interval(Some(KEEPALIVE)).http2_keepalive_timeout(Some(KEEPALIVE));
             server

@@ -38,8 +38,11 @@ impl Control {
             stays: matches!(fate, Fate::Stays(_)),
             text: text(fate),
         });
-        let volumes =
-            drain::volumes(&view, node).map(|(fate, key)| Volume { name: key.to_string(), text: text(fate) });
+        let volumes = drain::volumes(&view, node).map(|(fate, key)| Volume {
+            name: key.to_string(),
+            moves: matches!(fate, Fate::Moves(_)),
+            text: text(fate),
+        });
         Ok(v1::ForecastDrainResponse { replicas: replicas.collect(), volumes: volumes.collect() })
     }
 

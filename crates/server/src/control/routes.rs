@@ -131,6 +131,7 @@ fn certificate_to_wire(status: &status::Status) -> v1::CertificateStatus {
         state: state.into(),
         source: match &status.source {
             Source::Secret(name) => format!("secret {name}"),
+            Source::PreviousSecret => "previous secret".to_owned(),
             Source::Acme | Source::Local => status.source.kind().to_owned(),
         },
         not_after_unix_ms: status.not_after.map(|at| at.0),

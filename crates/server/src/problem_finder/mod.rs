@@ -13,7 +13,7 @@ use std::{
 };
 
 use manager::View;
-use model::{Bytes, MemberId, Millis, Problem, Version};
+use model::{Bytes, MemberId, MemberPart, Millis, Problem, Version};
 use parking_lot::Mutex;
 use problems::{Facts, Findings, LOST_AFTER, ServerFacts, no_leader, routes};
 use tokio::sync::watch;
@@ -81,7 +81,8 @@ impl Finder {
             let mut others = self.of_this_server(view);
             others.extend(shared.of_routes.get(version, || routes::problems(&view.state, clock::wall())));
             others.extend(probed.iter().flat_map(|probed| probed.iter().cloned()));
-            let one_way = view.state.members().filter(|member| shared.exchanges.is_one_way(member.id.0));
+            let present = view.state.members().filter(|member| member.part != MemberPart::Removed);
+            let one_way = present.filter(|member| shared.exchanges.is_one_way(member.id.0));
             others.extend(one_way.map(|member| problems::unreachable_server(member)));
             let contacts = shared.event_loop.contacts();
             let other_members = view.state.members().filter(|member| Some(member.id.0) != view.leader);

@@ -105,7 +105,9 @@ effects! {
         Request::Volume(VolumeRequest::Restore { volume, copy }) => state.volumes().next_copy(volume) == Some(*copy),
         Request::Volume(VolumeRequest::Adopt { volume, .. }) => state.volumes().get(volume).is_some(),
         Request::Volume(VolumeRequest::Remove { volume }) => state.volumes().get(volume).is_none(),
-        Request::Volume(VolumeRequest::RemoveCopy { copy, .. }) => state.volumes().unwanted().any(|it| it.id == *copy),
+        // A copy on a removed node is only forgotten.
+        Request::Volume(VolumeRequest::RemoveCopy { volume, copy }) => state.volumes().unwanted().any(|it| it.id == *copy)
+            || state.volumes().get(volume).is_some_and(|it| it.kept.iter().all(|kept| kept.copy.id != *copy)),
         Request::Volume(VolumeRequest::Discard { copy }) =>
             state.volumes().is_unwanted(*copy) || state.node(copy.node).is_none(),
 

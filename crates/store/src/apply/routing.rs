@@ -34,7 +34,10 @@ impl State {
     }
 
     fn services_of_host(&self, host: &HostName) -> BTreeSet<ServiceKey> {
-        self.routes().filter(|(_, route)| route.host == *host).map(|(key, _)| key.clone()).collect()
+        self.routes()
+            .filter(|(_, route)| host.matches(route.host.as_str()))
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     pub(super) fn set_maintenance(&mut self, key: &ServiceKey, maintenance: Option<String>, at: Timestamp) {

@@ -8,7 +8,7 @@ use crate::{
     server::{Fake, MANIFEST, Script, completed, service},
 };
 
-const MANUAL: &str = include_str!("../../../../deploy/commands.md");
+const MANUAL: &str = include_str!("../../../../deploy/reference/commands.md");
 
 /// These wait for a terminal, an editor or connections, or create names of their own.
 const INTERACTIVE: [&str; 4] = ["wharf edit", "wharf exec", "wharf run", "wharf port-forward"];

@@ -49,7 +49,9 @@ pub(super) async fn run(global: &Global, named: &str, options: &Options) -> Resu
             "your context knows only this server; first run `wharf host add` with another one".to_owned(),
         );
     }
-    obstacles.extend(data_obstacles(&mut cluster, name).await?);
+    if let Some(found) = node {
+        obstacles.extend(data_obstacles(&mut cluster, name, found.node.info.id).await?);
+    }
     let plan = format!(
         "drain {name} ({}), remove it from {}, and uninstall wharf there",
         host.destination,
@@ -112,10 +114,17 @@ fn quorum_obstacle(members: &Members, leaving: &Server) -> Option<String> {
     }
 }
 
-async fn data_obstacles(cluster: &mut Cluster, node: &str) -> Result<Vec<String>, Failure> {
+async fn data_obstacles(
+    cluster: &mut Cluster,
+    node: &str,
+    id: model::NodeId,
+) -> Result<Vec<String>, Failure> {
     let all = volumes::list(&mut cluster.client, None).await?;
-    let staying =
-        all.volumes.iter().filter(|it| it.node == node && !it.is_moved_by_drain).map(|it| &it.volume.key);
+    // Servers below level 22 make no forecast. All volumes then count as staying.
+    let forecast = cluster.client.forecast_drain(v1::ForecastDrainRequest { node: id.0 }).await;
+    let fates = forecast.map(|answer| answer.into_inner().volumes).unwrap_or_default();
+    let there = all.volumes.iter().filter(|it| it.node == node).map(|it| it.volume.key.to_string());
+    let staying = there.filter(|key| !fates.iter().any(|it| it.moves && it.name == *key));
     let unknown = all
         .unknown
         .iter()

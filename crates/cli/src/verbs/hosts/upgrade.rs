@@ -135,7 +135,7 @@ fn obstacles(hosts: &[Remote], members: &Members) -> Vec<String> {
             _ if facts.upgraded_at.is_some() || facts.is_current => continue,
             Some(fault) => format!("{fault}; repair that first"),
             None if daemons.any(|it| it.pid.is_none()) => {
-                "systemd does not run its daemons; upgrade by hand: deploy/upgrade.md".to_owned()
+                "systemd does not run its daemons; upgrade by hand: deploy/reference/upgrade.md".to_owned()
             }
             None => continue,
         };

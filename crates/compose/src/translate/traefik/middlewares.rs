@@ -18,6 +18,9 @@ pub(super) struct Effects<'a> {
     pub(super) redirects_to_https: bool,
     /// The name of the middleware that asks for a password, and one of its labels.
     pub(super) login: Option<(String, Field<'a>)>,
+    /// The URL of `forwardauth`, and the headers that it passes on.
+    pub(super) gate: Option<Label<'a>>,
+    pub(super) identity: Vec<&'a str>,
     clients: Vec<&'a str>,
     stripped: Vec<(Field<'a>, &'a str)>,
     headers: BTreeMap<String, String>,
@@ -66,7 +69,7 @@ impl<'a> Middlewares<'a> {
 
 impl<'a> Effects<'a> {
     pub(super) fn restricts(&self) -> bool {
-        self.login.is_some() || !self.clients.is_empty()
+        self.login.is_some() || self.gate.is_some() || !self.clients.is_empty()
     }
 
     /// Judges a middleware of Traefik's own configuration by its name.
@@ -105,6 +108,16 @@ impl<'a> Effects<'a> {
                 self.clients.extend(split_list(value));
                 true
             }
+            ("forwardauth", "address") if self.gate.is_none() => {
+                self.gate = Some(label.clone());
+                true
+            }
+            ("forwardauth", "authresponseheaders") => {
+                self.identity.extend(split_list(value));
+                true
+            }
+            // The list of trusted proxies and a fixed limit take their place.
+            ("forwardauth", "trustforwardheader" | "maxresponsebodysize") => true,
             ("stripprefix", "prefixes") => {
                 self.stripped.extend(split_list(value).map(|prefix| (field, prefix.trim_end_matches('/'))));
                 true

@@ -162,8 +162,9 @@ impl<'a> Router<'a> {
             },
             ("server.scheme" | "protocol", "http") | ("passhostheader", "true") => {}
             ("server.scheme" | "protocol", "h2c") => self.backend["protocol"] = "http2".into(),
+            ("server.scheme" | "protocol", "https") => self.backend["scheme"] = "https".into(),
             ("server.scheme" | "protocol", _) => {
-                self.matches = Err("wharf's proxy speaks plain HTTP to replicas".to_owned())
+                self.matches = Err("its scheme is none of http, https and h2c".to_owned())
             }
             ("sticky.cookie.name" | "backend.loadbalancer.stickiness.cookiename", name) => {
                 self.backend["stickyCookie"] = name.into()

@@ -84,7 +84,10 @@ fn check_requirements(facts: &mut Facts) {
             && agent::known_node(&default_data(HostRole::Agent)).is_none()
     };
     let checks = [
-        (services::has_systemd(), "it has no systemd; install wharf by hand: deploy/README.md".to_owned()),
+        (
+            services::has_systemd(),
+            "it has no systemd; install wharf by hand: deploy/reference/operation.md".to_owned(),
+        ),
         (
             !facts.addresses.is_empty(),
             "it has no IPv4 address; give it one in a private network or a VPN".to_owned(),

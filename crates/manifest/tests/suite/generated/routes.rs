@@ -60,6 +60,8 @@ pub(super) fn routes() -> BoxedStrategy<Vec<Route>> {
             access_log,
             public,
             max_errors: None,
+            backend_tls: false,
+            forward_auth: None,
         }
     });
     vec(route, 0..4).boxed()

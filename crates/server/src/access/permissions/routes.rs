@@ -9,10 +9,11 @@ use super::{RequiredPermission, calls, in_namespaces, named, namespace, results,
 /// Describes the new settings of the proxies for the audit log.
 pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
     let v1::ConfigureProxyRequest { settings, force } = asked;
-    let v1::ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots } =
+    let v1::ProxySettings { listeners, nodes, acme_directory, acme_email, acme_roots, acme } =
         settings.clone().unwrap_or_default();
     let v1::ProxyListeners { http_port, https_port, trusted_proxies, proxy_protocol_from } =
         listeners.unwrap_or_default();
+    let v1::AcmeOptions { binding, domains, domains_directory, wildcards, zones } = acme.unwrap_or_default();
     let nodes: Vec<String> = nodes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     // A URL with a password is refused, but refusals are logged too.
     let directory = acme_directory.rsplit('@').next().unwrap_or_default();
@@ -24,6 +25,14 @@ pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
         ("ACME directory", directory.to_owned()),
         ("ACME email", acme_email.unwrap_or_default()),
         ("ACME CA", acme_roots.map(|pem| format!("of {} bytes", pem.len())).unwrap_or_default()),
+        ("ACME binding", binding.map(|it| it.id).unwrap_or_default()),
+        ("ACME domains", domains.join(",")),
+        (
+            "their directory",
+            domains_directory.unwrap_or_default().rsplit('@').next().unwrap_or_default().to_owned(),
+        ),
+        ("ACME wildcards", wildcards.join(",")),
+        ("DNS zones", Vec::from_iter(zones.into_iter().map(|zone| zone.name)).join(",")),
     ];
     let set = settings.iter().filter(|(_, value)| !value.is_empty());
     let set = set.flat_map(|(name, value)| user_text(&format!("{name} {value}")));

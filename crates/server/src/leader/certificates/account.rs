@@ -4,15 +4,17 @@ use certificates::{
     failure::Setback,
     plan::{self, DAY, HOUR, MINUTE},
 };
-use instant_acme::{Account, AccountCredentials, CertificateIdentifier, Error, NewAccount};
-use model::{Issued, IssuerAccount, SecretText, Timestamp};
+use instant_acme::{
+    Account, AccountCredentials, CertificateIdentifier, Error, ExternalAccountKey, NewAccount,
+};
+use model::{Issued, Issuer, IssuerAccount, SecretText, Timestamp};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::{
     https::{Connection, RENEWAL_CHECK_INTERVAL, is_kind},
     job::Job,
 };
-use crate::clock;
+use crate::{clock, dns::decode_key};
 
 /// An account with the connection that it uses.
 pub(super) struct Session {
@@ -24,12 +26,12 @@ pub(super) struct Session {
 impl Job {
     /// Opens the stored account, or creates one. `lost` is a session whose account the CA does not accept any more.
     pub(super) async fn open_account(&self, lost: Option<&Session>) -> Result<Session, Setback> {
+        let Issuer::Acme(directory) = &self.record.issuer else { return Err(Setback::Superseded) };
         let connection = Connection::new(&self.settings)?;
         // No order has failed if the account is unavailable.
         let setback = |error: Error| match connection.setback(&error) {
             Setback::Refused(reason) => Setback::Interrupted(format!(
-                "no account at {}: {reason}; check the directory and the email address in `wharf proxy status`",
-                self.settings.acme_directory
+                "no account at {directory}: {reason}; check acme-directory, acme-email and acme-eab in `wharf proxy status`"
             )),
             other => other,
         };
@@ -64,7 +66,10 @@ impl Job {
                     terms_of_service_agreed: true,
                     only_return_existing: false,
                 };
-                let created = builder.create(&new, self.settings.acme_directory.clone(), None).await;
+                let binding = self.settings.acme.binding.as_ref();
+                let binding = binding
+                    .and_then(|it| Some(ExternalAccountKey::new(it.id.clone(), &decode_key(&it.key)?)));
+                let created = builder.create(&new, directory.clone(), binding.as_ref()).await;
                 let (account, credentials) = created.map_err(setback)?;
                 tracing::info!(account = account.id(), "an ACME account was created");
                 (account, SecretText(serde_json::to_string(&credentials).map_err(Setback::interrupted)?))

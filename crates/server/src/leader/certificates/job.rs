@@ -3,24 +3,22 @@
 use std::{sync::Arc, time::Duration};
 
 use certificates::{
-    failure::{self, Addresses, Setback},
+    attempts::{Hope, after_change, earliest},
+    failure::{self, Setback},
     plan::{self, Memory, Task},
 };
 use error_chain::chain;
 use manager::{Request, View};
 use model::{
-    Certificate, ContentId, HostName, Issued, Issuer, IssuerAccount, OrderFailure, ProxySettings, SecretText,
+    Certificate, ContentId, FeatureLevel, HostName, Issued, Issuer, IssuerAccount, OrderFailure,
+    ProxySettings, SecretText, Timestamp,
 };
 use store::{RoutingChange, State};
-use tokio::{
-    net::lookup_host,
-    time::{sleep, timeout},
-};
+use tokio::time::sleep;
 
-use super::Context;
-use crate::clock;
+use super::{Context, arrival};
+use crate::{clock, dns::lookup};
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed read or write. There may be no quorum, or no free space on the disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -31,6 +29,8 @@ pub(super) struct Job {
     /// The record of the host for the wanted issuer. [`Job::save`] stores it.
     pub(super) record: Certificate,
     pub(super) memory: Memory,
+    /// Why this order does not use the DNS challenge although it should.
+    pub(super) dns_problem: Option<String>,
     /// The record as it was last read or written.
     stored: Option<Certificate>,
 }
@@ -111,7 +111,7 @@ impl Job {
             return Ok(memory);
         };
         let now = clock::wall();
-        let planned = plan::next(&host, &issuer, stored.as_ref(), memory, now);
+        let planned = plan::next(&issuer, stored.as_ref(), memory, now);
         if !planned.is_some_and(|(at, planned)| at <= now && planned == task) {
             return Ok(memory);
         }
@@ -125,10 +125,10 @@ impl Job {
         let (settings, memory) =
             (state.routing().settings().clone(), Memory { wants_retry: false, ..memory });
         drop(state);
-        let mut job = Job { context, settings, record, memory, stored };
+        let mut job = Job { context, settings, record, memory, dns_problem: None, stored };
         let result = match task {
             Task::IssueLocally => job.issue_locally().await,
-            Task::Hurry => job.hurry().await,
+            Task::Hurry => job.hurry(job.record.failure.as_ref().map(|it| earliest(it, Hope::Strong))).await,
             Task::Order => job.order().await,
             Task::LookUp => job.look_up().await,
             Task::CheckRenewal => job.check_renewal().await,
@@ -191,46 +191,42 @@ impl Job {
         self.record.issued.as_ref().filter(|issued| issued.issuer == self.record.issuer)
     }
 
-    pub(super) fn failed_orders(&self) -> u32 {
-        self.record.failure.as_ref().map_or(0, |failure| failure.count)
-    }
-
     async fn record_failure(&mut self, setback: Setback) -> Result<(), Setback> {
         let OrderFailure { reason, retry_at, .. } =
             failure::record(&mut self.record, &mut self.memory, setback, clock::wall())?;
+        if self.context.event_loop.local_view().state.level() < FeatureLevel::SITE_MOVES {
+            self.record.failure.iter_mut().for_each(|failure| failure.forgiven_at = None);
+        }
         let (host, retry) = (&self.record.host, model::schedule::utc(retry_at));
         match self.record.issuer {
             Issuer::Local => tracing::warn!(%host, reason, retry, "the local CA issued no certificate"),
-            Issuer::Acme(_) => tracing::warn!(%host, reason, retry, "the order of a certificate failed"),
+            Issuer::Acme(_) | Issuer::User => {
+                tracing::warn!(%host, reason, retry, "the order of a certificate failed")
+            }
         }
         self.save().await
     }
 
-    async fn hurry(&mut self) -> Result<(), Setback> {
-        if let Some(failure) = &mut self.record.failure {
-            failure.retry_at = plan::earliest_retry(failure).min(failure.retry_at);
+    async fn hurry(&mut self, to: Option<Timestamp>) -> Result<(), Setback> {
+        if let Some((failure, to)) = self.record.failure.as_mut().zip(to) {
+            failure.retry_at = failure.retry_at.min(to);
         }
         self.save().await
     }
 
     async fn look_up(&mut self) -> Result<(), Setback> {
-        let addresses = resolve(&self.record.host).await;
-        let Some(failure) = &self.record.failure else { return Ok(()) };
+        let host = &self.record.host;
+        let found = self.record.failure.as_ref().zip(self.record.challenge());
+        let Some((failure, challenge)) = found.filter(|_| host.wildcard_parent().is_none()) else {
+            self.memory.look_up_at = clock::wall() + plan::DAY;
+            return Ok(());
+        };
+        let addresses = lookup::addresses(host.as_str()).await;
+        let arriving = arrival::check(host, &addresses, &challenge).await;
         let now = clock::wall();
         self.memory.look_up_at = now + plan::pause_between_lookups(failure, now);
-        if failure::have_changed(&failure.cause, &addresses) { self.hurry().await } else { Ok(()) }
-    }
-}
-
-/// Asks the resolver of this host. The result is empty after any error.
-pub(super) async fn resolve(host: &HostName) -> Addresses {
-    // RFC 6761, section 6.4: such names do not exist, and resolvers need not be asked.
-    if host.is_within("invalid") {
-        return Addresses::new();
-    }
-    // The final dot excludes search domains.
-    match timeout(LOOKUP_TIMEOUT, lookup_host((format!("{host}."), 0))).await {
-        Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
-        Ok(Err(_)) | Err(_) => Addresses::new(),
+        let has_moved = failure::have_changed(&failure.cause, &addresses);
+        let times = [self.memory.round.observe(arriving, failure), has_moved.then(|| after_change(failure))];
+        self.hurry(times.into_iter().flatten().min()).await
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! - `job`: executes one task for one host, and stores the results.
 //! - `order`: the steps of an ACME order (RFC 8555). `account`: the account at the CA. `https`: the connection to it.
+//! - `validation`: offers a challenge. `arrival`: finds out without the CA whether one would reach the cluster.
 //! - `local`: the local CA.
 //!
 //! Invariants:
@@ -16,8 +17,10 @@
 mod job;
 
 mod account;
+mod arrival;
 mod https;
 mod order;
+mod validation;
 
 mod local;
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use certificates::{
+    attempts::ChallengeKind,
     failure::{Setback, diagnose},
     plan::DAY,
 };
@@ -19,22 +20,18 @@ use trust::routes::HostKey;
 use super::{
     account::{Session, identifier, may_mean_lost_account},
     https::{describe, kind},
-    job::{Job, resolve},
+    job::Job,
 };
 use crate::{
-    agents::proxies::{self, Answer},
+    agents::proxies,
     clock,
+    dns::{Record, lookup},
 };
 
 /// How long one job polls an order. Afterwards other hosts get their turn.
 const PATIENCE: Duration = Duration::from_secs(120);
 const FIRST_POLL_PAUSE: Duration = Duration::from_millis(250);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(5);
-/// How long a challenge waits for nodes that are not connected or cannot listen. Agents reconnect to a new leader within
-/// seconds, and one broken node must not prevent the renewals of all others.
-const WAIT_FOR_ABSENT: Duration = Duration::from_secs(10);
-/// How long a challenge waits for running proxies, before the attempt counts as interrupted.
-const WAIT_FOR_RUNNING: Duration = Duration::from_secs(20);
 /// Limit of the URL of an order and of a token, which are stored.
 const MAX_TEXT_BYTES: usize = 1_024;
 
@@ -85,6 +82,14 @@ impl Job {
     }
 
     async fn complete_order(&mut self, session: &Session) -> Result<(), StepError> {
+        let settings = self.settings.clone();
+        let mut dns = Record::of(&self.record.host, &settings).await;
+        if let (Some(parent), None) = (self.record.host.wildcard_parent(), &dns) {
+            return Err(Setback::Interrupted(format!(
+                "a wildcard needs a DNS challenge; add the zone of _acme-challenge.{parent} with `wharf proxy dns add`, \
+                 or use `tls: {{secret: NAME}}`"
+            )).into());
+        }
         let (mut order, key) = match self.record.order.clone() {
             Some(stored) => (session.account.order(stored.url).await?, stored.key),
             None => {
@@ -103,8 +108,13 @@ impl Job {
         let mut validation = Validation::NotRequested;
         loop {
             let status = order.state().status;
+            if let Some(record) = dns.take_if(|_| status != OrderStatus::Pending) {
+                self.withdraw(&record).await;
+            }
             match status {
-                OrderStatus::Pending => validation = self.validate(session, &mut order, validation).await?,
+                OrderStatus::Pending => {
+                    validation = self.validate(session, &mut order, validation, dns.as_ref()).await?
+                }
                 OrderStatus::Ready => {
                     let key = HostKey::from_pem(&key).map_err(Setback::interrupted)?;
                     order
@@ -150,12 +160,13 @@ impl Job {
         session.account.new_order(&NewOrder::new(&names)).await
     }
 
-    /// Gives the challenge to the proxies, and then asks the CA to validate it.
+    /// Offers a challenge, and then asks the CA to validate it.
     async fn validate(
         &mut self,
         session: &Session,
         order: &mut Order,
         validation: Validation,
+        dns: Option<&Record<'_>>,
     ) -> Result<Validation, StepError> {
         if matches!(validation, Validation::Requested) {
             return Ok(validation);
@@ -170,25 +181,25 @@ impl Job {
         } else if let Validation::Refused(setback) = validation {
             return Err(setback.into());
         }
-        // Firewalls and CDNs often let only one of the two through.
-        let mut kinds = [ChallengeType::Http01, ChallengeType::TlsAlpn01];
-        kinds.rotate_left(self.failed_orders() as usize % 2);
-        let is_offered = |kind: &ChallengeType| authorization.challenges.iter().any(|it| it.r#type == *kind);
-        let kind = kinds.into_iter().find(is_offered);
-        let Some(mut challenge) = kind.and_then(|kind| authorization.challenge(kind)) else {
-            return Err(refused("the CA offers neither the challenge HTTP-01 nor TLS-ALPN-01"));
+        let (mut kinds, mut round) = (self.usable_kinds(dns), self.memory.round);
+        kinds.retain(|kind| authorization.challenges.iter().any(|it| it.r#type == acme_type(*kind)));
+        let kind = round.choose(&kinds);
+        let Some(mut challenge) = kind.and_then(|kind| authorization.challenge(acme_type(kind))) else {
+            let reason =
+                "the CA offers no challenge that this host can use; DNS-01 needs `wharf proxy dns add`";
+            return Err(refused(self.dns_problem.as_deref().unwrap_or(reason)));
         };
         let token = challenge.token.clone();
         let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if !is_base64url || !(1..=MAX_TEXT_BYTES).contains(&token.len()) {
             return Err(refused("the CA sent a malformed token"));
         }
-        if let Some(stored) = &mut self.record.order {
-            let key_authorization = challenge.key_authorization().as_str().to_owned();
-            stored.challenge = Some(Challenge { token: token.clone(), key_authorization });
+        let key_authorization = challenge.key_authorization().as_str().to_owned();
+        let dns = dns.filter(|_| kind == Some(ChallengeKind::Dns));
+        if !self.offer(Challenge { token, key_authorization }, dns).await? {
+            return Ok(Validation::NotRequested);
         }
-        self.save().await?;
-        wait_for_challenge(self, &token).await.map_err(Setback::Interrupted)?;
+        self.memory.round = round;
         match challenge.set_ready().await {
             Ok(()) => Ok(Validation::Requested),
             Err(error) => match session.connection.setback(&error) {
@@ -203,23 +214,34 @@ impl Job {
         let of_order = order.state().error.as_ref().map(describe);
         let mut authorizations = order.authorizations();
         let authorization = authorizations.next().await.and_then(Result::ok);
-        let failed =
-            authorization.iter().flat_map(|authorization| &authorization.challenges).find_map(|challenge| {
-                Some((challenge.r#type == ChallengeType::TlsAlpn01, challenge.error.as_ref()?))
-            });
-        let Some((is_tls, problem)) = failed else {
+        let failed = authorization
+            .iter()
+            .flat_map(|authorization| &authorization.challenges)
+            .find_map(|challenge| Some((&challenge.r#type, challenge.error.as_ref()?)));
+        let Some((tried, problem)) = failed else {
             return refused(&format!(
                 "the order is invalid: {}",
                 of_order.as_deref().unwrap_or("it has expired")
             ));
         };
         let (kind, detail) = (kind(problem), describe(problem));
-        let addresses = resolve(&self.record.host).await;
+        if *tried == ChallengeType::Dns01 {
+            return refused(&format!("the CA reports for DNS-01: {detail}"));
+        }
+        let is_tls = *tried == ChallengeType::TlsAlpn01;
+        let addresses = lookup::addresses(self.record.host.as_str()).await;
         let (state, listeners) = (self.context.event_loop.local_view().state, &self.settings.listeners);
         let port = if is_tls { listeners.https_port } else { listeners.http_port };
         let is_about_port = !matches!(kind, "caa" | "dns");
         let challenge = if is_tls { "TLS-ALPN-01" } else { "HTTP-01" };
-        let report = format!("the CA reports for {challenge}: {detail}");
+        let mut report = format!("the CA reports for {challenge}: {detail}");
+        match &self.dns_problem {
+            Some(problem) => report += &format!("; {problem}"),
+            None if Record::of(&self.record.host, &self.settings).await.is_some() => {
+                report += "; DNS-01 is tried as well, and the leader's log has its result"
+            }
+            None => {}
+        }
         if is_about_port && state.taken_proxy_ports().any(|(taken, _)| taken == port) {
             // The service may belong to a namespace that the readers of this text cannot see.
             return refused(&format!(
@@ -230,35 +252,10 @@ impl Job {
     }
 }
 
-/// Waits until the proxies answer a challenge, because the CA may connect to any of them. Fails with a reason for users.
-///
-/// A renewal finally goes on without the proxies that lack it. The name may not lead to them, and nobody is watching.
-async fn wait_for_challenge(job: &Job, token: &str) -> Result<(), String> {
-    let (context, is_renewal) = (&job.context, job.issued().is_some());
-    let began = Instant::now();
-    loop {
-        let answers = proxies::ask_all(&context.event_loop.local_view(), &context.relays).await;
-        let has_token = |answer: &Answer| matches!(answer, Answer::Status(status) if status.is_listening && status.challenges.iter().any(|it| it == token));
-        let waits_for_absent = began.elapsed() < WAIT_FOR_ABSENT;
-        let is_awaited = |answer: &Answer| match answer {
-            Answer::Status(status) if !status.is_listening && status.problem.is_some() => waits_for_absent,
-            Answer::Status(_) | Answer::Silent => !has_token(answer),
-            Answer::Disconnected => waits_for_absent,
-            Answer::Down | Answer::TooOld => false,
-        };
-        let missing = answers.iter().find(|(_, answer)| is_awaited(answer));
-        let is_late = began.elapsed() > WAIT_FOR_RUNNING;
-        if (missing.is_none() || (is_late && is_renewal))
-            && answers.iter().any(|(_, answer)| has_token(answer))
-        {
-            return Ok(());
-        } else if is_late {
-            let who = missing.map_or_else(
-                || "no proxy answers".to_owned(),
-                |(node, _)| format!("the proxy of node {} does not answer", node.info.name),
-            );
-            return Err(format!("{who} the challenge of the CA; see `wharf proxy status`"));
-        }
-        sleep((began.elapsed() / 2).clamp(Duration::from_millis(20), Duration::from_secs(1))).await;
+fn acme_type(kind: ChallengeKind) -> ChallengeType {
+    match kind {
+        ChallengeKind::Dns => ChallengeType::Dns01,
+        ChallengeKind::Http => ChallengeType::Http01,
+        ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
     }
 }

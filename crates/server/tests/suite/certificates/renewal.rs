@@ -49,6 +49,7 @@ async fn neither_a_failure_under_a_wrong_clock_nor_one_stuck_proxy_prevents_a_re
     site.second.lacks_challenges.store(true, Ordering::SeqCst);
     let at = now() + Millis::from_secs(400 * 24 * 3_600);
     let failure = OrderFailure {
+        forgiven_at: None,
         reason: "the CA's certificate has expired".to_owned(),
         cause: OrderFailureCause::Other,
         count: 0,

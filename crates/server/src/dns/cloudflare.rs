@@ -1,0 +1,100 @@
+//! TXT records through version 4 of Cloudflare's API (<https://developers.cloudflare.com/api/>).
+
+use std::time::{Duration, SystemTime};
+
+use error_chain::one_line;
+use hyper::{
+    Method, Request, StatusCode,
+    header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER},
+};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{Change, Record, TTL_SECONDS};
+use crate::https;
+
+const MAX_BODY_BYTES: usize = 1 << 20;
+const MAX_PAGES: u64 = 20;
+/// Cloudflare blocks a token for this long after 1,200 requests in the same time.
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+const PERMISSIONS: &str = "the API token needs the permissions Zone:Read and DNS:Edit for the zone";
+
+struct Api<'a> {
+    http: registry::Http,
+    url: &'a str,
+    token: &'a str,
+}
+
+pub(super) async fn change(
+    url: &str,
+    record: &Record<'_>,
+    change: Change,
+    value: &str,
+) -> Result<(), String> {
+    let http = https::client(registry::Config::default(), record.roots, "the CAs are not in PEM")?;
+    let (api, zone) =
+        (Api { http, url: url.trim_end_matches('/'), token: &record.zone.secret.0 }, &record.zone.name);
+    let zones = api.list("zones", zone).await?;
+    // A domain that moves between accounts is listed in both.
+    let found = zones.iter().max_by_key(|it| it["status"] == "active").and_then(|it| it["id"].as_str());
+    let id = found.ok_or_else(|| format!("Cloudflare lists no zone {zone}; {PERMISSIONS}"))?;
+    let path = format!("zones/{id}/dns_records");
+    let records = api.list(&path, &record.name).await?;
+    let has_value = |it: &&Value| it["content"].as_str().is_some_and(|text| text.trim_matches('"') == value);
+    match (change, records.iter().find(has_value).and_then(|it| it["id"].as_str())) {
+        (Change::Add, None) => {
+            let new = json!({"type": "TXT", "name": record.name, "content": format!("\"{value}\""), "ttl": TTL_SECONDS});
+            api.call(Method::POST, &path, &new.to_string()).await.map(drop)
+        }
+        (Change::Remove, Some(id)) => api.call(Method::DELETE, &format!("{path}/{id}"), "").await.map(drop),
+        (Change::Add, Some(_)) | (Change::Remove, None) => Ok(()),
+    }
+}
+
+impl Api<'_> {
+    /// Returns the objects with a name, from all pages.
+    async fn list(&self, path: &str, name: &str) -> Result<Vec<Value>, String> {
+        let mut all = Vec::new();
+        for page in 1..=MAX_PAGES {
+            let answer =
+                self.call(Method::GET, &format!("{path}?name={name}&per_page=50&page={page}"), "").await?;
+            all.extend(
+                answer["result"].as_array().into_iter().flatten().filter(|it| it["name"] == name).cloned(),
+            );
+            if answer["result_info"]["total_pages"].as_u64().is_none_or(|last| page >= last) {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Waits once for the end of a rate limit.
+    async fn call(&self, method: Method, path: &str, body: &str) -> Result<Value, String> {
+        let send = || async {
+            let request = Request::builder().method(&method).uri(format!("{}/{path}", self.url));
+            let request = request.header(AUTHORIZATION, format!("Bearer {}", self.token));
+            let request = request.header(CONTENT_TYPE, "application/json").body(body.to_owned().into());
+            let request = request.map_err(|_| "the API token or the URL has invalid characters")?;
+            let response = self.http.send(request, MAX_BODY_BYTES).await;
+            response.map_err(|problem| https::describe(&problem, "wharf proxy configure --acme-ca"))
+        };
+        let mut response = send().await?;
+        if response.status() == StatusCode::TOO_MANY_REQUESTS {
+            let stated = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+            let pause = stated.and_then(|text| registry::parse_retry_after(text, SystemTime::now()));
+            sleep(pause.unwrap_or(MAX_PAUSE).min(MAX_PAUSE)).await;
+            response = send().await?;
+        }
+        let (status, answer) =
+            (response.status(), serde_json::from_slice(response.body()).unwrap_or(Value::Null));
+        if status.is_success() && answer["success"] == true {
+            return Ok(answer);
+        }
+        let errors =
+            answer["errors"].as_array().into_iter().flatten().filter_map(|it| it["message"].as_str());
+        let advice =
+            matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN).then_some(PERMISSIONS);
+        let details: String = errors.chain(advice).flat_map(|text| ["; ", text]).collect();
+        Err(one_line(&format!("Cloudflare answers {status}{details}")))
+    }
+}

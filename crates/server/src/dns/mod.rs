@@ -1,0 +1,89 @@
+//! The records of DNS challenges (RFC 8555, section 8.4): where they belong, writing them, and waiting for them.
+//!
+//! - `lookup`: asks the name servers of a domain, as a CA does.
+//! - `cloudflare`, `rfc2136`: the providers. Both changes are idempotent, and leave the other values of a name alone,
+//!   because a domain and its wildcard share one.
+
+mod cloudflare;
+pub(crate) mod lookup;
+mod rfc2136;
+
+use std::time::Duration;
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use model::{DnsProvider, DnsZone, HostName, ProxySettings, SecretText};
+use tokio::time::{Instant, sleep};
+
+/// The lowest TTL that Cloudflare accepts.
+const TTL_SECONDS: u32 = 60;
+/// How long one attempt waits for the name servers.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// The time for the other locations of Cloudflare's anycast addresses, which this server cannot ask.
+const ANYCAST_DELAY: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Add,
+    Remove,
+}
+
+/// The name of a TXT record, with the access to its zone.
+#[derive(Debug)]
+pub(crate) struct Record<'a> {
+    pub(crate) name: String,
+    pub(crate) zone: &'a DnsZone,
+    /// Further CAs for the provider's API, in PEM.
+    pub(crate) roots: Option<&'a str>,
+}
+
+impl Record<'_> {
+    /// Returns the record for a host, unless neither its name nor the target of its CNAME is in a configured zone.
+    pub(crate) async fn of<'a>(host: &HostName, settings: &'a ProxySettings) -> Option<Record<'a>> {
+        settings.acme.zones.first()?;
+        let name = format!("_acme-challenge.{}", host.wildcard_parent().unwrap_or(host.as_str()));
+        // A CNAME that leaves the zones is usually that of a wildcard, and a record of its own overrides it.
+        lookup::aliases(&name).await.pop().into_iter().chain([name]).find_map(|name| {
+            Some(Record { zone: settings.acme.zone_of(&name)?, name, roots: settings.acme_roots.as_deref() })
+        })
+    }
+
+    /// The error is a text for users.
+    pub(crate) async fn change(&self, change: Change, value: &str) -> Result<(), String> {
+        let result = match &self.zone.provider {
+            DnsProvider::Cloudflare(url) => cloudflare::change(url, self, change, value).await,
+            DnsProvider::Rfc2136(server) => rfc2136::change(server, self, change, value).await,
+        };
+        result.map_err(|reason| format!("the TXT record {} cannot be changed: {reason}", self.name))
+    }
+
+    /// Waits until all name servers that answer have the value. The error names one that lacks it.
+    ///
+    /// If a firewall hides all of them, this waits for [`PATIENCE`].
+    pub(crate) async fn wait_for(&self, value: &str) -> Result<(), String> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let answers = lookup::have_text(&self.zone.name, &self.name, value).await;
+            match (answers.iter().find(|(_, has_it)| !has_it), Instant::now() > deadline) {
+                (None, _) if !answers.is_empty() => break,
+                (Some((server, _)), true) => {
+                    return Err(format!(
+                        "the name server {server} does not have the TXT record {} yet",
+                        self.name
+                    ));
+                }
+                (None, true) => return Ok(()),
+                (_, false) => sleep(Duration::from_secs(1)).await,
+            }
+        }
+        if matches!(self.zone.provider, DnsProvider::Cloudflare(_)) {
+            sleep(ANYCAST_DELAY).await;
+        }
+        Ok(())
+    }
+}
+
+/// Decodes a key in either alphabet of base64, with or without padding.
+pub(crate) fn decode_key(text: &SecretText) -> Option<Vec<u8>> {
+    let text = text.0.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty())
+}
