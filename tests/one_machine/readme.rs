@@ -1,4 +1,4 @@
-//! Runs every command of the tour in the README.
+//! Runs the commands of `deploy/start/tour.md` for one host.
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
@@ -7,7 +7,7 @@ use tests::{Cluster, cluster::program};
 #[test]
 fn every_command_of_the_tour_works() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let readme = fs::read_to_string(root.join("README.md")).expect("the README");
+    let readme = fs::read_to_string(root.join("deploy/start/tour.md")).expect("the tour");
     let tour = readme.split("## Five minutes").nth(1).and_then(|rest| rest.split("\n## ").next());
     let lines: Vec<&str> =
         tour.expect("the tour").split("```").skip(1).step_by(2).flat_map(str::lines).collect();

@@ -1,4 +1,4 @@
-//! Runs every command of the README's section about several hosts on one machine.
+//! Runs the commands of `deploy/start/tour.md` for several hosts.
 
 use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
@@ -15,7 +15,7 @@ fn commands<'a>(readme: &'a str, heading: &str) -> Vec<&'a str> {
 #[test]
 fn every_command_about_several_hosts_works() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let readme = fs::read_to_string(root.join("README.md")).expect("the README");
+    let readme = fs::read_to_string(root.join("deploy/start/tour.md")).expect("the tour");
     let commands = commands(&readme, "Several hosts");
     let Some((start, rest)) = commands.split_first() else { panic!("no commands in {readme}") };
     let arguments = start.strip_prefix("wharf dev ").expect("it begins with a cluster");
