@@ -12,14 +12,17 @@ use crate::site::{Event, PASSWORD, PATH, Site, folder, hook, quiet, run, s3};
 use crate::snapshot::assert_equal;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+/// A link target that is not UTF-8, as a word for the shell. The restic of Debian 12 cannot restore it.
+const RAW_TARGET: &str = r"$'/\xfe'";
 
-fn check_round_trip(site: &Site) {
+fn check_round_trip(site: &Site, link_target: &str) {
     site.access.probe().unwrap();
     site.random_file("old", "2M");
     let old = site.save();
     let old_packs = site.restic("list packs");
+    site.shell(&format!("ln -s {link_target} link"));
     site.shell(
-        r#"rm old; mkdir -p a/b a.b empty; echo 1 >a/b/c; ln a/b/c hard; echo 2 >$'\xff"\\\n'; ln -s $'/\xfe' link
+        r#"rm old; mkdir -p a/b a.b empty; echo 1 >a/b/c; ln a/b/c hard; echo 2 >$'\xff"\\\n'
         mkfifo fifo; mknod char c 1 3; touch -d '1960-01-01 0:0:0.5' none; truncate -s 9M sparse; echo end >>sparse
         head -c 1500K /dev/urandom >big; chown -h 999:70 . big link; chmod 6750 big; chmod 1770 ."#,
     );
@@ -47,19 +50,24 @@ fn check_round_trip(site: &Site) {
 
 #[test]
 fn restic_restores_equal_trees_from_a_folder() {
-    check_round_trip(&Site::new());
+    check_round_trip(&Site::new(), "/elsewhere");
+}
+
+#[test]
+fn recent_restic_restores_raw_link_targets_from_a_folder() {
+    check_round_trip(&Site::new(), RAW_TARGET);
 }
 
 #[test]
 fn restic_restores_equal_trees_from_garage_under_a_prefix() {
     let server = Server::garage(LOCAL);
-    check_round_trip(&Site::with(|_| s3(&format!("{}/team/data/", server.url()), SECRET_KEY)));
+    check_round_trip(&Site::with(|_| s3(&format!("{}/team/data/", server.url()), SECRET_KEY)), RAW_TARGET);
 }
 
 #[test]
 fn restic_restores_equal_trees_from_minio() {
     let server = Server::minio(LOCAL);
-    check_round_trip(&Site::with(|_| s3(&server.url(), SECRET_KEY)));
+    check_round_trip(&Site::with(|_| s3(&server.url(), SECRET_KEY)), RAW_TARGET);
 }
 
 #[test]
