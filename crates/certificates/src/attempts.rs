@@ -106,13 +106,13 @@ impl Round {
 
 #[cfg(test)]
 mod tests {
-    use model::{Certificate, Issuer};
+    use model::{Certificate, ContentId, Issued, Issuer, SecretText};
     use proptest::prelude::*;
 
     use super::{ChallengeKind::*, *};
     use crate::{
         failure::{Setback, record},
-        plan::Memory,
+        plan::{DAY, Memory},
     };
 
     struct Site(Certificate, Memory);
@@ -130,15 +130,30 @@ mod tests {
         }
     }
 
+    fn valid_until(not_after: Timestamp) -> Issued {
+        let (chain, key, past) = (String::new(), SecretText(String::new()), Timestamp(0));
+        Issued {
+            content: ContentId(1),
+            issuer: Issuer::Local,
+            chain,
+            key,
+            not_before: past,
+            not_after,
+            renew_at: past,
+        }
+    }
+
     proptest! {
         #[test]
         fn failed_validations_stay_within_the_limit_however_often_users_hurry(
             steps in prop::collection::vec(any::<(bool, bool)>(), 60),
+            time_left in prop::option::of(0..30 * DAY.0),
         ) {
             let (mut site, mut full_at, mut now) = (Site::new(), Timestamp(0), Timestamp(1 << 40));
             for (hurries, is_older_leader) in steps {
                 full_at = full_at.max(now) + FORGIVEN_AFTER;
                 prop_assert!(full_at.since(now).0 <= 5 * FORGIVEN_AFTER.0);
+                site.0.issued = time_left.map(|left| valid_until(now + Millis(left)));
                 site.fail(now);
                 let failure = site.0.failure.as_mut().unwrap();
                 failure.forgiven_at.take_if(|_| is_older_leader);

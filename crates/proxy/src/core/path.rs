@@ -162,6 +162,12 @@ mod tests {
     }
 
     #[test]
+    fn the_only_route_of_a_host_gets_the_path_unchanged() {
+        let routes = [Prefix::new("/")];
+        assert_eq!(select(&routes, |prefix| prefix, "//a/../b").unwrap().1, "//a/../b");
+    }
+
+    #[test]
     fn the_root_of_a_host_without_guards_gets_the_path_unchanged() {
         let routes = [Prefix::new("/api"), Prefix::new("/")];
         assert_eq!(select(&routes, |prefix| prefix, "/api/..%2fb").unwrap_err(), Refusal::AmbiguousPath);
