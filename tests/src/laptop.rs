@@ -1,4 +1,4 @@
-//! A user without root on the private host, who reaches hosts with the real `ssh`.
+//! The test laptop: an unprivileged account on the private host, with the real `ssh` client.
 
 use std::{fs, process::Command};
 

@@ -45,6 +45,8 @@ pub use serve::{ServeError, serve};
 
 /// The longest time for which a slow proxy delays the load balancer, or the answer to a request for its status.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The time for an outside load balancer to act on failed health checks. It does not report when it has.
+const BALANCER_DELAY: Duration = Duration::from_secs(20);
 
 /// The connection to the task that supervises the proxy. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -93,7 +95,7 @@ impl ProxyHandle {
         let _ = self.0.send(Command::Leave);
         self.request_status(0, answer);
         match timeout(PATIENCE, status).await {
-            Ok(Ok(status)) if status.is_health_checked => Duration::from_secs(20),
+            Ok(Ok(status)) if status.is_health_checked => BALANCER_DELAY,
             Ok(_) | Err(_) => Duration::ZERO,
         }
     }

@@ -105,7 +105,7 @@ pub fn next(
     stored: Option<&Certificate>,
     memory: Memory,
     now: Timestamp,
-) -> Option<(Timestamp, Task)> {
+) -> (Timestamp, Task) {
     let issued = stored.and_then(|stored| stored.issued.as_ref()).filter(|issued| issued.issuer == *issuer);
     let current = stored.filter(|stored| stored.issuer == *issuer);
     // A failure in the future was recorded with a wrong clock, which may itself have been its cause.
@@ -116,7 +116,7 @@ pub fn next(
     if *issuer == Issuer::Local {
         // The clock was wrong when the certificate was issued.
         let is_early = issued.is_some_and(|issued| now < issued.not_before);
-        return Some((if is_early { retry_at } else { needed_at.max(retry_at) }, Task::IssueLocally));
+        return (if is_early { retry_at } else { needed_at.max(retry_at) }, Task::IssueLocally);
     }
     let can_hurry = failure.filter(|failure| now < retry_at && earliest(failure, Hope::Strong) < retry_at);
     let other = match (can_hurry, issued) {
@@ -127,7 +127,8 @@ pub fn next(
         }
         (Some(_) | None, _) => None,
     };
-    other.into_iter().chain([(needed_at.max(retry_at), Task::Order)]).min()
+    let order = (needed_at.max(retry_at), Task::Order);
+    other.map_or(order, |other| other.min(order))
 }
 
 /// Returns the times at which the records of hosts without a route are removed.

@@ -77,13 +77,13 @@ impl Scheduler {
     fn tasks(&self, state: &State, wanted: &BTreeMap<HostName, Wanted>, now: Timestamp) -> Vec<Planned> {
         let removals = plan::removals(state, wanted, now).into_iter();
         let removals = removals.map(|(at, task, host)| Planned { at, task, host, payer: None });
-        let others = wanted.iter().filter_map(|(host, Wanted { namespace, issuer })| {
+        let others = wanted.iter().map(|(host, Wanted { namespace, issuer })| {
             let stored = state.routing().certificate(host).map(Arc::as_ref);
             let memory = self.memories.get(host).copied().unwrap_or_default();
-            let (at, task) = plan::next(issuer, stored, memory, now)?;
+            let (at, task) = plan::next(issuer, stored, memory, now);
             let is_renewal = stored.and_then(|it| it.issued.as_ref()).is_some_and(|it| it.issuer == *issuer);
             let payer = (task == Task::Order && !is_renewal).then(|| namespace.clone());
-            Some(Planned { at, task, host: host.clone(), payer })
+            Planned { at, task, host: host.clone(), payer }
         });
         removals.chain(others).filter(|planned| !self.running.contains_key(&planned.host)).collect()
     }

@@ -8,12 +8,7 @@ use tokio::process::Command;
 
 /// Whether systemd manages this daemon on this host.
 pub async fn is_installed(role: HostRole) -> bool {
-    if !has_systemd() {
-        return false;
-    }
-    let mut shown = Command::new("systemctl");
-    shown.args(["cat", &unit(role)]).stdout(Stdio::null()).stderr(Stdio::null());
-    matches!(shown.status().await, Ok(status) if status.success())
+    has_systemd() && systemctl(&["cat", &unit(role)]).await.is_ok()
 }
 
 /// Starts the daemon and enables it at boot. Returns after it has started.

@@ -1,6 +1,6 @@
 //! The settings for orders beyond the address of the CA: its account binding, its private domains, and DNS challenges.
 
-use crate::{HostName, SecretText};
+use crate::{HostName, SecretText, is_in_domain};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcmeOptions {
@@ -52,10 +52,7 @@ pub struct UpdateServer {
 impl AcmeOptions {
     /// Returns the innermost zone that contains a name.
     pub fn zone_of(&self, name: &str) -> Option<&DnsZone> {
-        let contains = |zone: &&DnsZone| {
-            name.strip_suffix(&zone.name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
-        };
-        self.zones.iter().filter(contains).max_by_key(|zone| zone.name.len())
+        self.zones.iter().filter(|zone| is_in_domain(name, &zone.name)).max_by_key(|zone| zone.name.len())
     }
 
     /// Returns the options as users may read them.

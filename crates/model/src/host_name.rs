@@ -62,13 +62,18 @@ impl HostName {
 
     /// Whether this is `domain` or a name below it, at any depth.
     pub fn is_within(&self, domain: &str) -> bool {
-        self.0.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        is_in_domain(&self.0, domain)
     }
 
     /// Whether public CAs refuse the name, so that its certificate comes from the cluster's local CA.
     pub fn is_private(&self) -> bool {
         !self.0.contains('.') || HostName::PRIVATE_DOMAINS.iter().any(|domain| self.is_within(domain))
     }
+}
+
+/// Like [`HostName::is_within`], for any DNS name in lower case.
+pub fn is_in_domain(name: &str, domain: &str) -> bool {
+    name.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 fn problem(name: &str) -> Option<&'static str> {

@@ -93,7 +93,7 @@ pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
 pub use host_access::{Device, HostAccess};
 pub use host_facts::{HostFacts, HostFeature, is_public};
 pub use host_folder::{FolderSurvey, HostFolder};
-pub use host_name::{HostName, HostNameError};
+pub use host_name::{HostName, HostNameError, is_in_domain};
 pub use id::{
     ClusterId, ContentId, CopyId, Digest, Generation, IdSource, MemberId, Name, NodeId, ReplicaId,
     RevisionNumber, ServiceKey, Slot, TokenId, Version,

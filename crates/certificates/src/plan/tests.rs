@@ -40,32 +40,26 @@ fn the_next_task_follows_from_the_record() {
     let checked = Memory { check_renewal_at: days(70), look_up_at: days(70), ..new };
 
     let valid = stored(Some(issued(acme())), None);
-    assert_eq!(check(acme(), &valid, new), Some((AT_ONCE, Task::CheckRenewal)));
-    assert_eq!(check(acme(), &valid, checked), Some((days(60), Task::Order)));
-    assert_eq!(check(Issuer::Local, &valid, checked), Some((AT_ONCE, Task::IssueLocally)));
+    assert_eq!(check(acme(), &valid, new), (AT_ONCE, Task::CheckRenewal));
+    assert_eq!(check(acme(), &valid, checked), (days(60), Task::Order));
+    assert_eq!(check(Issuer::Local, &valid, checked), (AT_ONCE, Task::IssueLocally));
     let order =
         Order { url: String::new(), key: SecretText(String::new()), challenge: None, started_at: NOW };
-    assert_eq!(
-        check(acme(), &Certificate { order: Some(order), ..valid }, new),
-        Some((AT_ONCE, Task::Order))
-    );
+    assert_eq!(check(acme(), &Certificate { order: Some(order), ..valid }, new), (AT_ONCE, Task::Order));
 
     let failed = stored(None, Some(failure(5, NOW)));
-    assert_eq!(check(acme(), &failed, new), Some((AT_ONCE, Task::LookUp)));
-    assert_eq!(check(acme(), &failed, checked), Some((NOW + HOUR, Task::Order)));
-    assert_eq!(check(acme(), &failed, forced), Some((AT_ONCE, Task::Hurry)));
-    assert_eq!(
-        check(Issuer::Acme("https://other.invalid".to_owned()), &failed, new),
-        Some((AT_ONCE, Task::Order))
-    );
+    assert_eq!(check(acme(), &failed, new), (AT_ONCE, Task::LookUp));
+    assert_eq!(check(acme(), &failed, checked), (NOW + HOUR, Task::Order));
+    assert_eq!(check(acme(), &failed, forced), (AT_ONCE, Task::Hurry));
+    assert_eq!(check(Issuer::Acme("https://other.invalid".to_owned()), &failed, new), (AT_ONCE, Task::Order));
     let limited =
         stored(None, Some(OrderFailure { cause: OrderFailureCause::DemandedPause, ..failure(5, NOW) }));
-    assert_eq!(check(acme(), &limited, forced), Some((NOW + HOUR, Task::Order)));
+    assert_eq!(check(acme(), &limited, forced), (NOW + HOUR, Task::Order));
 
     let local = stored(Some(issued(Issuer::Local)), None);
-    assert_eq!(check(Issuer::Local, &local, new), Some((days(60), Task::IssueLocally)));
+    assert_eq!(check(Issuer::Local, &local, new), (days(60), Task::IssueLocally));
     let early = stored(Some(Issued { not_before: days(1), ..issued(Issuer::Local) }), None);
-    assert_eq!(check(Issuer::Local, &early, new), Some((AT_ONCE, Task::IssueLocally)));
+    assert_eq!(check(Issuer::Local, &early, new), (AT_ONCE, Task::IssueLocally));
 }
 
 #[test]
@@ -79,10 +73,10 @@ fn the_backoff_reaches_a_day_unless_the_certificate_expires_soon() {
 fn a_failure_under_a_clock_that_was_ahead_delays_nothing() {
     let check = |at| {
         let failed = stored(None, Some(failure(0, at)));
-        next(&acme(), Some(&failed), Memory::default(), NOW).map(|(at, _)| at)
+        next(&acme(), Some(&failed), Memory::default(), NOW).0
     };
-    assert_eq!(check(days(400)), Some(AT_ONCE));
-    assert!(check(NOW + MINUTE) > Some(NOW + MINUTE));
+    assert_eq!(check(days(400)), AT_ONCE);
+    assert!(check(NOW + MINUTE) > NOW + MINUTE);
 }
 
 #[test]

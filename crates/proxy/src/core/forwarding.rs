@@ -106,10 +106,11 @@ pub(crate) fn clean_trailers(trailers: &mut HeaderMap) {
 /// Removes the headers with which a client could claim an identity. CGI programs read `_` as `-`, and some servers merge
 /// announced trailers into the headers.
 pub(crate) fn remove_identity(headers: &mut HeaderMap, identity: &[HeaderName]) {
-    let spelling = |name: &str| name.replace('_', "-");
-    let identity: Vec<String> = identity.iter().map(|name| spelling(name.as_str())).collect();
-    let claimed =
-        headers.keys().filter(|name| *name == "trailer" || identity.contains(&spelling(name.as_str())));
+    fn spelling(name: &HeaderName) -> impl Iterator<Item = u8> {
+        name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte })
+    }
+    let is_identity = |name| identity.iter().any(|it| spelling(it).eq(spelling(name)));
+    let claimed = headers.keys().filter(|name| *name == "trailer" || is_identity(name));
     for name in claimed.cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }

@@ -64,8 +64,12 @@ fn is_domain(name: &str) -> bool {
 /// So would a shared wildcard without a zone, whose hosts no longer order certificates of their own.
 pub(super) async fn test_zones(new: &ProxySettings, stored: &AcmeOptions) -> Result<(), String> {
     for wildcard in new.acme.wildcards.iter().filter(|_| new.acme != *stored) {
-        Record::of(wildcard, new).await.ok_or_else(|| format!("the shared wildcard {wildcard} would have no DNS zone; add one with `wharf proxy dns add`, or \
-        leave the wildcard out of `wharf proxy configure --acme-wildcards`"))?;
+        if Record::of(wildcard, new).await.is_none() {
+            return Err(format!(
+                "the shared wildcard {wildcard} would have no DNS zone; add one with `wharf proxy dns add`, \
+                 or leave the wildcard out of `wharf proxy configure --acme-wildcards`"
+            ));
+        }
     }
     for zone in new.acme.zones.iter().filter(|zone| !stored.zones.contains(zone)) {
         let record =

@@ -26,7 +26,7 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(90);
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) struct Cluster {
     pub client: Client,

@@ -76,8 +76,7 @@ fn word(input: impl Read, source: &str, what: &str) -> Result<SecretText, Failur
 pub(super) fn well_known(address: &str) -> Option<Format> {
     let url = registry::parse_url(address)?;
     let host = url.host()?.to_ascii_lowercase();
-    let is_at =
-        |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+    let is_at = |domain: &str| model::is_in_domain(&host, domain);
     if is_at("discord.com") || is_at("discordapp.com") {
         Some(if url.path().ends_with("/slack") { Format::Slack } else { Format::Discord })
     } else if is_at("hooks.slack.com") || is_at("hooks.slack-gov.com") {

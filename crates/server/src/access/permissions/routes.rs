@@ -16,21 +16,18 @@ pub(super) fn proxy_settings(asked: &v1::ConfigureProxyRequest) -> Vec<String> {
     let v1::AcmeOptions { binding, domains, domains_directory, wildcards, zones } = acme.unwrap_or_default();
     let nodes: Vec<String> = nodes.iter().map(|(name, value)| format!("{name}={value}")).collect();
     // A URL with a password is refused, but refusals are logged too.
-    let directory = acme_directory.rsplit('@').next().unwrap_or_default();
+    let without_login = |url: &str| url.rsplit('@').next().unwrap_or_default().to_owned();
     let settings = [
         ("ports", format!("{http_port},{https_port}")),
         ("nodes", nodes.join(",")),
         ("trusted proxies", trusted_proxies.join(",")),
         ("PROXY protocol from", proxy_protocol_from.join(",")),
-        ("ACME directory", directory.to_owned()),
+        ("ACME directory", without_login(&acme_directory)),
         ("ACME email", acme_email.unwrap_or_default()),
         ("ACME CA", acme_roots.map(|pem| format!("of {} bytes", pem.len())).unwrap_or_default()),
         ("ACME binding", binding.map(|it| it.id).unwrap_or_default()),
         ("ACME domains", domains.join(",")),
-        (
-            "their directory",
-            domains_directory.unwrap_or_default().rsplit('@').next().unwrap_or_default().to_owned(),
-        ),
+        ("their directory", without_login(&domains_directory.unwrap_or_default())),
         ("ACME wildcards", wildcards.join(",")),
         ("DNS zones", Vec::from_iter(zones.into_iter().map(|zone| zone.name)).join(",")),
     ];

@@ -111,8 +111,8 @@ impl Job {
             return Ok(memory);
         };
         let now = clock::wall();
-        let planned = plan::next(&issuer, stored.as_ref(), memory, now);
-        if !planned.is_some_and(|(at, planned)| at <= now && planned == task) {
+        let (at, planned) = plan::next(&issuer, stored.as_ref(), memory, now);
+        if at > now || planned != task {
             return Ok(memory);
         }
         let record = match stored.clone() {
