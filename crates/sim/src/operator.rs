@@ -98,9 +98,13 @@ impl World {
     }
 }
 
-/// Accepts the older version of a service that was deployed after the restored backup.
+/// Accepts the older version of a service that was deployed after the restored backup, unless that has failed.
 fn decision_after_restore(view: &View) -> Option<UserRequest> {
-    let outdated =
-        view.state.services().find(|it| view.state.explain_outdated(&it.key, it.revision).is_some())?;
+    let mut possible = view.state.services().filter(|it| {
+        let is_changed = view.state.after_restore().generations.get(&it.key) != Some(&it.generation);
+        let has_failed = is_changed && matches!(it.rollout.phase, RolloutPhase::RolledBack { .. });
+        it.rollout.awaited_run.is_none() && !has_failed
+    });
+    let outdated = possible.find(|it| view.state.explain_outdated(&it.key, it.revision).is_some())?;
     Some(UserRequest::Restart(outdated.key.clone()))
 }

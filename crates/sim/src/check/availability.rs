@@ -95,11 +95,12 @@ impl World {
 }
 
 /// Whether no order of stops could keep a service available: all users of a shared volume stop for its last pass, and a
-/// replica that shares a volume never runs beside one that has it for itself.
+/// replica that shares a volume never runs beside one that has it for itself. A restore replaces data at once.
 fn stops_for_sharing(state: &State, service: &Service, steps: &[Step], replica: &Replica) -> bool {
     let uses = state.volume_uses(replica);
     let is_switching = state.transfer_for(replica).is_some_and(|transfer| {
-        transfer.is_switching() && (transfer.key.is_group() || uses.iter().any(|one| one.is_shared))
+        let is_shared = transfer.key.is_group() || uses.iter().any(|one| one.is_shared);
+        transfer.is_switching() && (is_shared || transfer.purpose == model::TransferPurpose::Restore)
     });
     let target = state.revision(&service.key, target_after(service, steps));
     let changes =

@@ -150,7 +150,13 @@ impl World {
             for record in other.ledger.records() {
                 let Some(replica) = view.state.replica(record.id()) else { continue };
                 let ready = record.address.filter(|_| record.ready_since.is_some());
-                if !is_local && !self.converges(view, replica) {
+                // After a restore, the state does not know the ports of a newer replica.
+                let is_newer = view.state.explain_outdated(&replica.service, replica.revision).is_some()
+                    && view
+                        .state
+                        .template_of(replica)
+                        .is_some_and(|it| it.ports != record.assignment.template.ports);
+                if !is_local && (is_newer || !self.converges(view, replica)) {
                     unstable.extend(record.address);
                     continue;
                 }
@@ -249,7 +255,16 @@ fn unplaced(view: &View) -> Option<String> {
     let state = &view.state;
     let (pending, nodes) = scheduler::views(state, &view.observed);
     scheduler::place(&pending, &nodes).into_iter().find_map(|decision| match decision {
-        Decision::Placed { replica, node } => Some(format!("{replica} could be placed on {}", node.0)),
+        Decision::Placed { replica, node } => {
+            let one = state
+                .replica(replica)
+                .filter(|it| state.explain_outdated(&it.service, it.revision).is_none())?;
+            Some(format!(
+                "{replica} could be placed on {}, waiting on {:?}",
+                node.0,
+                view.waiting_on(&one.service)
+            ))
+        }
         Decision::Unplaceable { .. } => None,
     })
 }

@@ -107,7 +107,7 @@ effects! {
         Request::Volume(VolumeRequest::Remove { volume }) => state.volumes().get(volume).is_none(),
         // A copy on a removed node is only forgotten.
         Request::Volume(VolumeRequest::RemoveCopy { volume, copy }) => state.volumes().unwanted().any(|it| it.id == *copy)
-            || state.volumes().get(volume).is_some_and(|it| it.kept.iter().all(|kept| kept.copy.id != *copy)),
+            || state.volumes().get(volume).is_some_and(|it| it.copies().any(|it| it.id == *copy && state.node(it.node).is_none())),
         Request::Volume(VolumeRequest::Discard { copy }) =>
             state.volumes().is_unwanted(*copy) || state.node(copy.node).is_none(),
 

@@ -92,8 +92,8 @@ impl World {
 
     /// Lets a user follow the advice to adopt a copy. As the manual says, the user first waits for all nodes.
     pub(crate) fn user_follows_advice(&mut self) {
-        let are_ready =
-            (0..self.nodes.len()).all(|node| self.connected_server(node, super::REACTION).is_some());
+        let mut present = (0..self.nodes.len()).filter(|node| self.nodes[*node].removed_from.is_none());
+        let are_ready = present.all(|node| self.connected_server(node, super::REACTION).is_some());
         let leader = self.leading().filter(|_| are_ready && !self.users.are_waiting());
         let Some(view) = leader.and_then(|leader| self.servers[leader].published.as_ref()) else { return };
         let advised = view.state.services().find_map(|service| {

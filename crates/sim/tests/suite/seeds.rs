@@ -46,10 +46,11 @@ fn no_seed_violates_an_invariant() {
     panic!("{} of {done} seeds fail: {failed:?}\n{}", failed.len(), explain(*first));
 }
 
-/// These are beyond the default range. They have a failed move off a drained node, and a node that misses a removal.
+/// These are beyond the default range. They have a failed move off a drained node, a node that misses a removal, a lost
+/// host with an earlier copy elsewhere, and restores of services that cannot restart.
 #[test]
 fn rare_seeds_violate_no_invariant() {
-    for seed in [1106, 1281, 1641] {
+    for seed in [539, 858, 1106, 1281, 1517, 1641] {
         assert!(run(seed, None, Detail::Hash).violation.is_none(), "{}", explain(seed));
     }
 }

@@ -68,10 +68,11 @@ fn unsettled_runs(view: &View, service: &Service) -> Option<String> {
     Some(format!("{key}: {} is active, waiting on {:?}", active.label(), view.waiting_on(key)))
 }
 
-/// Whether the runs of a job may wait forever: for room, or for a dependency that has not completed its rollout.
+/// Whether the runs of a job may wait forever: for room, or for a dependency that has not completed its rollout. So
+/// does the migration of a global service without an eligible node, whose rollout has no deadline.
 fn job_may_wait(view: &View, job: &Service) -> bool {
     let mut dependencies = job.dependencies().filter_map(|key| view.state.service(&key));
-    job.spec.is_job()
+    (job.spec.is_job() || job.spec.mode == Mode::Global && required_slots(&view.state, job).is_empty())
         && (view.state.replicas_of(&job.key).any(|attempt| attempt.node.is_none())
             || dependencies.any(|dependency| may_never_complete(view, dependency)))
 }
