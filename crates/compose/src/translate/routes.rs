@@ -54,6 +54,19 @@ pub(super) fn complete<'a>(workload: &Workload<'a>, spec: &mut Draft<'a>) {
     }
 }
 
+/// Declares the port that `forwardAuth` asks in a service without ports, so that its node reports whether it is open.
+pub(super) fn declare_login_ports<'a>(workloads: &[Workload<'a>], specs: &mut [Draft<'a>]) {
+    let routes = specs.iter().flat_map(|spec| spec.list("routes"));
+    let asked: Vec<Json> = routes.map(|route| route["forwardAuth"].clone()).collect();
+    for (workload, spec) in workloads.iter().zip(specs).filter(|(_, spec)| spec.list("ports").is_empty()) {
+        let own =
+            asked.iter().filter(|it| it["service"] == workload.name.as_str() && it["namespace"].is_null());
+        for port in own.filter_map(|it| u16::try_from(it["port"].as_u64()?).ok()) {
+            ports::ensure(port, workload.owner, spec);
+        }
+    }
+}
+
 /// Warns about services that publish a port which the routes of other services need.
 pub(super) fn warn_about_taken_ports(workloads: &[Workload<'_>], specs: &[Draft<'_>]) {
     let all = || workloads.iter().zip(specs);

@@ -63,6 +63,7 @@ impl<'a> Assembler<'a> {
     pub(super) fn documents(&mut self) -> Vec<Draft<'a>> {
         let workloads = &self.context.workloads.all;
         let mut specs: Vec<Draft<'a>> = workloads.iter().map(|workload| self.spec(workload)).collect();
+        routes::declare_login_ports(workloads, &mut specs);
         routes::warn_about_taken_ports(workloads, &specs);
         self.published.report_chosen();
         lifecycle::warn_about_one_shots(self.context, &specs);

@@ -25,7 +25,8 @@ use routers::Router;
 use settings::Settings;
 
 const OWN_ROUTES: &str = "write `x-wharf: { routes: [{ host: shop.example.com, port: 8080 }] }` in the routed service; \
-                          these replace its labels, and can have `basicAuth`, `forwardAuth` and `allowFrom`";
+                          these replace all its labels, so repeat each restriction as `basicAuth`, `forwardAuth` or \
+                          `allowFrom`";
 
 /// A label whose key is in lower case, and without the parts that have been matched.
 #[derive(Clone)]
@@ -105,7 +106,7 @@ impl<'a> Traefik<'a> {
         spec: &mut Draft<'a>,
     ) {
         if workload.owner.map("x-wharf").any(|field| field.key == "routes") {
-            return;
+            return self.warn_about_lost_guards(workload);
         }
         let mut routes: BTreeMap<String, Candidate<'a>> = BTreeMap::new();
         for member in workload.members() {
@@ -130,6 +131,34 @@ impl<'a> Traefik<'a> {
             }
         }
         routes.into_values().for_each(|candidate| spec.add("routes", candidate.route, candidate.field));
+    }
+
+    /// Reports the restrictions of routers whose URLs get a route without any.
+    fn warn_about_lost_guards(&self, workload: &Workload<'a>) {
+        let is_open = |route: Field<'a>| {
+            ["basicAuth", "forwardAuth", "allowFrom", "redirect"].iter().all(|key| route.get(key).is_none())
+        };
+        let path = |route: &Field<'a>| route.text_at("path").unwrap_or_default().trim_end_matches('/');
+        let routes = || workload.owner.list("x-wharf.routes");
+        let is_exposed = |found: &rule::Match| {
+            let of_host =
+                routes().filter(|it| found.host.is_none() || it.text_at("host") == found.host.as_deref());
+            of_host
+                .filter(|it| found.path.starts_with(path(it)))
+                .max_by_key(|it| path(it).len())
+                .is_some_and(is_open)
+        };
+        let routers = workload.members().flat_map(|member| routers::read(&labels_of(member)).0);
+        let exposed = routers.filter(|router| match &router.matches {
+            Ok(matches) => matches.iter().any(is_exposed),
+            Err(_) => routes().any(is_open),
+        });
+        for guard in exposed.filter_map(|router| self.middlewares.guard(&router)) {
+            guard.warn(
+                "everybody has access without this restriction, because `x-wharf.routes` replaces all labels",
+                "add `basicAuth`, `forwardAuth` or `allowFrom` to the route; if it should be public, remove the label",
+            );
+        }
     }
 
     /// Returns the routers of a service, with the restrictions of Traefik's own settings.

@@ -15,3 +15,13 @@ services:
       traefik.http.services.wiki.loadbalancer.server.scheme: https
     x-wharf:
       update: {steps: [{traffic: 10%, pause: 1m}]}
+  admin:
+    image: wiki:1
+    labels:
+      traefik.http.routers.admin.rule: Host(`admin.example.com`)
+      traefik.http.routers.admin.middlewares: staff
+      traefik.http.middlewares.staff.chain.middlewares: sso@docker
+    x-wharf:
+      routes:
+        - {host: admin.example.com, port: 80}
+        - {host: admin.example.com, port: 80, path: /metrics, allowFrom: [10.0.0.0/8]}

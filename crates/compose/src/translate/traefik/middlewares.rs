@@ -9,6 +9,8 @@ use super::rule::Match;
 use super::{Label, OWN_ROUTES, grouped, split_list};
 use crate::translate::field::Field;
 
+const CHAIN: &str = "chain.middlewares";
+
 /// The middlewares that the labels of all services define.
 pub(super) struct Middlewares<'a>(BTreeMap<String, Vec<Label<'a>>>);
 
@@ -38,33 +40,47 @@ impl<'a> Middlewares<'a> {
     pub(super) fn effects(&self, router: &Router<'a>) -> Effects<'a> {
         let mut effects = Effects::default();
         router.options.iter().for_each(|label| effects.add("basic-auth", label));
-        let mut lists: Vec<&Label<'a>> = router.middlewares.iter().collect();
-        let mut seen = Vec::new();
-        while let Some(list) = lists.pop() {
-            for written in split_list(list.value) {
-                let name = written
-                    .to_ascii_lowercase()
-                    .trim_end_matches("@docker")
-                    .trim_end_matches("@swarm")
-                    .to_owned();
-                if seen.contains(&name) {
-                    continue;
+        for (name, field) in self.used_by(router) {
+            match self.0.get(&name) {
+                Some(labels) => {
+                    labels.iter().filter(|it| it.key != CHAIN).for_each(|it| effects.add(&name, it))
                 }
-                let Some(labels) = self.0.get(&name) else {
-                    effects.add_unknown(&name, list.field);
-                    continue;
-                };
-                for label in labels {
-                    match label.key.as_str() {
-                        "chain.middlewares" => lists.push(label),
-                        _ => effects.add(&name, label),
-                    }
-                }
-                seen.push(name);
+                None => effects.add_unknown(&name, field),
             }
         }
         effects
     }
+
+    /// Returns a label with which a router seems to restrict access. Reports nothing.
+    pub(super) fn guard(&self, router: &Router<'a>) -> Option<Field<'a>> {
+        let is_guard = |label: &Label<'a>| label.key.split('.').next().is_some_and(may_restrict);
+        let used = self.used_by(router).into_iter().find(|(name, _)| match self.0.get(name) {
+            Some(labels) => labels.iter().any(is_guard),
+            None => may_restrict(name),
+        });
+        used.map(|(_, field)| field).or(router.options.iter().find(|it| is_guard(it)).map(|it| it.field))
+    }
+
+    /// Returns the middlewares of a router and of its chains, each with the label that names it.
+    fn used_by(&self, router: &Router<'a>) -> Vec<(String, Field<'a>)> {
+        let mut lists: Vec<&Label<'a>> = router.middlewares.iter().collect();
+        let mut used: Vec<(String, Field<'a>)> = Vec::new();
+        while let Some(list) = lists.pop() {
+            for written in split_list(list.value).map(str::to_ascii_lowercase) {
+                let name = written.trim_end_matches("@docker").trim_end_matches("@swarm");
+                if used.iter().all(|(known, _)| known != name) {
+                    lists.extend(self.0.get(name).into_iter().flatten().filter(|label| label.key == CHAIN));
+                    used.push((name.to_owned(), list.field));
+                }
+            }
+        }
+        used
+    }
+}
+
+/// Whether the name or the kind of a middleware suggests that it restricts access.
+fn may_restrict(name: &str) -> bool {
+    ["auth", "allow", "white", "sso", "login"].iter().any(|word| name.contains(word))
 }
 
 impl<'a> Effects<'a> {
@@ -75,7 +91,7 @@ impl<'a> Effects<'a> {
     /// Judges a middleware of Traefik's own configuration by its name.
     fn add_unknown(&mut self, name: &str, field: Field<'a>) {
         let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
-        let may_restrict = has(&["auth", "allow", "white", "sso", "login"]);
+        let may_restrict = may_restrict(name);
         if !may_restrict && has(&["redirect"]) && has(&["https", "ssl", "tls", "secure"]) {
             self.redirects_to_https = true;
         } else if !may_restrict
