@@ -5,7 +5,7 @@ use std::{future::poll_fn, rc::Rc, sync::Arc};
 use bytes::Bytes;
 use hyper::{
     HeaderMap, Method, Request, Response,
-    header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue, SET_COOKIE, TRAILER},
+    header::{AUTHORIZATION, CONTENT_LENGTH, COOKIE, HOST, HeaderName, HeaderValue, SET_COOKIE},
     http::request::Parts,
 };
 use model::ForwardAuth;
@@ -15,7 +15,7 @@ use crate::{
     alarm::duration,
     backend::Lease,
     core::{
-        forwarding::{FORWARDED_FOR, FORWARDED_HOST, Origin, clean_response, join_cookies},
+        forwarding::{FORWARDED_FOR, FORWARDED_HOST, Origin, clean_response, join_cookies, remove_identity},
         pages::Refusal,
         retry::{Attempts, Next},
     },
@@ -42,10 +42,14 @@ pub(crate) fn question(
     let (mut question, ()) = Request::get(&auth.path).body(()).ok()?.into_parts();
     let mut headers = head.headers.clone();
     join_cookies(&mut headers);
+    // A service that echoes headers would confirm the client's claims. It needs the credentials, though.
+    let claims = auth.headers.iter().filter_map(|name| name.parse().ok());
+    remove_identity(
+        &mut headers,
+        &Vec::from_iter(claims.filter(|name| ![AUTHORIZATION, COOKIE].contains(name))),
+    );
     // The service decides by these headers, and even a trusted CDN passes on the values of its clients.
-    for name in
-        [CONTENT_LENGTH.as_str(), TRAILER.as_str(), "x-original-url", "x-original-uri", "x-original-method"]
-    {
+    for name in [CONTENT_LENGTH.as_str(), "x-original-url", "x-original-uri", "x-original-method"] {
         headers.remove(name);
     }
     let target = head.uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));

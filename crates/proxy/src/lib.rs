@@ -14,6 +14,7 @@
 mod alarm;
 mod backend;
 mod client;
+mod complaint;
 mod compress;
 mod core;
 mod counters;
@@ -47,6 +48,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use complaint::Complaint;
 use counters::Counters;
 pub use limits::Limits;
 use model::{ProxyConfig, Responses, RouteSample};
@@ -96,6 +98,7 @@ struct Shared {
     backend_tls: [Arc<rustls::ClientConfig>; 2],
     /// Lasts for a minute after each health check.
     health_checked: Period,
+    complaint: Complaint,
     limits: Limits,
     access_log: Option<AccessLog>,
     mailboxes: Vec<Mailbox>,
@@ -124,6 +127,7 @@ impl Proxy {
             table,
             backend_tls: [backend_tls(b"http/1.1")?, backend_tls(tls::HTTP2)?],
             health_checked: Period::default(),
+            complaint: Complaint::default(),
             configured: Notify::new(),
             is_retiring: AtomicBool::new(false),
             retired: Notify::new(),
@@ -186,10 +190,11 @@ impl Proxy {
         let certificates = table.sites().filter_map(|site| Some(site.certificate.as_ref()?.0));
         let contents: BTreeSet<_> =
             entries().filter_map(|it| Some(it.users.as_ref()?.0)).chain(certificates).collect();
+        let problems = Vec::from_iter(table.problems.iter().cloned().chain(shared.complaint.current()));
         Status {
             is_listening: shared.listeners.load(Ordering::Relaxed) > 0
                 && shared.failing_listeners.load(Ordering::Relaxed) == 0,
-            problem: (!table.problems.is_empty()).then(|| table.problems.join("; ")),
+            problem: (!problems.is_empty()).then(|| problems.join("; ")),
             routes: entries().map(|entry| format!("{}{}", entry.route.host, entry.route.path)).collect(),
             contents: contents.into_iter().collect(),
             challenges: table

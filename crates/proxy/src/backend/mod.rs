@@ -121,6 +121,13 @@ impl Lease {
         let stream: Box<dyn Socket> = match route.backend_tls {
             false => Box::new(stream),
             true => Box::pin(self.encrypt(stream, route, version)).await.map_err(|error| {
+                if error.kind() == io::ErrorKind::InvalidData {
+                    let text = format!(
+                        "{}: the route has `scheme: https`, but a replica does not answer with TLS",
+                        route.name()
+                    );
+                    self.worker.shared.complaint.raise(text);
+                }
                 self.cause = Some(error);
                 Failure::Refused
             })?,

@@ -38,11 +38,28 @@ pub(super) async fn open(
     let (shared, started) = (&worker.shared, tokio::time::Instant::now());
     let is_balanced = is_within(&shared.table.load().listeners.proxy_protocol_from, peer);
     if is_balanced {
-        peer = timeout(shared.limits.handshake, read_proxy_header(&mut socket)).await.ok()??.unwrap_or(peer);
+        let header = timeout(shared.limits.handshake, read_proxy_header(&mut socket)).await.ok()??;
+        let Parsed::Header { client, .. } = header else {
+            shared.complaint.raise(format!(
+                "the connections of {peer} are refused, because they have no PROXY header; switch it on in the load \
+                 balancer, or leave the address out of `wharf proxy configure --proxy-protocol-from`"
+            ));
+            return None;
+        };
+        peer = client.unwrap_or(peer);
     }
     let (stream, protocol, server_name, unread): (Box<dyn Stream>, _, _, _) = match scheme {
         Scheme::Http => {
             let (protocol, unread) = timeout(shared.limits.head, detect(&mut socket)).await.ok()??;
+            // Strangers on the internet must not be able to cause a notification.
+            if matches!(peer, IpAddr::V4(it) if it.is_private() || it.is_loopback())
+                && matches!(parse(&unread), Parsed::Header { .. })
+            {
+                shared.complaint.raise(format!(
+                    "the connections of {peer} are refused, because they have a PROXY header; if that is your load \
+                     balancer, add it to `wharf proxy configure --proxy-protocol-from`"
+                ));
+            }
             (Box::new(socket), protocol, None, unread)
         }
         Scheme::Https => {
@@ -68,8 +85,8 @@ pub(super) async fn open(
     ))
 }
 
-/// Reads the header and nothing after it. Returns the client's address, if it has one.
-async fn read_proxy_header(socket: &mut TcpStream) -> Option<Option<IpAddr>> {
+/// Reads the header and nothing after it. Returns `None` if the connection ends before.
+async fn read_proxy_header(socket: &mut TcpStream) -> Option<Parsed> {
     let mut bytes = Vec::new();
     loop {
         let consumed = bytes.len();
@@ -77,10 +94,10 @@ async fn read_proxy_header(socket: &mut TcpStream) -> Option<Option<IpAddr>> {
         let available = socket.peek(&mut bytes[consumed..]).await.ok().filter(|length| *length > 0)?;
         bytes.truncate(consumed + available);
         match parse(&bytes) {
-            Parsed::Invalid => return None,
+            Parsed::Invalid => return Some(Parsed::Invalid),
             Parsed::Incomplete => socket.read_exact(&mut bytes[consumed..]).await.ok()?,
-            Parsed::Header { length, client } => {
-                return socket.read_exact(&mut bytes[consumed..length]).await.ok().map(|_| client);
+            header @ Parsed::Header { length, .. } => {
+                return socket.read_exact(&mut bytes[consumed..length]).await.ok().map(|_| header);
             }
         };
     }

@@ -37,6 +37,7 @@ fn replicas_get_the_identity_from_the_service_and_never_from_the_client() {
     client.ask("POST /x/../admin?a=1", &format!("{FORGED}Cookie: s=1\nContent-Length: 5\n")).send("order");
     let mut service = setup.accept(2);
     let question = service.head();
+    assert!(!question.0.contains("root"), "{}", question.0);
     assert_eq!((question.line(), question.get("content-length")), ("GET /verify?group=staff HTTP/1.1", None));
     let facts = ["method", "proto", "host", "uri", "for"]
         .map(|it| question.get(&format!("x-forwarded-{it}")).unwrap());

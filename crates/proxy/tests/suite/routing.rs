@@ -108,9 +108,11 @@ fn the_proxy_protocol_is_required_from_listed_balancers_and_refused_from_others(
     let mut setup = Setup::new();
     let header = "PROXY TCP6 2001:db8::1 ::1 4711 80\n";
     assert_eq!(setup.client().send(header).ask("GET /", "").status(), 400);
+    assert!(setup.proxy.status().problem.unwrap().contains("they have a PROXY header"));
     setup.config.listeners.proxy_protocol_from = vec!["127.0.0.0/8".parse().unwrap()];
     setup.apply();
     assert_eq!(setup.client().ask("GET /", "").rest(), "");
+    assert!(setup.proxy.status().problem.unwrap().contains("they have no PROXY header"));
     let mut client = setup.client();
     client.send(&header[..9]).send(&format!("{}GET / HTTP/1.1\nHost: shop.test\n\n", &header[9..]));
     assert_eq!(setup.accept(1).serve().get("x-forwarded-for"), Some("2001:db8::1"));

@@ -178,3 +178,15 @@ fn a_replica_with_tls_gets_large_bodies_on_one_connection() {
         ([201, 200], Some("shop.test"))
     );
 }
+
+#[test]
+fn a_replica_without_the_expected_tls_is_reported() {
+    let mut setup = Setup::new();
+    setup.change(|route| route.backend_tls = true);
+    let mut client = setup.client();
+    client.ask("GET /", "");
+    let mut replica = setup.accept(1);
+    replica.reply(400, "");
+    assert_eq!(client.status(), 502);
+    assert!(setup.proxy.status().problem.unwrap().contains("`scheme: https`"));
+}
