@@ -2,6 +2,7 @@
 
 mod access;
 mod clients;
+mod logins;
 mod outages;
 
 use std::{path::PathBuf, process::Command};

@@ -56,3 +56,78 @@ pub(super) fn outdated_services(view: &View) -> impl Iterator<Item = Problem> {
         Some(Problem::new(ProblemKind::StateOutdated, Severity::Warning, subject, reason, command))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use model::*;
+    use store::{Apply, BackupChange, Command, State};
+
+    const SETUP: Timestamp = Timestamp(1_790_000_000_000);
+
+    /// Returns a cluster with a public route, whose state was backed up at [`SETUP`].
+    fn backed_up(is_drill: bool) -> State {
+        let (secret, name) = (|| SecretText(String::new()), || Name::new("web").unwrap());
+        let storage = BackupStorage {
+            location: "/backups".to_owned(),
+            region: None,
+            access_key: String::new(),
+            secret_key: secret(),
+            ca: None,
+        };
+        let destination = Some(BackupDestination {
+            storage,
+            recovery_key: secret(),
+            master_key: secret(),
+            is_drill,
+            since: SETUP,
+        });
+        let mut spec =
+            ServiceSpec::new(ReplicaTemplate::new(ContainerSpec::new(name(), ImageRef::named("web"))));
+        spec.routes.push(Route::new("shop.example.com".parse().unwrap()));
+        let apply = Apply {
+            service: ServiceKey { namespace: name(), name: name() },
+            labels: [].into(),
+            annotations: [].into(),
+            spec,
+            hash: RevisionHash([1; 32]),
+            expects: None,
+            schedule_from: None,
+            author: None,
+            release: None,
+            at: SETUP,
+        };
+        let ended = BackupChange::Ended {
+            subjects: vec![BackupSubject::State],
+            began: Version(3),
+            wall: SETUP,
+            backup: None,
+            failure: None,
+        };
+        let changes = [BackupChange::Configure { destination }, ended]
+            .map(|change| Command::Backups { change, at: SETUP });
+        let commands =
+            [Command::Raise { to: FeatureLevel::BACKUPS }, Command::Apply(apply)].into_iter().chain(changes);
+        let mut state = State::default();
+        for (version, command) in (1..).zip(commands) {
+            state.apply(Version(version), command).unwrap();
+        }
+        state
+    }
+
+    #[test]
+    fn a_daily_backup_is_overdue_after_thirty_hours() {
+        let after = |hours: u64| {
+            let wall = SETUP + Millis::from_secs(hours * 3_600);
+            super::is_overdue(&backed_up(false), &BackupSubject::State, super::Now { cluster: wall, wall })
+        };
+        assert_eq!([30, 31].map(after), [false, true]);
+    }
+
+    #[test]
+    fn a_drill_wants_no_public_certificate() {
+        assert_eq!(
+            [false, true].map(|is_drill| certificates::plan::wanted(&backed_up(is_drill)).len()),
+            [1, 0]
+        );
+    }
+}

@@ -10,6 +10,7 @@
 //! `volumes`, `backups` and `tokens`.
 //! `server/src/problem_finder` collects the [`Facts`], with the results of [`routes`] and [`of_server`].
 
+pub mod access;
 mod backups;
 mod hosts;
 mod replicas;

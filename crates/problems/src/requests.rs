@@ -9,7 +9,7 @@ use model::{
 };
 use store::ErrorPeriod;
 
-use crate::{routes::closed_port, symptoms};
+use crate::{access::closed_login, routes::closed_port, symptoms};
 
 /// The time before the errors in which a deploy or a failure is named as their possible cause.
 const LEAD: Millis = Millis::from_secs(900);
@@ -69,9 +69,11 @@ fn problem(service: &Service, route: &Route, kind: ProblemKind, reason: String) 
 }
 
 fn closed(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {
-    let reason = closed_port(view, service, route).filter(|_| service.rollout.phase.is_over())?;
+    let own = closed_port(view, service, route).map(|reason| (service, reason));
+    let found = own.or_else(|| closed_login(view, service, route));
+    let (asked, reason) = found.filter(|(asked, _)| asked.rollout.phase.is_over())?;
     let mut ready =
-        view.state.replicas_of(&service.key).filter_map(|it| view.observed.replica(it.id)?.ready_since);
+        view.state.replicas_of(&asked.key).filter_map(|it| view.observed.replica(it.id)?.ready_since);
     ready
         .all(|since| now.since(since) >= START)
         .then(|| problem(service, route, ProblemKind::RouteFailed, reason))

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use certificates::status::{Phase, has_failed_before, of_route};
 use manager::View;
 use model::{
-    ContentId, Millis, Name, Node, Problem, ProblemKind, RolloutPhase, Route, Service, Severity, Subject,
-    Timestamp, ValueSetKey, ValueSetKind, basic_auth, schedule::utc,
+    Millis, Name, Node, Problem, ProblemKind, RolloutPhase, Route, Service, Severity, Subject, Timestamp,
+    schedule::utc,
 };
 use store::State;
 use trust::{bundle::TrustBundle, validity::Validity};
+
+use crate::access;
 
 pub const NO_PROXY: &str =
     "no node runs a proxy; compare the labels of the nodes with those in `wharf proxy status`";
@@ -42,7 +44,7 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
             // A rollout may be about to bring the port.
             let missing_port = missing_port(state, service, &route, index >= service.spec.routes.len());
             let missing_port = missing_port.filter(|_| service.rollout.phase.is_over());
-            if let Some(reason) = users(state, namespace, &route).err().or(missing_port) {
+            if let Some(reason) = access::check(state, service, &route).err().or(missing_port) {
                 let name = route.name();
                 add(ProblemKind::RouteFailed, Severity::Critical, name, reason);
             }
@@ -155,27 +157,6 @@ pub fn closed_port(view: &View, service: &Service, route: &Route) -> Option<Stri
     Some(format!(
         "no replica accepts connections at port {port}, so requests get status 502; correct the `port` of the route"
     ))
-}
-
-/// Returns the content with the users of a route, or why nobody can log in.
-pub fn users(state: &State, namespace: &Name, route: &Route) -> Result<Option<ContentId>, String> {
-    if let Some(asked) = route.forward_auth.as_ref().map(|auth| auth.key(namespace))
-        && state.service(&asked).is_none()
-    {
-        return Err(format!(
-            "forwardAuth asks the service {asked}, which does not exist; deploy it, or correct the name"
-        ));
-    }
-    let Some(name) = &route.basic_auth else { return Ok(None) };
-    let key = ValueSetKey { kind: ValueSetKind::Secret, namespace: namespace.clone(), name: name.clone() };
-    let problem = match state.value_sets().current(&key) {
-        Some(content) => match basic_auth::credentials(&content.values) {
-            Ok(_) => return Ok(Some(content.id)),
-            Err(error) => error.to_string(),
-        },
-        None => "it does not exist".to_owned(),
-    };
-    Err(format!("basicAuth cannot use the secret {name}: {problem}; see `wharf secret set --help`"))
 }
 
 fn certificate(state: &State, namespace: &Name, route: &Route, now: Timestamp) -> Option<(Severity, String)> {

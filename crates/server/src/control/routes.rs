@@ -8,7 +8,10 @@ use std::{
 use certificates::status::{self, Phase, Source};
 use manager::View;
 use model::{ContentId, Name, Node, Service, Timestamp};
-use problems::routes::{AGENT_TOO_OLD, NO_PROXY, TakenPort, closed_port, missing_port, taken_ports, users};
+use problems::{
+    access,
+    routes::{AGENT_TOO_OLD, NO_PROXY, TakenPort, closed_port, missing_port, taken_ports},
+};
 use proto::v1::{self, certificate_status::State as WirePhase};
 use tonic::Status;
 
@@ -94,7 +97,8 @@ fn route_statuses<'a>(
                 .entry(route.host.clone())
                 .or_insert_with(|| status::of_route(&view.state, namespace, &route, now));
             let content = certificate.as_ref().and_then(|it| it.content.filter(|_| it.phase == Phase::Valid));
-            let users = users(&view.state, namespace, &route);
+            let users = access::check(&view.state, service, &route);
+            let closed_login = access::closed_login(view, service, &route).map(|(_, reason)| reason);
             let needed: Vec<ContentId> = content.into_iter().chain(users.clone().ok().flatten()).collect();
             let name = format!("{}{}", route.host, route.path);
             let lacks_it = |proxy: &&InEffect<'_>| {
@@ -112,7 +116,7 @@ fn route_statuses<'a>(
                 ready_replicas: if missing_port.is_some() { 0 } else { ready_replicas },
                 is_in_maintenance: service.maintenance.is_some() && !is_preview,
                 pending_nodes: running.iter().filter(lacks_it).map(|proxy| proxy.node.to_string()).collect(),
-                problem: users.err().or(missing_port).or_else(|| no_proxy.clone()),
+                problem: users.err().or(missing_port).or(closed_login).or_else(|| no_proxy.clone()),
             };
             found.insert((route.host, route.path), status);
         }
