@@ -62,6 +62,8 @@ pub struct Memory {
     pub interruptions: u32,
     /// Whether a user has asked for a retry.
     pub wants_retry: bool,
+    /// Whether the last attempt or lookup found no DNS zone for its challenge.
+    pub lacks_zone: bool,
     pub round: Round,
 }
 

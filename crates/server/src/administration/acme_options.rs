@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use model::{AcmeOptions, DnsProvider, DnsZone, HostName, ProxySettings};
+use supervision::contain;
 use tokio::time::timeout;
 
 use crate::dns::{Change, Record, decode_key};
@@ -71,16 +72,23 @@ pub(super) async fn test_zones(new: &ProxySettings, stored: &AcmeOptions) -> Res
             ));
         }
     }
+    let refusal = |reason: String| format!("{reason}. Nothing was stored; --force skips this test");
     for zone in new.acme.zones.iter().filter(|zone| !stored.zones.contains(zone)) {
-        let record =
-            Record { name: format!("_acme-challenge.{}", zone.name), zone, roots: new.acme_roots.as_deref() };
-        let test = async {
+        let (tested, roots) = (zone.clone(), new.acme_roots.clone());
+        // A task of its own removes the record even if the client leaves.
+        let test = tokio::spawn(contain(async move {
+            let record = Record {
+                name: format!("_acme-challenge.{}", tested.name),
+                zone: &tested,
+                roots: roots.as_deref(),
+            };
             record.change(Change::Add, "wharf-test").await?;
             record.change(Change::Remove, "wharf-test").await
+        }));
+        let Ok(Ok(Ok(result))) = timeout(TEST_TIMEOUT, test).await else {
+            return Err(refusal(format!("the provider of {} did not answer in time", zone.name)));
         };
-        let late = |_| Err(format!("the provider of {} did not answer in time", zone.name));
-        let result = timeout(TEST_TIMEOUT, test).await.unwrap_or_else(late);
-        result.map_err(|reason| format!("{reason}. Nothing was stored; --force skips this test"))?;
+        result.map_err(refusal)?;
     }
     Ok(())
 }

@@ -40,7 +40,7 @@ impl Record<'_> {
     /// Returns the record for a host, unless neither its name nor the target of its CNAME is in a configured zone.
     pub(crate) async fn of<'a>(host: &HostName, settings: &'a ProxySettings) -> Option<Record<'a>> {
         settings.acme.zones.first()?;
-        let name = format!("_acme-challenge.{}", host.wildcard_parent().unwrap_or(host.as_str()));
+        let name = challenge_name(host);
         // A CNAME that leaves the zones is usually that of a wildcard, and a record of its own overrides it.
         lookup::aliases(&name).await.pop().into_iter().chain([name]).find_map(|name| {
             Some(Record { zone: settings.acme.zone_of(&name)?, name, roots: settings.acme_roots.as_deref() })
@@ -80,6 +80,21 @@ impl Record<'_> {
         }
         Ok(())
     }
+}
+
+fn challenge_name(host: &HostName) -> String {
+    format!("_acme-challenge.{}", host.wildcard_parent().unwrap_or(host.as_str()))
+}
+
+/// Explains why a host has no [`Record`], unless no zone is configured.
+pub(crate) async fn explain_missing_zone(host: &HostName, settings: &ProxySettings) -> Option<String> {
+    settings.acme.zones.first()?;
+    let name = challenge_name(host);
+    let reason = match lookup::aliases(&name).await.pop().filter(|target| *target != name) {
+        Some(target) => format!("the CNAME at {name} leads to {target}, which is"),
+        None => format!("{name} has no CNAME, and is"),
+    };
+    Some(format!("DNS-01 is not tried, because {reason} in no zone of `wharf proxy dns add`"))
 }
 
 /// Decodes a key in either alphabet of base64, with or without padding.

@@ -51,12 +51,30 @@ pub(super) async fn change(
     let answer = answer.map_err(|error| format!("{address} does not answer over TCP: {}", chain(&error)))?;
     match answer.get(..12).map(header_buffer::rcode) {
         Some(Ok(RCODE::NoError)) => Ok(()),
-        Some(Ok(code)) => Err(format!(
-            "{address} answers {code:?}; check that it is the primary server of {}, that the key {} may update TXT \
-             records there, the key's secret and algorithm, and the clocks",
-            record.zone.name, server.key_name
-        )),
+        Some(Ok(code)) => {
+            Err(format!("{address} answers {code:?}: {}", explain(&answer, server, &record.zone.name)))
+        }
         Some(Err(_)) | None => Err(format!("{address} is no name server")),
+    }
+}
+
+/// Explains a refusal. A TSIG record is the last one, and ends with its error and its other data (RFC 8945, section 4.2).
+fn explain(answer: &[u8], server: &UpdateServer, zone: &str) -> String {
+    const BADSIG: u8 = 16;
+    const BADKEY: u8 = 17;
+    const BADTIME: u8 = 18;
+    let UpdateServer { key_name, algorithm, .. } = server;
+    match answer {
+        [.., 0, BADSIG, 0, 0] => format!("the secret of the key {key_name} is wrong"),
+        [.., 0, BADKEY, 0, 0] => format!(
+            "it has no key {key_name} with {algorithm} that may update {zone}; check the name, the algorithm, and its access list"
+        ),
+        [.., 0, BADTIME, 0, 6, _, _, _, _, _, _] => {
+            format!("the clocks differ by more than {FUDGE_SECONDS} s")
+        }
+        _ => format!(
+            "it is not the primary server of a zone {zone}, or the key {key_name} may not update its TXT records"
+        ),
     }
 }
 

@@ -17,7 +17,10 @@ use store::{RoutingChange, State};
 use tokio::time::sleep;
 
 use super::{Context, arrival};
-use crate::{clock, dns::lookup};
+use crate::{
+    clock,
+    dns::{Record, lookup},
+};
 
 /// The pause after a failed read or write. There may be no quorum, or no free space on the disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -225,7 +228,9 @@ impl Job {
         let arriving = arrival::check(host, &addresses, &challenge).await;
         let now = clock::wall();
         self.memory.look_up_at = now + plan::pause_between_lookups(failure, now);
-        let has_moved = failure::have_changed(&failure.cause, &addresses);
+        let lacks_zone = Record::of(host, &self.settings).await.is_none();
+        let has_new_zone = std::mem::replace(&mut self.memory.lacks_zone, lacks_zone) && !lacks_zone;
+        let has_moved = has_new_zone || failure::have_changed(&failure.cause, &addresses);
         let times = [self.memory.round.observe(arriving, failure), has_moved.then(|| after_change(failure))];
         self.hurry(times.into_iter().flatten().min()).await
     }

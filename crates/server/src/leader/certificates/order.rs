@@ -25,7 +25,7 @@ use super::{
 use crate::{
     agents::proxies,
     clock,
-    dns::{Record, lookup},
+    dns::{Record, explain_missing_zone, lookup},
 };
 
 /// How long one job polls an order. Afterwards other hosts get their turn.
@@ -84,6 +84,7 @@ impl Job {
     async fn complete_order(&mut self, session: &Session) -> Result<(), StepError> {
         let settings = self.settings.clone();
         let mut dns = Record::of(&self.record.host, &settings).await;
+        self.memory.lacks_zone = dns.is_none();
         if let (Some(parent), None) = (self.record.host.wildcard_parent(), &dns) {
             return Err(Setback::Interrupted(format!(
                 "a wildcard needs a DNS challenge; add the zone of _acme-challenge.{parent} with `wharf proxy dns add`, \
@@ -235,13 +236,11 @@ impl Job {
         let is_about_port = !matches!(kind, "caa" | "dns");
         let challenge = if is_tls { "TLS-ALPN-01" } else { "HTTP-01" };
         let mut report = format!("the CA reports for {challenge}: {detail}");
-        match &self.dns_problem {
-            Some(problem) => report += &format!("; {problem}"),
-            None if Record::of(&self.record.host, &self.settings).await.is_some() => {
-                report += "; DNS-01 is tried as well, and the leader's log has its result"
-            }
-            None => {}
-        }
+        let about_dns = match self.memory.lacks_zone {
+            true => explain_missing_zone(&self.record.host, &self.settings).await,
+            false => Some("DNS-01 is tried as well, and the leader's log has its result".to_owned()),
+        };
+        report.extend(self.dns_problem.clone().or(about_dns).map(|text| format!("; {text}")));
         if is_about_port && state.taken_proxy_ports().any(|(taken, _)| taken == port) {
             // The service may belong to a namespace that the readers of this text cannot see.
             return refused(&format!(
