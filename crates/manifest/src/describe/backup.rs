@@ -49,7 +49,7 @@ fn retention() -> Record<Retention> {
     let fields = Fields::<Retention>::new()
         .field("last", "The number of the newest backups.", count(), lens!(last))
         .field("hourly", "The number of hours whose first backup is kept.", count(), lens!(hourly))
-        .field("daily", "The same for days, in UTC.", count(), lens!(daily))
+        .field("daily", "The same for days, in UTC. 7 if only `last` is set.", count(), lens!(daily))
         .field("weekly", "The same for weeks.", count(), lens!(weekly))
         .field("monthly", "The same for periods of 30 days.", count(), lens!(monthly));
     let about =
