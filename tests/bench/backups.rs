@@ -6,7 +6,7 @@
 use std::{
     fs,
     net::SocketAddr,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     thread,
     time::{Duration, Instant},
@@ -34,7 +34,11 @@ pub(crate) fn run() -> Result<(), String> {
     project.write(SERVICE);
     project.ok(&format!("wharf up -d; {} wharf backup setup {}/wharf", storage::credentials(), bucket.url()));
     let there = project.ok(&format!("dirname $(find {VOLUMES}/* -name table1)"));
-    let data = host.path(there.trim());
+    // restic cannot work in a folder of another mount namespace.
+    tests::application::compose::succeed(
+        Command::new("sh").args(["-ec", "mkdir /srv/disk; mount -o loop $TMPDIR/disk /srv/disk"]),
+    );
+    let data = PathBuf::from(there.trim().replace(VOLUMES, "/srv/disk"));
     host.sh(&format!(
         "cd {}; for n in 1 2; do shuf -ri 0-999999999 | head -c 1GB >table$n; done",
         there.trim()

@@ -21,6 +21,11 @@ use tests::{
 
 use crate::swarm::daemon::Daemon;
 
+/// Docker's containers must not write into the project, because wharf would deploy these files.
+const OWN_DATA: &str = r#"{"services": {"order_queue": {"volumes": ["/data"]}}}"#;
+const COMPOSE: &str = "docker-compose -f compose.yaml -f docker.yaml";
+const PATIENCE: Duration = Duration::from_secs(40);
+
 pub(crate) fn run(rounds: usize) -> Result<(), String> {
     let (project, local, remote) = (Project::copy(), Daemon::start(), Daemon::start());
     let (hosts, laptop) = (
@@ -39,14 +44,15 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
     let [images, base] = [project.images(), project.base_files()].map(|path| path.display().to_string());
     sh(&format!(
         "docker import {base} {BASE_IMAGE}; wharf host add root@10.77.0.11; wharf image push -n shop {images}; wharf up -d
-        export DOCKER_HOST={}; docker import {base} {BASE_IMAGE}; docker load -i {images}; docker-compose up --wait
+        export DOCKER_HOST={}; docker import {base} {BASE_IMAGE}; docker load -i {images}
+        echo '{OWN_DATA}' >docker.yaml; {COMPOSE} up --wait
         rm -r /run/user/0/*; {}/delay 25 0 20; ip netns add laptop; ip link set near master lan up
         ip link set far netns laptop up; ip -n laptop address add 10.77.0.99/24 dev far",
         remote.address(), env!("CARGO_MANIFEST_DIR")
     ));
     let far = |command: &str| sh(&format!("ip netns exec laptop env {command}"));
     let engine = *remote.descendants().first().expect("dockerd runs");
-    let with_docker = "DOCKER_HOST=ssh://root@10.77.0.11 docker-compose";
+    let with_docker = format!("DOCKER_HOST=ssh://root@10.77.0.11 {COMPOSE}");
     for command in ["wharf ps", "wharf ps -n shop", &format!("{with_docker} ps")] {
         println!("{command}: {:.0?}", Vec::from_iter((0..5).map(|_| far(command).1)));
     }
@@ -63,7 +69,7 @@ pub(crate) fn run(rounds: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Sends up to 20 requests per second during a deploy.
+/// Sends up to 20 requests per second until a deploy has ended and its version serves.
 fn measure(address: IpAddr, new: &str, deploy: impl FnOnce() -> (String, Duration) + Send) -> String {
     let count = |name| {
         fs::read_to_string(format!("/sys/class/net/near/statistics/{name}")).ok()?.trim().parse::<u64>().ok()
@@ -78,7 +84,7 @@ fn measure(address: IpAddr, new: &str, deploy: impl FnOnce() -> (String, Duratio
     let (began, before, mut serves, mut answers) = (Instant::now(), bytes(), None, Vec::new());
     let (output, took) = thread::scope(|scope| {
         let deploying = scope.spawn(deploy);
-        while !deploying.is_finished() {
+        while !deploying.is_finished() || serves.is_none() && began.elapsed() < PATIENCE {
             let answer = get_at(address, PORT, "/health");
             serves =
                 serves.or(answer.as_ref().is_ok_and(|text| text.starts_with(new)).then(|| began.elapsed()));
@@ -89,7 +95,7 @@ fn measure(address: IpAddr, new: &str, deploy: impl FnOnce() -> (String, Duratio
     });
     eprint!("{output}");
     let (serves, failed) = (
-        serves.map_or("its end or later".to_owned(), |it| format!("{it:.1?}")),
+        serves.map_or(format!("more than {PATIENCE:?}"), |it| format!("{it:.1?}")),
         answers.iter().filter(|it| !**it).count(),
     );
     format!(

@@ -88,10 +88,10 @@ fn wait_for_full_pool(replicas: usize) {
 
 fn count(trace: &str) -> Cost {
     let mut cost: Cost = LIMITS.map(|(name, _)| (name, 0)).into();
-    let mut have_executed = Vec::new();
+    let mut ignored = Vec::new();
     for (pid, call) in trace.lines().filter_map(|line| line.split_once(' ')) {
         let Some((name, arguments)) = call.trim_start().split_once('(') else { continue };
-        if name.starts_with('<') || have_executed.contains(&pid) {
+        if name.starts_with('<') || ignored.contains(&pid) {
             continue;
         }
         let kind = match name {
@@ -102,8 +102,9 @@ fn count(trace: &str) -> Cost {
             _ => None,
         };
         kind.into_iter().chain(["system calls"]).for_each(|kind| *cost.entry(kind).or_default() += 1);
-        if name == "execveat" {
-            have_executed.push(pid);
+        // A short thread looks for the listeners of each young replica, also of those that were started before.
+        if name == "execveat" || arguments.contains("NETLINK_SOCK_DIAG") {
+            ignored.push(pid);
         }
     }
     cost

@@ -104,6 +104,10 @@ fn prometheus_finds_all_hosts_and_all_metrics_of_alerts_and_dashboard() {
     let applied = hosts.cluster.apply("report", job);
     assert_eq!(applied.code, 0, "{applied:#?}");
     hosts.cluster.ok(&["job", "run", "report", "--wait"]);
+    let [destination, key] =
+        ["backups", "key"].map(|it| hosts.cluster.folder().join(it).display().to_string());
+    fs::create_dir(&destination).expect("a folder");
+    hosts.cluster.ok(&["backup", "setup", &destination, "--key", &key]);
     let prometheus = Prometheus::start(&hosts);
     let up = wait_for("four hosts", Duration::from_secs(90), || {
         let found = prometheus.query("up{job=\"wharf\"} == 1").unwrap_or_else(|error| vec![error.into()]);

@@ -39,7 +39,8 @@ fn two_commands_put_a_site_on_three_fresh_machines() {
     laptop.deploy_site(&machines[1].forwarded(443).to_string());
     laptop.says("wharf cluster status; wharf host rm vm-3", 0, &["3, all reachable", "vm-3 is removed"]);
     assert_eq!(
-        machines[2].ok("{ ls /usr/local/bin /var/lib; ip -o link; ps -eo comm; } | grep wharf || true"),
+        machines[2]
+            .ok("{ ls /usr/local/bin /var/lib; ip -o link; ps -N --ppid 2 -o comm; } | grep wharf || true"),
         ""
     );
 }
