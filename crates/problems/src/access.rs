@@ -7,21 +7,23 @@ use model::{
 };
 use store::State;
 
-/// Returns the content with the users of a route, or why the state lets nobody in.
-pub fn check(state: &State, service: &Service, route: &Route) -> Result<Option<ContentId>, String> {
-    let ports = &service.spec.template.ports;
+/// Describes a route that the rules of its service close. That can be intended, so it fails no deploy.
+pub(crate) fn without_clients(state: &State, service: &Service, route: &Route) -> Option<String> {
+    let (rules, ports) = (state.allow_from(service).filter(|_| !route.public)?, &service.spec.template.ports);
     let port = route.port_in(ports, ports).filter(|_| route.redirect.is_none());
     let admits_clients = |rule: &AllowRule| {
         let resolved = rule.resolve(&service.key.namespace, ports.iter());
         rule.has_addresses() && port.is_none_or(|port| resolved.opens((Protocol::Tcp, port)))
     };
-    if !route.public && state.allow_from(service).is_some_and(|rules| !rules.iter().any(admits_clients)) {
-        return Err(format!(
-            "the `allowFrom` that applies to {} opens this route to no `addresses`, so requests get status 403; add \
+    (!rules.iter().any(admits_clients)).then(|| format!(
+        "the `allowFrom` that applies to {} opens this route to no `addresses`, so requests get status 403; add \
              those of your clients, or admit everybody with `public: true` in the route",
-            service.key
-        ));
-    }
+        service.key
+    ))
+}
+
+/// Returns the content with the users of a route, or why nobody can log in.
+pub fn check(state: &State, service: &Service, route: &Route) -> Result<Option<ContentId>, String> {
     if let Some(auth) = &route.forward_auth
         && let Some(reason) = unusable_login(state, service, auth)
     {

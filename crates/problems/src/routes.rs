@@ -41,6 +41,9 @@ pub fn problems(state: &State, now: Timestamp) -> Vec<Problem> {
             {
                 add(ProblemKind::Certificate, severity, route.host.to_string(), reason);
             }
+            if let Some(reason) = access::without_clients(state, service, &route) {
+                add(ProblemKind::RouteFailed, Severity::Warning, route.name(), reason);
+            }
             // A rollout may be about to bring the port.
             let missing_port = missing_port(state, service, &route, index >= service.spec.routes.len());
             let missing_port = missing_port.filter(|_| service.rollout.phase.is_over());
