@@ -54,6 +54,15 @@ pub(super) async fn aliases(name: &str) -> Vec<String> {
     names
 }
 
+/// Whether all name servers that answer have the same CNAME record at a name, or none.
+pub(super) async fn agree_on_alias(name: &str) -> bool {
+    let servers = name_servers(name.split_once('.').map_or(name, |(_, parent)| parent)).await;
+    let answers =
+        servers.into_iter().map(|server| async move { ask_any(&[server; 2], name, TYPE::CNAME).await });
+    let answers = Vec::from_iter(join_all(answers).await.into_iter().flatten());
+    answers.windows(2).all(|pair| pair[0] == pair[1])
+}
+
 /// Returns the name servers of a zone that answer, each with whether it has a TXT record.
 pub(super) async fn have_text(zone: &str, name: &str, value: &str) -> Vec<(IpAddr, bool)> {
     let is_wanted =

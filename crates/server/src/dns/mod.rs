@@ -86,6 +86,15 @@ fn challenge_name(host: &HostName) -> String {
     format!("_acme-challenge.{}", host.wildcard_parent().unwrap_or(host.as_str()))
 }
 
+/// Waits until a changed CNAME has reached all name servers, for at most [`PATIENCE`]. The CA can ask any of them.
+pub(crate) async fn wait_for_alias(host: &HostName, settings: &ProxySettings) {
+    let (name, deadline) = (challenge_name(host), Instant::now() + PATIENCE);
+    while !settings.acme.zones.is_empty() && Instant::now() < deadline && !lookup::agree_on_alias(&name).await
+    {
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
 /// Explains why a host has no [`Record`], unless no zone is configured.
 pub(crate) async fn explain_missing_zone(host: &HostName, settings: &ProxySettings) -> Option<String> {
     settings.acme.zones.first()?;

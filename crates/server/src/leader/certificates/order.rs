@@ -25,7 +25,7 @@ use super::{
 use crate::{
     agents::proxies,
     clock,
-    dns::{Record, explain_missing_zone, lookup},
+    dns::{Record, explain_missing_zone, lookup, wait_for_alias},
 };
 
 /// How long one job polls an order. Afterwards other hosts get their turn.
@@ -83,6 +83,7 @@ impl Job {
 
     async fn complete_order(&mut self, session: &Session) -> Result<(), StepError> {
         let settings = self.settings.clone();
+        wait_for_alias(&self.record.host, &settings).await;
         let mut dns = Record::of(&self.record.host, &settings).await;
         self.memory.lacks_zone = dns.is_none();
         if let (Some(parent), None) = (self.record.host.wildcard_parent(), &dns) {
