@@ -190,7 +190,10 @@ impl World {
 
     pub(super) fn converges(&self, view: &View, replica: &Replica) -> bool {
         let revision = view.state.revision(&replica.service, replica.revision);
+        // After a restore, a node can run a newer program than the state knows.
+        let record = self.nodes.iter().find_map(|node| node.ledger.get(replica.id));
         revision.is_some_and(|revision| Behaviour::of(&revision.template.main).converges())
+            && record.is_none_or(|record| Behaviour::of(&record.assignment.template.main).converges())
     }
 
     fn unsettled_replica(&self, view: &View, node: &Node, replica: &Replica) -> Option<String> {
