@@ -20,7 +20,7 @@ use std::fmt;
 
 use serde_json::{Value as Json, json};
 
-use crate::manual::Manual;
+use crate::manual::{self, Manual};
 use crate::reader::Reader;
 use crate::shape::{Defs, Form, Shape, SizeBudget, wrong_kind};
 use crate::tree::{Kind, Node, Scalar, Value};
@@ -70,7 +70,7 @@ impl<V> Shape for Leaf<V> {
     }
 
     fn describe(&self, _manual: &mut Manual) -> String {
-        self.expected.to_owned()
+        manual::shortened(self.expected).to_owned()
     }
 }
 
@@ -218,7 +218,7 @@ where
     }
 
     fn describe(&self, _manual: &mut Manual) -> String {
-        self.expected()
+        format!("{} to {}", self.min, self.max)
     }
 }
 

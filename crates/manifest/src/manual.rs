@@ -8,6 +8,22 @@ use serde_json::Value as Json;
 
 use crate::describe;
 
+/// Frequent values: their description in error messages, and their short name in the tables. The text above the tables
+/// in `manifests/README.md` explains these names.
+const SHORT_NAMES: &[(&str, &str)] = &[
+    ("`true` or `false`", "boolean"),
+    ("a name of lower-case letters, digits and `-`", "name"),
+    ("an absolute path such as `/srv/data`", "path"),
+    ("an amount of cpu: cores (`2`, `0.5`) or thousandths of one (`250m`)", "cores"),
+    ("the name of a port, or a number from 1 to 65535", "port"),
+    ("a user: `name`, `uid`, `name:group` or `uid:gid`", "user"),
+];
+
+/// Returns the short name of a frequent value, and any other description unchanged.
+pub(crate) fn shortened(description: &str) -> &str {
+    SHORT_NAMES.iter().find(|(long, _)| *long == description).map_or(description, |(_, short)| short)
+}
+
 /// The sections written so far, in the order in which a reader meets them.
 #[derive(Debug, Default)]
 pub(crate) struct Manual {
@@ -66,7 +82,7 @@ impl Section {
             }
         }
         if !own.is_empty() {
-            text += "\n| field | value | |\n|---|---|---|\n";
+            text += "\n| field | value | meaning |\n|---|---|---|\n";
             text.extend(own.into_iter().map(Row::to_markdown));
         }
         text

@@ -209,7 +209,7 @@ impl<S: Shape> Shape for List<S> {
     }
 
     fn describe(&self, manual: &mut Manual) -> String {
-        format!("a list; each item: {}", self.item.describe(manual))
+        format!("list: {}", self.item.describe(manual))
     }
 }
 
@@ -323,7 +323,7 @@ impl<S: Shape> Shape for Table<S> {
     }
 
     fn describe(&self, manual: &mut Manual) -> String {
-        format!("a map; each value: {}", self.value.describe(manual))
+        format!("map: {}", self.value.describe(manual))
     }
 }
 

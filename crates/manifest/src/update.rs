@@ -65,7 +65,7 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
         )
         .field(
             "minReady",
-            "How long a new replica must stay ready before it counts as available. A program that ends earlier has failed.",
+            "How long a new replica must stay ready before it counts as available.",
             Span { min: Millis::ZERO, max: HOUR },
             lens!(rest.min_ready),
         )

@@ -38,7 +38,7 @@ pub(crate) fn program() -> Fields<ContainerSpec> {
             command_values(),
             lens!(command_values),
         )
-        .optional("workingDir", "An absolute path; by default the image's, else `/`.", PATH, lens!(working_dir))
+        .optional("workingDir", "The folder in which the program starts; by default the image's, else `/`.", PATH, lens!(working_dir))
         .optional(
             "user",
             "`name`, `uid`, `name:group` or `uid:gid`; by default the image's, else root.",
@@ -102,7 +102,8 @@ pub(crate) fn rights() -> Fields<ContainerSpec> {
     Fields::<ContainerSpec>::new()
         .field(
             "mounts",
-            "Mounts in addition to the image's files; always nosuid and nodev.",
+            "Mounts in addition to the image's files. They are nosuid and nodev, except that `devices` allows devices and \
+             `privileged` allows both.",
             List { item: mount::mount(), min: 0, max: 256 },
             lens!(mounts),
         )

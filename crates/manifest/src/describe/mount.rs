@@ -80,14 +80,15 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
         .include(value::fields(), lens!(values))
         .optional(
             "owner",
-            "The owner of files with values, by default the user of the container. Or the owner of a volume, to whom the node \
-             gives all its files.",
+            "For a config, secret or template: the owner of its files, by default the user of the container. For a volume: \
+             the user to whom the node gives all its files.",
             USER,
             lens!(owner),
         )
         .optional(
             "mode",
-            "The permissions of files with values. By default `0444`, or `0400` with values of a secret.",
+            "For a config, secret or template: the permissions of its files. By default `0444`, or `0400` if they contain \
+             a secret.",
             MODE,
             lens!(mode),
         )
@@ -99,8 +100,8 @@ pub(crate) fn mount() -> Via<Checked<Record<Written>>, Mount> {
         )
         .field(
             "access",
-            "The files and folders with another owner or mode, by their paths in the mount. `.` is its top. A \
-             path that is no key is a folder.",
+            "Exceptions to `owner` and `mode`, by the path in the mount. `.` is its top folder. A path that is not a key \
+             names a folder.",
             access(),
             lens!(access),
         );

@@ -15,7 +15,7 @@ pub(super) fn port() -> Record<Port> {
         .required("port", "The number that the program listens on.", number(), lens!(port))
         .field(
             "protocol",
-            "`tcp` or `udp`.",
+            "The protocol of the port.",
             OneOf(&[("tcp", Protocol::Tcp), ("udp", Protocol::Udp)]),
             lens!(protocol),
         )

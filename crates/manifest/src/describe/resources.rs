@@ -57,7 +57,7 @@ fn resources() -> Record<Resources> {
         )
         .optional(
             "ephemeralStorage",
-            "In Ki, Mi, Gi or bytes: how much it may write outside its mounts and the volumes of its image. A container that writes more is restarted with an empty writable layer. No limit by default.",
+            "How much the container may write outside its mounts and the volumes of its image. A container that writes more is restarted with an empty writable layer. No limit by default.",
             Memory { min: Bytes(1 << 20), max: MAX_BYTES },
             lens!(ephemeral_storage),
         )

@@ -128,7 +128,7 @@ fn forward_auth() -> Record<ForwardAuth> {
         .required("service", "The service to ask.", NAME, lens!(service))
         .optional("namespace", "Its namespace. By default that of the route.", NAME, lens!(namespace))
         .required("port", "Its port for plain HTTP.", Int { min: 1, max: u16::MAX }, lens!(port))
-        .field("path", "The path of the question, with an optional query.", REQUEST_TARGET, lens!(path))
+        .field("path", "The path that the proxy requests there, with an optional query.", REQUEST_TARGET, lens!(path))
         .field(
             "headers",
             "The headers of its answer that replicas get. Clients cannot send them to any route of this service.",
@@ -236,6 +236,6 @@ fn timeouts() -> Record<RouteTimeouts> {
             up_to_an_hour(),
             lens!(hold),
         )
-        .field("drain", "How long running requests can delay the stop of a replica.", up_to_an_hour(), lens!(drain));
+        .field("drain", "How long running requests can delay the stop of a replica. In a stop-first update, the default is 5 s.", up_to_an_hour(), lens!(drain));
     Record::new("RouteTimeouts", "The time limits of a route.", RouteTimeouts::default(), fields)
 }

@@ -26,7 +26,9 @@ pub(crate) fn spec() -> Via<Record<Written>, ServiceSpec> {
         let names = outside_template_of_service();
         let (last, others) = names.split_last().expect("there are such fields");
         let others = others.join("`, `");
-        format!("How replicas are replaced. Changes of these fields replace none: `{others}` and `{last}`.")
+        format!(
+            "How replicas are replaced. A change of the following fields replaces no replica: `{others}` and `{last}`."
+        )
     });
     let fields = Fields::<Written>::new()
         .field(
@@ -109,14 +111,14 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
         )
         .field(
             "dependsOnStart",
-            "Those in `dependsOn` that need not be ready: it is enough that a replica of their current revision has started.",
+            "The services in `dependsOn` that need not be ready. It is enough that a replica of their current revision has started.",
             List { item: NAME, min: 0, max: 256 },
             lens!(depends_on_start),
         )
         .field(
             "imagePolicy",
-            "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: only if the \
-             manifest names another image than before.",
+            "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: the tag is \
+             looked up only when `image` changes.",
             OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
             lens!(image_policy),
         )

@@ -27,7 +27,7 @@ pub(crate) fn blue_green() -> Record<BlueGreen> {
         .optional(
             "preview",
             "A host name that always leads to the newest revision. It has the paths and options, including `tls`, of the \
-             first host in `routes` that is no redirect.",
+             first host in `routes` that is not a redirect.",
             EXACT_HOST,
             lens!(preview),
         )

@@ -58,7 +58,7 @@ impl Shape for Span {
     }
 
     fn describe(&self, _manual: &mut Manual) -> String {
-        format!("a span of time from {} to {}, such as `1m30s`", self.min, self.max)
+        format!("duration, {} to {}", self.min, self.max)
     }
 }
 
@@ -205,7 +205,7 @@ impl Shape for Memory {
     }
 
     fn describe(&self, _manual: &mut Manual) -> String {
-        format!("an amount from {} to {}, such as `64Mi`", self.min, self.max)
+        format!("size, {} to {}", self.min, self.max)
     }
 }
 

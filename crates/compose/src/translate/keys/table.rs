@@ -144,7 +144,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("max_failure_ratio", Ignored("the first replica that fails ends the rollout")),
     ] },
     Section { title: "deploy.placement", paths: &["services.*.deploy.placement"], rows: &[
-        ("constraints", Translated("`placement.nodes`, for `node.hostname ==` and `node.labels.KEY ==`. With `!=`, these are errors. Others are warnings")),
+        ("constraints", Translated("`placement.nodes`, for `node.hostname ==`, `node.labels.KEY ==` and `node.platform.arch ==`. With `!=`, these are errors. Others are warnings")),
         ("preferences", Translated("`placement.spread`, for the first `spread`")),
         ("max_replicas_per_node", Translated("1 is `onePer: node`. Other numbers are warnings")),
     ] },
