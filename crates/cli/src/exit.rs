@@ -42,14 +42,14 @@ pub enum Code {
 impl Code {
     /// Printed at the end of `wharf --help`.
     pub const TABLE: &'static str = "\
-Exit codes of commands that change services or wait:
-  0  success                       4  rollout paused or run failed
-  1  usage, refusal or connection  5  timeout
-  2  invalid manifest              6  no node can run a replica
-  3  rolled back                   7  superseded by another change
- 10  rollout awaits promotion     11  deployed, but a route does not work
-`diff --exit-code` exits with 8 if there are differences, `rollout status` with 9 if the rollout is in progress,
-`status` with 12 for warnings and with 13 for critical problems.";
+Exit codes:
+  0  success                        7  superseded by another change
+  1  usage, refusal or connection   8  `diff --exit-code` found differences
+  2  invalid manifest               9  `rollout status` found a rollout in progress
+  3  rolled back                   10  rollout awaits promotion
+  4  rollout paused or run failed  11  deployed, but a route does not work
+  5  timeout                       12  `status` found warnings
+  6  no node can run a replica     13  `status` found critical problems";
 
     /// Whether the replicas run as the manifest describes, up to a pause that it declares.
     pub fn is_deployed(self) -> bool {

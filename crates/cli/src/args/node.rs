@@ -52,7 +52,7 @@ pub enum Node {
         /// Names of the nodes, or IDs if several nodes have the same name
         #[arg(required = true, value_name = "NODE", add = completion::nodes())]
         nodes: Vec<String>,
-        /// Remove nodes even if they are ready and not drained; their replicas stop immediately
+        /// Remove nodes even if they hold volumes, or are ready and not drained; their replicas stop immediately
         #[arg(long)]
         force: bool,
         /// Do not fail if a node does not exist
