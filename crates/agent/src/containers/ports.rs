@@ -30,6 +30,10 @@ const WAIT_PAUSES: Backoff = Backoff::from_millis(10, 100);
 /// The time after which a replica is ready without a port, because its new revision may not have one.
 const MAX_START: Duration = Duration::from_secs(30);
 
+/// The same for a revision that declares a TCP port. In a stop-first update, clients wait for up to this long, and would
+/// be refused by a replica that is ready too early.
+const MAX_START_WITH_PORT: Duration = Duration::from_secs(120);
+
 /// The longest delay of a stop. Some connections never get an answer, such as those that deliver logs.
 const MAX_ANSWER: Duration = Duration::from_secs(5);
 
@@ -61,7 +65,10 @@ pub(crate) async fn wait(host: Host, id: ContainerId, condition: Condition, even
     match condition {
         Condition::Listening => {
             let is_closed = |found: Vec<Listener>| !found.iter().any(is_open);
-            while started.elapsed() < MAX_START
+            let ports = host.sandbox(id.replica).map(|it| expected_ports(&it.template)).unwrap_or_default();
+            let has_port = ports.iter().any(|(protocol, _)| *protocol == Protocol::Tcp);
+            let limit = if has_port { MAX_START_WITH_PORT } else { MAX_START };
+            while started.elapsed() < limit
                 && observe(&host, &id, network::listeners).await.is_some_and(is_closed)
             {
                 sleep(pauses.next_pause()).await;
