@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Bytes, ContainerSpec, ImageRef, MountedValues, Name};
 
-/// A mount in addition to the image's files. Always nosuid and nodev.
+/// A mount in addition to the image's files. It is nosuid and nodev, unless the container has access to its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mount {
     Tmpfs {

@@ -67,7 +67,7 @@ pub struct NewAccess {
     /// addresses that servers use among themselves
     #[arg(long = "address", value_name = "HOST:PORT")]
     pub addresses: Vec<String>,
-    /// Public SSH key of the token's user, which then reaches the servers of your context, but gets no shell there
+    /// Public SSH key of the token's user. It gives access to wharf on the servers of your context, but no shell
     #[arg(long, value_name = "FILE", conflicts_with = "addresses")]
     pub ssh_key: Option<PathBuf>,
 }
@@ -106,7 +106,7 @@ pub const CONTEXT: &str = "Manage contexts, the clusters that this user works wi
 
 A context contains the server addresses, the CA and an access token of a cluster. Contexts are stored in the \
                                file $WHARF_CONFIG, $XDG_CONFIG_HOME/wharf/config.yaml or \
-                               ~/.config/wharf/config.yaml. Only its owner may be able to read it.
+                               ~/.config/wharf/config.yaml. It must be readable only by its owner.
 
 The first of these settings that is present selects the cluster of a command:
   --socket PATH     the server on this host with this socket

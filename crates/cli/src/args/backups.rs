@@ -73,7 +73,7 @@ pub enum BackupVerb {
     },
     /// Return volumes to a backup; their present data is kept for a day
     Restore {
-        /// Volumes, such as db-data or shop/db-data. Those of one replica change together
+        /// Volumes, such as db-data or shop/db-data. The volumes of one replica are restored together
         #[arg(required = true, value_name = "VOLUME", add = completion::volumes())]
         names: Vec<Target>,
         #[command(flatten)]
@@ -84,7 +84,7 @@ pub enum BackupVerb {
         /// Name of the node for the data. By default, the present one
         #[arg(long, add = completion::nodes())]
         node: Option<String>,
-        /// Only show which data would return
+        /// Only show which backups would be restored
         #[arg(long)]
         dry_run: bool,
     },
@@ -112,9 +112,9 @@ pub enum BackupVerb {
         #[command(flatten)]
         recovery: Recovery,
     },
-    /// Read a part of the stored data back now
+    /// Verify a part of the stored backups now
     Check,
-    /// Remove the backups that are no longer kept now
+    /// Remove expired backups now
     Prune,
     /// Delete backups, such as those of a deleted volume
     Rm {
@@ -146,7 +146,7 @@ pub struct Destination {
 pub struct Recovery {
     #[command(flatten)]
     pub at: At,
-    /// Only show which data would return
+    /// Only show which backups would be restored
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for a confirmation

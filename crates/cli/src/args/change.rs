@@ -70,7 +70,7 @@ fn read_image(text: &str) -> Result<(Target, String), String> {
 #[command(after_help = "Examples:
   wharf apply -f web.yaml --wait        deploy and wait for the result of the rollout
   wharf apply -f compose.yaml --wait    build and deploy a Compose project
-  wharf apply -f manifests/ --dry-run   show the changes by all manifests in a folder
+  wharf apply -f manifests/ --dry-run   show what the manifests of a folder would change
   wharf apply -f manifests/ --prune     also delete what was removed from the folder
   wharf apply -f web.yaml --image web=shop/web:$TAG --wait
   generate | wharf apply -f -           read manifests from standard input
@@ -110,10 +110,10 @@ pub struct ManifestFiles {
     /// Do not build the images of Compose files, and use those that were pushed before
     #[arg(long)]
     pub no_build: bool,
-    /// Let services of a Compose project start without volumes or files that they have now
+    /// Accept changed mounts of a Compose project, even if a service loses access to its present volume or files
     #[arg(long)]
     pub change_mounts: bool,
-    /// Let a Compose project use the services and volumes that seem to be those of another one
+    /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes
     #[arg(long)]
     pub take_over: bool,
     /// always: look up the tags of all images again, also with `imagePolicy: keep`, the default in Compose files
@@ -146,7 +146,7 @@ pub struct Delete {
     names: Vec<String>,
     #[command(flatten)]
     pub selector: Selector,
-    /// Delete the objects in these manifests or Compose files, but not volumes and values of which the cluster has the only copy
+    /// Delete the objects in these manifests or Compose files. Volumes stay, and so do values that exist only in the cluster
     #[arg(short, long = "file", alias = "filename", value_name = "FILE")]
     pub files: Vec<PathBuf>,
     #[command(flatten)]

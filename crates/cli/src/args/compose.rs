@@ -100,10 +100,10 @@ pub struct Up {
     /// Build no images, and use those that were pushed before
     #[arg(long)]
     pub no_build: bool,
-    /// Let services of a Compose project start without volumes or files that they have now
+    /// Accept changed mounts of a Compose project, even if a service loses access to its present volume or files
     #[arg(long)]
     pub change_mounts: bool,
-    /// Let a Compose project use the services and volumes that seem to be those of another one
+    /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes
     #[arg(long)]
     pub take_over: bool,
     /// always: look up the tags of all images again, also with `imagePolicy: keep`, the default in Compose files
@@ -168,12 +168,13 @@ pub enum ComposeVerb {
 
 #[derive(Clone, Debug, ClapArgs)]
 #[command(
-    after_help = "Missing dependencies are deployed first. A service that runs provides its deployed image and settings."
+    after_help = "Missing dependencies are deployed first. If the service is running, the command uses its deployed image \
+                  and settings."
 )]
 pub struct ComposeRun {
     #[arg(skip)]
     pub project: ProjectFiles,
-    /// Allocate no terminal, which is otherwise done if this command has one
+    /// Do not allocate a terminal. By default, the command gets one if wharf runs in a terminal
     #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
     pub no_tty: bool,
     /// Set an environment variable. Without a value, the value in the environment of wharf is used

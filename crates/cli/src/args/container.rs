@@ -25,8 +25,8 @@ use crate::args::{
   wharf logs web --access -f     follow the requests to the routes of a service
   wharf logs -f -l app=shop      follow all services with a label
 
-Each node keeps the logs of removed replicas for 3 days, for at most 10 replicas per service. It keeps those of the last \
-10 runs for 100 days. All of these logs share 1 GiB.")]
+Each node keeps the logs of removed replicas for 3 days: the last 10 of each service, and one per slot for each of its \
+last 5 revisions. It keeps those of the last 10 runs for 100 days. All of these logs share 1 GiB.")]
 pub struct Logs {
     /// Services, or single replicas as SERVICE.SLOT, such as web.3 for the third one (default: all services in the
     /// namespace, or of the Compose project in this folder)
@@ -93,7 +93,8 @@ impl Logs {
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(after_help = "All processes that the command started end with it, and when `wharf exec` ends.
+#[command(
+    after_help = "When the command or `wharf exec` ends, all processes that the command started are stopped.
 
 Exit codes:
   125    wharf could not run the command: unknown service, no connection, wrong usage
@@ -105,7 +106,8 @@ Examples:
   wharf exec -it web -- sh                   open a shell in a replica of web
   wharf exec web.2 -- cat /etc/hosts         run a command in the second replica
   wharf exec -i web -- wc < file             pass standard input to the command
-  wharf exec -u root -w /srv web -- ls -l    run as another user, in another directory")]
+  wharf exec -u root -w /srv web -- ls -l    run as another user, in another directory"
+)]
 pub struct Exec {
     /// Connect standard input to the command
     #[arg(short, long)]

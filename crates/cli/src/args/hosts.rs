@@ -44,7 +44,7 @@ pub struct Add {
     /// Create another cluster, and a context with this name
     #[arg(long, value_name = "NAME", value_parser = read_name)]
     pub new: Option<Name>,
-    /// Number of servers to reach. By default 1, and 3 from three hosts on
+    /// Number of servers that the cluster should have. By default 1, or 3 with at least three hosts
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub servers: Option<u8>,
     /// Address range of replicas in a new cluster, if your network uses the default, 10.64.0.0/10

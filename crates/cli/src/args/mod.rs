@@ -325,7 +325,7 @@ pub enum Verb {
     Rollout(Rollout),
     /// Wait until rollouts have ended
     Wait(Wait),
-    /// Answer the requests for the routes of a service with a maintenance page, or end that
+    /// Turn the maintenance page of a service on or off
     #[command(subcommand)]
     Maintenance(Maintenance),
     /// Show and configure the proxies that serve routes

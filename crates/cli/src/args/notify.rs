@@ -38,7 +38,7 @@ pub enum Notify {
 
 #[derive(Clone, Debug, ClapArgs)]
 #[command(
-    after_help = "The address is a secret, so it is no argument. On a terminal, the command asks for it.
+    after_help = "The address is a secret, so it is not an argument. On a terminal, the command asks for it.
 
 Examples:
   wharf notify add ops
@@ -69,7 +69,7 @@ pub struct NewReceiver {
     /// URL of the published dashboard, for links in messages
     #[arg(long, value_name = "URL")]
     pub dashboard: Option<String>,
-    /// Interval of the format ping, which this option selects; 1m by default
+    /// Ping a watchdog at this interval. Implies --format ping, whose default interval is 1m
     #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     pub every: Option<Duration>,
     /// File with the access token for a protected topic of ntfy

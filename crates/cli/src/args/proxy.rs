@@ -13,9 +13,9 @@ pub enum Proxy {
     Status(OutputFormat),
     /// Change settings of all proxies; the other settings stay as they are
     Configure(Box<ConfigureProxy>),
-    /// Order the certificates that have failed again, as soon as the limits of the CA allow it
+    /// Retry failed orders of certificates, as soon as the limits of the CA allow it
     Retry,
-    /// Let the cluster prove its names in DNS: for wildcards, and for names that do not lead to it
+    /// Manage DNS challenges, for wildcards and for names that do not point at the cluster
     #[command(subcommand)]
     Dns(ProxyDns),
     /// Print the certificate of the local CA, which signs for names such as shop.localhost

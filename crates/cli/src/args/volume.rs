@@ -84,7 +84,7 @@ pub enum Volume {
         /// Name, such as db-data, db-data.2 or shop/db-data
         #[arg(add = completion::volumes())]
         name: Target,
-        /// Id of the copy, from `wharf volume describe`. By default, the one that is known to have the last data
+        /// Id of the copy, from `wharf volume describe`. By default, the one with the newest data
         #[arg(long, value_name = "ID", value_parser = copy_id)]
         copy: Option<CopyId>,
     },

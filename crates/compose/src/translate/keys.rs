@@ -90,14 +90,14 @@ fn visit(field: Field<'_>, path: &str) {
 pub fn keys_manual() -> String {
     let mut text = String::new();
     for section in table::SECTIONS {
-        let _ = write!(text, "\n### {}\n\n| key | treatment | in wharf |\n|---|---|---|\n", section.title);
+        let _ = write!(text, "\n### {}\n\n| key | in wharf |\n|---|---|\n", section.title);
         for (keys, treatment) in section.rows {
             let (kind, about) = match treatment {
-                Treatment::Translated(about) => ("translated", about),
-                Treatment::Ignored(about) => ("warning", about),
-                Treatment::Refused(about) => ("error", about),
+                Treatment::Translated(about) => ("", about),
+                Treatment::Ignored(about) => ("**Ignored:** ", about),
+                Treatment::Refused(about) => ("**Refused:** ", about),
             };
-            let _ = writeln!(text, "| `{}` | {kind} | {about} |", keys.replace(' ', "`, `"));
+            let _ = writeln!(text, "| `{}` | {kind}{about} |", keys.replace(' ', "`, `"));
         }
     }
     text.push_str("\n### Keys that have the treatment of their parent\n\n| parent | keys |\n|---|---|\n");

@@ -41,7 +41,7 @@ pub(crate) fn program() -> Fields<ContainerSpec> {
         .optional("workingDir", "The folder in which the program starts; by default the image's, else `/`.", PATH, lens!(working_dir))
         .optional(
             "user",
-            "`name`, `uid`, `name:group` or `uid:gid`; by default the image's, else root.",
+            "The user, as `name`, `uid`, `name:group` or `uid:gid`; by default the image's, else root.",
             USER,
             lens!(user),
         )
@@ -102,8 +102,8 @@ pub(crate) fn rights() -> Fields<ContainerSpec> {
     Fields::<ContainerSpec>::new()
         .field(
             "mounts",
-            "Mounts in addition to the image's files. They are nosuid and nodev, except that `devices` allows devices and \
-             `privileged` allows both.",
+            "Mounts in addition to the image's files, with nosuid and nodev. `devices` removes nodev from host paths. \
+             `privileged` removes both from host paths and volumes.",
             List { item: mount::mount(), min: 0, max: 256 },
             lens!(mounts),
         )

@@ -236,6 +236,11 @@ fn timeouts() -> Record<RouteTimeouts> {
             up_to_an_hour(),
             lens!(hold),
         )
-        .field("drain", "How long running requests can delay the stop of a replica. In a stop-first update, the default is 5 s.", up_to_an_hour(), lens!(drain));
+        .field(
+            "drain",
+            "How long running requests can delay the stop of a replica. In a stop-first update, `30s` is shortened to 5 s.",
+            up_to_an_hour(),
+            lens!(drain),
+        );
     Record::new("RouteTimeouts", "The time limits of a route.", RouteTimeouts::default(), fields)
 }
