@@ -70,6 +70,18 @@ pub fn failed_revision(found: &ServiceView) -> String {
     Failed::of(found).map(|failed| format!("{key}: {}\n", failed.summary())).unwrap_or_default()
 }
 
+/// A warning if an undo to `revision` also takes back the release before one that had been rolled back; otherwise empty.
+pub fn undo_after_rollback(before: &ServiceView, revision: u64) -> String {
+    let Service { key, revision: working, .. } = &before.service;
+    let line = |failed| {
+        format!(
+            "warning: revision {failed} had already been rolled back, so this takes back revision {working} too; \
+             `wharf rollout undo {key} --to {working}` returns to it\n"
+        )
+    };
+    before.rolled_back.filter(|_| working.0 != revision).map(line).unwrap_or_default()
+}
+
 /// A line for standard error if a change has ended the pause of a rollout to this revision; otherwise empty.
 pub fn pause_ended(service: &ServiceKey, paused: Option<u64>) -> String {
     let line = |revision| {

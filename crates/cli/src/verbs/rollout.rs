@@ -17,7 +17,7 @@ use crate::{
     args::{self, Global, ListOptions, Output, Rollout},
     exit::{Code, Failure},
     lookup,
-    output::{clock::Clock, eprint, format::List, notices, plan::noun, print, say, tables},
+    output::{clock::Clock, eprint, format::List, notices, plan::noun, print, report, say, tables},
     wait::{self, WaitTarget},
 };
 
@@ -47,10 +47,14 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
                 to_revision: to,
                 release: None,
             };
+            // Only messages need it, and the request explains a missing service.
+            let before = query::service(client, &service).await.ok();
             let answer = query::answer_for(client.undo(request).await, client, &service).await?;
-            // The change has been made, so a failed query is no error.
-            let noun = query::service(client, &service).await.map_or("service", |it| noun(&it.service.spec));
+            let noun = before.as_ref().map_or("service", |it| noun(&it.service.spec));
             say(format_args!("rolling back {noun} {service} to revision {}", answer.revision));
+            if let Some(before) = before.filter(|_| to.is_none()) {
+                report(&notices::undo_after_rollback(&before, answer.revision));
+            }
             let target = WaitTarget::runs(service, answer.generation, answer.revision);
             wait::for_replicas(client, vec![target], &waiting).await
         }
@@ -117,7 +121,7 @@ pub async fn wait_for(client: &mut Client, global: &Global, args: args::Wait) ->
 }
 
 /// A rollback that ended before the wait began is not its result: the service is to be available as it is now.
-fn available(found: &ServiceView) -> WaitTarget {
+pub(super) fn available(found: &ServiceView) -> WaitTarget {
     let Service { key, rollout, .. } = &found.service;
     let RolloutPhase::RolledBack { back_to, .. } = rollout.phase else { return last_rollout(found) };
     eprint(&notices::failed_revision(found));
