@@ -128,8 +128,8 @@ fn one_command_replaces_a_lost_host_which_keeps_its_newer_data() {
     let plan =
         ["shop/data.1 returns as of", "shop/cache.1 has NO BACKUP", "server host-3", "nothing was changed"];
     project.says("wharf backup recover-host host-3", 1, &plan);
-    project.ok("wharf backup recover-host host-3 --yes");
-    project.wait_for(READ, "one one");
+    project.says("wharf backup recover-host host-3 --yes", 0, &["shop/db runs"]);
+    assert_eq!(project.ok(READ), "one one\n");
     assert!(!project.ok("wharf get nodes; wharf cluster members | grep -v removed").contains("host-3"));
 
     let returned = hosts.host(3);

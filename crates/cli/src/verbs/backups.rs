@@ -69,14 +69,14 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             let sources = subjects(client, global, &names).await?;
             let targets = subjects(client, global, &target.map_or(names, |target| vec![target])).await?;
             let scope = Scope::Volumes(Volumes { sources: targets.into_iter().zip(sources).collect(), node });
-            restore::run(client, scope, Recovery { at, dry_run, yes: true }).await?;
+            return restore::run(client, scope, Recovery { at, dry_run, yes: true }).await;
         }
         BackupVerb::RecoverHost { node, recovery } => {
-            restore::run(client, Scope::Host(node), recovery).await?
+            return restore::run(client, Scope::Host(node), recovery).await;
         }
         BackupVerb::RecoverCluster { destination, drill, recovery } => {
             let access = Some(destination::existing(&destination)?);
-            restore::run(client, Scope::Cluster(Cluster { access, is_drill: drill }), recovery).await?;
+            return restore::run(client, Scope::Cluster(Cluster { access, is_drill: drill }), recovery).await;
         }
         BackupVerb::Cancel { names } => {
             let subjects = subjects(client, global, &names).await?;

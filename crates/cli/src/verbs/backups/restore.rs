@@ -1,40 +1,40 @@
-//! Shows which data returns, orders the restores, and waits for them.
+//! Shows which data returns, orders the restores, and waits for them and for the services.
 
-use client::{Client, display::size, text::one_line};
-use model::{BackupSubject, Timestamp};
+use std::{collections::BTreeSet, time::Duration};
+
+use client::{
+    Client,
+    display::size,
+    query::{self, StatusQuery},
+    text::one_line,
+};
+use model::{BackupSubject, Name, Timestamp};
 use proto::v1::{self, restore_backups_request::Scope};
 
 use super::{label, wait};
 use crate::{
-    args::backups::Recovery,
-    exit::Failure,
+    args::{Waiting, backups::Recovery},
+    exit::{Code, Failure},
     output::{
         clock::{self, Clock},
         eprint, print,
     },
-    verbs::confirm::confirm,
+    verbs::{confirm::confirm, rollout},
 };
 
-pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) -> Result<(), Failure> {
-    let next_steps = match &scope {
-        Scope::Cluster(cluster) if !cluster.is_drill => {
-            "The services start now; `wharf status` shows those that cannot. Point your DNS records to the new hosts, and \
-             give users and CI new access: the tokens of the lost cluster do not work here.\n"
-        }
-        Scope::Cluster(_) | Scope::Host(_) => {
-            "The services start now; `wharf status` shows those that cannot.\n"
-        }
-        Scope::Volumes(_) => "",
-    };
+/// The time that services get to start after their data is back.
+const START: Duration = Duration::from_secs(15 * 60);
+
+pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) -> Result<Code, Failure> {
     let request = v1::RestoreBackupsRequest {
-        scope: Some(scope),
+        scope: Some(scope.clone()),
         choice: options.at.at,
         dry_run: options.dry_run || !options.yes,
     };
     let mut plan = client.restore_backups(request.clone()).await?.into_inner();
     print(&text(&plan))?;
     if options.dry_run {
-        return Ok(());
+        return Ok(Code::Done);
     } else if !options.yes {
         confirm()?;
         plan = client
@@ -44,11 +44,43 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
     }
     let restored = plan
         .items
-        .into_iter()
+        .iter()
         .filter(|item| item.backup.is_some() && item.subject.parse() != Ok(BackupSubject::State));
-    wait::for_restores(client, restored.map(|item| item.subject).collect()).await?;
-    eprint(next_steps);
-    Ok(())
+    wait::for_restores(client, restored.map(|item| item.subject.clone()).collect()).await?;
+    match scope {
+        Scope::Volumes(_) => Ok(Code::Done),
+        // Some replicas never run in a drill.
+        Scope::Cluster(cluster) if cluster.is_drill => {
+            eprint("The services start now; `wharf status` shows those that cannot.\n");
+            Ok(Code::Done)
+        }
+        Scope::Cluster(_) => {
+            eprint(
+                "Point your DNS records to the new hosts, and give users and CI new access: the tokens and the \
+                 WHARF_CLUSTER of the lost cluster do not work here.\n",
+            );
+            wait_for_services(client, |_| true).await
+        }
+        Scope::Host(_) => {
+            let subjects = plan.items.iter().filter_map(|item| item.subject.parse::<BackupSubject>().ok());
+            let namespaces =
+                BTreeSet::from_iter(subjects.filter_map(|it| Some(it.volume()?.namespace.clone())));
+            wait_for_services(client, |namespace| namespaces.contains(namespace)).await
+        }
+    }
+}
+
+/// Waits for the services that lack replicas in the selected namespaces.
+async fn wait_for_services(
+    client: &mut Client,
+    is_selected: impl Fn(&Name) -> bool,
+) -> Result<Code, Failure> {
+    let mut services = query::status(client, StatusQuery::all()).await?.services;
+    services.retain(|it| {
+        is_selected(&it.service.key.namespace) && !it.service.spec.is_job() && it.available < it.wanted
+    });
+    let targets = services.iter().map(rollout::available).collect();
+    crate::wait::for_replicas(client, targets, &Waiting { wait: true, timeout: START }).await
 }
 
 fn text(plan: &v1::RestoreBackupsResponse) -> String {
