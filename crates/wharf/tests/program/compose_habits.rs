@@ -139,6 +139,15 @@ fn a_sidecar_is_found_by_its_name_and_can_become_a_service() {
 }
 
 #[test]
+fn steps_are_named_as_the_reason_why_a_volume_of_the_image_would_be_lost() {
+    let spec = translated("services: {web: {image: 'app:1', volumes: [/data]}}");
+    let file = "services: {web: {image: 'app:1', x-wharf: {update: {steps: [{traffic: 10%, pause: 1m}]}}}}";
+    let project = project(vec![changed(service("shop", completed()), |it| it.spec = spec)], file);
+    project.check("apply -f .", 1, "would get no mount, because x-wharf's steps");
+    project.fake.stop();
+}
+
+#[test]
 fn tips_work_in_the_folder_and_a_quiet_config_prints_nothing() {
     let project = project(vec![service("shop", completed())], WEB);
     for (line, code, expected) in [

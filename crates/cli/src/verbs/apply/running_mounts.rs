@@ -166,6 +166,13 @@ impl Change<'_> {
             // See `dropped_image_volumes`.
             (Mount::Volume { name, .. }, None) if is_anonymous(name) && may_be_of_image => {}
             (_, None) if old.volume().is_some_and(|name| spec.template.volumes().contains(name)) => {}
+            (Mount::Volume { name, .. }, None)
+                if is_anonymous(name) && spec.image_volumes != self.before.spec.image_volumes =>
+            {
+                findings.losses.push(told(
+                    "no mount, because x-wharf's steps, blueGreen, schedule, trigger and overlap turn off `imageVolumes`",
+                ));
+            }
             (_, None) => findings.losses.push(told("no mount")),
         }
     }
