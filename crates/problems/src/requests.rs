@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use manager::View;
 use model::{
-    EventKind, Millis, Name, Problem, ProblemKind, Protocol, Release, RolloutPhase, Route, Service, Severity,
-    Subject, Timestamp, listing::first_few, waiting::roughly,
+    EventKind, Millis, Mode, Name, Problem, ProblemKind, Protocol, Release, RolloutPhase, Route, Service,
+    Severity, Subject, Timestamp, listing::first_few, waiting::roughly,
 };
 use store::ErrorPeriod;
 
@@ -25,8 +25,11 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
     let (known, failing_ports) = (problems.len(), failing_ports(view));
     for service in view.state.services().filter(|it| it.deleting_since.is_none() && it.maintenance.is_none())
     {
-        let of_route =
-            |route| closed(view, service, route, now).or_else(|| failing(view, service, route, now));
+        let of_route = |route| {
+            closed(view, service, route, now)
+                .or_else(|| failing(view, service, route, now))
+                .or_else(|| stopped(service, route))
+        };
         for problem in
             service.spec.routes.iter().filter_map(of_route).chain(published(service, &failing_ports))
         {
@@ -77,6 +80,16 @@ fn closed(view: &View, service: &Service, route: &Route, now: Timestamp) -> Opti
     ready
         .all(|since| now.since(since) >= START)
         .then(|| problem(service, route, ProblemKind::RouteFailed, reason))
+}
+
+/// Returns a warning for the route of a service without replicas. A quiet site has too few requests to show that.
+fn stopped(service: &Service, route: &Route) -> Option<Problem> {
+    let Service { key, spec, .. } = service;
+    (spec.mode == Mode::Replicated && spec.replicas == 0 && route.redirect.is_none()).then(|| {
+        let reason = format!("{key} is scaled to 0, so requests get status 503");
+        let (severity, command) = (Severity::Warning, format!("wharf scale {key} 1"));
+        Problem { severity, command, ..problem(service, route, ProblemKind::RouteFailed, reason) }
+    })
 }
 
 fn failing(view: &View, service: &Service, route: &Route, now: Timestamp) -> Option<Problem> {

@@ -82,12 +82,14 @@ impl Finder {
             others.extend(shared.of_routes.get(version, || routes::problems(&view.state, clock::wall())));
             others.extend(probed.iter().flat_map(|probed| probed.iter().cloned()));
             let present = view.state.members().filter(|member| member.part != MemberPart::Removed);
-            let one_way = present.filter(|member| shared.exchanges.is_one_way(member.id.0));
-            others.extend(one_way.map(|member| problems::unreachable_server(member)));
             let contacts = shared.event_loop.contacts();
+            let silence = |id: MemberId| Millis::from(contacts.silence_of(id.0));
+            // The connection of a server stays open for a while after its host has lost power.
+            let one_way =
+                present.filter(|it| shared.exchanges.is_one_way(it.id.0) && silence(it.id) < LOST_AFTER);
+            others.extend(one_way.map(|member| problems::unreachable_server(member)));
             let other_members = view.state.members().filter(|member| Some(member.id.0) != view.leader);
-            let silence = |id: MemberId| (id, Millis::from(contacts.silence_of(id.0)));
-            let silences = other_members.map(|member| silence(member.id)).collect();
+            let silences = other_members.map(|member| (member.id, silence(member.id))).collect();
             let found = problems::find(
                 view,
                 Facts { now: view.clock.cluster_time(clock::now()), wall: clock::wall(), silences, others },
