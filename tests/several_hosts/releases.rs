@@ -37,17 +37,40 @@ fn a_release_with_errors_is_taken_back_as_a_whole_and_later_errors_are_a_problem
     shop.says(&format!("V=1 wharf diff -f .; {state}; {PAGE}"), 0, &["V='1'", "v1\n200"]);
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 
-    shop.ok("V=3 wharf up -d");
+    let tested = shop.ok("V=3 wharf up -d 2>&1");
+    assert!(!tested.contains("no request has tested"), "{tested}");
     // These answers outweigh the errors of the bad releases.
     shop.wait_for("grep v3 ../answers | sed -n 12p", "v3");
     shop.ok("wharf exec web -- sh -c 'echo 500 >/status'");
     shop.wait_for("wharf status", "% of the requests to shop/web");
     shop.says("wharf status", 13, &["undo shop/web --release=", "` takes back"]);
+    shop.says("V=3 wharf up -d", 0, &["still fails", "% of the requests to shop/web"]);
     shop.ok("wharf exec web -- busybox rm /status");
     shop.wait_for("wharf status -n shop", "nothing needs attention");
 
     shop.says("V=3 PORT=8080 wharf up -d --atomic", 3, &["no connections at port 8080"]);
     shop.wait_for(PAGE, "v3\n200");
+    hosts.end();
+}
+
+#[test]
+fn an_untested_release_an_undo_after_a_rollback_and_a_site_without_replicas_are_pointed_out() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(SITE);
+    shop.says("V=1 wharf up -d web; V=2 wharf up -d web", 0, &["no request has tested revision 2"]);
+    shop.says("V=2 BOOT='0;exit 1' wharf up -d web", 3, &[]);
+    let warning = ["revision 3 had already been rolled back", "wharf rollout undo shop/web --to 2"];
+    shop.says(&format!("wharf rollout undo web --wait; {PAGE}"), 0, &[warning[0], warning[1], "v1\n200"]);
+    shop.says(&format!("{} --wait; {PAGE}", warning[1]), 0, &["v2\n200"]);
+
+    shop.ok("wharf scale web 0 --wait");
+    shop.says(
+        &format!("{PAGE}; wharf status -n shop"),
+        12,
+        &["503", "shop/web is scaled to 0", "wharf scale shop/web 1"],
+    );
+    shop.says(&format!("wharf scale shop/web 1 --wait; wharf status -n shop; {PAGE}"), 0, &["v2\n200"]);
     hosts.end();
 }
 
@@ -60,6 +83,19 @@ fn a_release_that_hangs_is_rolled_back_although_clients_give_up_early() {
     shop.wait_for("sed -n 5p ../answers", "v1");
     shop.says("V=2 DELAY=99 wharf up -d", 3, &["too many 5xx responses"]);
     shop.wait_for(&format!("{PAGE} -m 2"), "v1\n200");
+    hosts.end();
+}
+
+#[test]
+fn requests_wait_for_a_program_with_a_volume_that_takes_35_seconds_to_listen() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(&SITE.replace("20s}}", "5m}}\n    volumes: [/data]"));
+    shop.ok(&format!("wharf up -d web; while sleep 1; do {PAGE}; echo; done >../answers 2>&1 &"));
+    shop.wait_for("cat ../answers", "v1");
+    shop.ok("V=2 BOOT=35 wharf up -d web");
+    shop.wait_for("cat ../answers", "v2");
+    assert_eq!(shop.ok("sort -u ../answers"), "200\nv1\nv2\n");
     hosts.end();
 }
 

@@ -54,6 +54,8 @@ pub struct ServiceView {
     pub abort_to: Option<Option<RevisionNumber>>,
     /// Whether replicas stop before their successors start.
     pub stops_first: bool,
+    /// Whether the service is behind a route, and the leader knows of no response of its current revision.
+    pub lacks_responses: bool,
     /// The rules of the namespace, if they apply to the service.
     pub namespace_allow_from: Option<Vec<AllowRule>>,
     /// The nodes that do not enforce the rules about callers.
@@ -179,6 +181,7 @@ impl ServiceView {
             wanted: wanted.unwrap_or(service.spec.replicas),
             abort_to: found.abort_to.map(|number| (number > 0).then_some(RevisionNumber(number))),
             stops_first: found.stops_first.unwrap_or(service.spec.update.order == UpdateOrder::StopFirst),
+            lacks_responses: found.lacks_responses,
             service,
             rolled_back,
             revisions,

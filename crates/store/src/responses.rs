@@ -183,6 +183,12 @@ impl ResponseCounts {
         Some(Comparison { old_revision, old, new, finding, suspect_until })
     }
 
+    /// Whether the current revision of a service has responded to any request of its routes.
+    pub fn has_responses(&self, service: &Service) -> bool {
+        let counts = self.services.get(&service.key).filter(|one| one.created_at == service.created_at);
+        counts.is_some_and(|counts| counts.revisions.contains_key(&service.revision))
+    }
+
     /// Returns the time of the last response of a revision, if it had steady traffic until then.
     pub fn busy_until(&self, service: &Service, revision: RevisionNumber) -> Option<Timestamp> {
         let window = self.services.get(&service.key)?.revisions.get(&revision)?;

@@ -224,6 +224,7 @@ pub fn view(service: Service) -> ServiceView {
         routes: None,
         abort_to: None,
         stops_first: false,
+        lacks_responses: false,
     }
 }
 

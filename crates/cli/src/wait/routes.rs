@@ -4,20 +4,20 @@ use std::{collections::BTreeMap, time::Duration};
 
 use backoff::Backoff;
 use client::{
-    Client,
+    Client, overview,
     query::{self, StatusQuery},
     routes::{self, RouteView, Routes, all_problems, certificate_problem, pending, proxy_line},
-    status::{ClusterStatus, NodeView},
-    text::lines,
+    status::{ClusterStatus, NodeView, ServiceView},
+    text::{lines, one_line},
     wait::{
         Outcome, Step, Verdict,
         routes::{PATIENCE, evaluate, is_unreachable},
     },
 };
-use model::ServiceKey;
+use model::{Problem, RolloutPhase, Service, ServiceKey, Severity};
 use proto::v1::certificate_status::State;
 
-use super::Driver;
+use super::{Driver, runs};
 use crate::{
     exit::Failure,
     output::{clock::Clock, eprint, report},
@@ -50,7 +50,39 @@ pub(super) async fn follow(
         }
     }
     print_notes(&found, &nodes, &driver.ended);
+    let began = runs::command_start(status);
+    let (changed, unchanged): (Vec<_>, Vec<_>) = services
+        .iter()
+        .filter_map(|key| status.service(key))
+        .partition(|it| it.service.rollout.started_at >= began);
+    eprint(&lines(changed.into_iter().filter_map(untested)));
+    driver.within(PATIENCE, warn_of_outages(client.clone(), &unchanged)).await;
     Ok(())
+}
+
+/// Returns a note about a finished update that only its start has tested.
+fn untested(found: &ServiceView) -> Option<String> {
+    let Service { key, revision, rollout, spec, .. } = &found.service;
+    let is_update = rollout.from.is_some() && matches!(rollout.phase, RolloutPhase::Completed { .. });
+    let is_untested =
+        found.lacks_responses && found.wanted > 0 && spec.template.main.health.readiness.is_none();
+    (is_update && is_untested)
+        .then(|| format!("{key}: no request has tested revision {revision}, and it declares no health check"))
+}
+
+/// Prints the critical problems of services, so that a deploy without changes does not look like a repair. The deploy is
+/// over, so a failed query is no error.
+async fn warn_of_outages(mut client: Client, services: &[&ServiceView]) {
+    if !services.is_empty()
+        && let Ok(found) = overview::problems(&mut client, None).await
+    {
+        let is_outage = |problem: &&Problem| {
+            problem.severity == Severity::Critical
+                && services.iter().any(|it| problem.is_about(&it.service.key))
+        };
+        let line = |it: &Problem| one_line(&format!("warning: {} still fails: {}", it.subject, it.reason));
+        report(&lines(found.problems.iter().filter(is_outage).map(line)));
+    }
 }
 
 fn update(route: &RouteView, mut verdict: Verdict, status: &ClusterStatus, driver: &mut Driver) {

@@ -8376,6 +8376,9 @@ pub struct ServiceStatus {
     /// Whether replicas stop before their successors start. Absent from older servers.
     #[prost(bool, optional, tag = "14")]
     pub stops_first: ::core::option::Option<bool>,
+    /// Whether the service is behind a route, and the leader knows of no response of its current revision.
+    #[prost(bool, tag = "15")]
+    pub lacks_responses: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicaStatus {

@@ -249,6 +249,8 @@ fn service_status(
         wanted: Some(counts.wanted),
         abort_to: Some(view.abort_target(service).map_or(0, |revision| revision.0)),
         stops_first: Some(view.stops_first(service)),
+        lacks_responses: service.spec.routes.iter().any(|route| route.redirect.is_none())
+            && !view.observed.responses().has_responses(service),
         attempt_nodes: attempt_nodes(view, service).collect(),
     }
 }
