@@ -1,4 +1,4 @@
-//! Runs the commands of the page "From Compose to wharf", with the files that it shows.
+//! Runs the commands of the page "Move a project from Docker with its data", with the files that it shows.
 //!
 //! The three hosts exist from the start, and two are cordoned until they "join". Busybox takes the place of the images.
 
@@ -125,7 +125,7 @@ impl Team {
 #[test]
 fn the_page_takes_a_project_with_its_data_to_three_hosts() {
     let team = Team::start();
-    team.follow("From Compose to wharf", "compose.yaml");
+    team.follow("Move a project from Docker with its data", "compose.yaml");
     let looked = team.follow("Look first", "");
     assert!(looked.contains("volume: dir--data--redis"), "{looked}");
     assert!(!looked.contains("will not fit"), "{looked}");
