@@ -143,7 +143,7 @@ fn steps_are_named_as_the_reason_why_a_volume_of_the_image_would_be_lost() {
     let spec = translated("services: {web: {image: 'app:1', volumes: [/data]}}");
     let file = "services: {web: {image: 'app:1', x-wharf: {update: {steps: [{traffic: 10%, pause: 1m}]}}}}";
     let project = project(vec![changed(service("shop", completed()), |it| it.spec = spec)], file);
-    project.check("apply -f .", 1, "would get no mount, because x-wharf's steps");
+    project.check("apply -f .", 1, "is now `discard`, which is the default with x-wharf's steps");
     project.fake.stop();
 }
 

@@ -167,10 +167,13 @@ impl Change<'_> {
             (Mount::Volume { name, .. }, None) if is_anonymous(name) && may_be_of_image => {}
             (_, None) if old.volume().is_some_and(|name| spec.template.volumes().contains(name)) => {}
             (Mount::Volume { name, .. }, None)
-                if is_anonymous(name) && spec.image_volumes != self.before.spec.image_volumes =>
+                if is_anonymous(name)
+                    && self.before.spec.image_volumes == ImageVolumes::Keep
+                    && spec.image_volumes == ImageVolumes::Discard =>
             {
                 findings.losses.push(told(
-                    "no mount, because x-wharf's steps, blueGreen, schedule, trigger and overlap turn off `imageVolumes`",
+                    "no mount, because `imageVolumes` is now `discard`, which is the default with x-wharf's steps, \
+                     blueGreen, schedule, trigger and overlap",
                 ));
             }
             (_, None) => findings.losses.push(told("no mount")),
