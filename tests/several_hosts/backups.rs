@@ -199,3 +199,31 @@ fn a_drill_changes_nothing_and_a_new_host_continues_a_lost_cluster() {
     new.wait_for("wharf status && echo calm", "calm");
     hosts.end();
 }
+
+#[test]
+fn a_recovery_waits_for_a_site_whose_rollout_awaited_promotion() {
+    let mut hosts = Hosts::start(1);
+    hosts.boot_next();
+    let lost = Project::on(hosts.host(1));
+    lost.write(
+        "
+  web:
+    <<: *idle
+    command: sh -c 'sleep 5; echo v$V >/index.html; exec httpd -f -p 3000 -h /'
+    healthcheck: {test: 'wget -qO- http://127.0.0.1:3000/', interval: 1s, start_period: 5m}
+    x-wharf:
+      routes: [{host: shop.localhost, port: 3000, tls: none}]
+      update: {steps: [{traffic: 10%, pause: manual}]}",
+    );
+    lost.says("V=1 wharf up -d; V=2 wharf up -d", 10, &[]);
+    lost.ok(&format!("mkdir $TMPDIR/backups; wharf backup setup {DESTINATION}"));
+    hosts.host(1).lose_power();
+
+    hosts.host(2).found_cluster();
+    hosts.host(2).sh("mkdir /srv/shop");
+    let (new, page) = (Project(hosts.host(2)), "curl -fsS http://shop.localhost/");
+    let recovery = format!("wharf backup recover-cluster {DESTINATION} --yes && {page}");
+    new.says(&recovery, 0, &["shop/web runs, but its rollout is unfinished"]);
+    new.says(&format!("wharf rollout abort shop/web --wait && {page}"), 0, &["v1\n"]);
+    hosts.end();
+}

@@ -121,7 +121,7 @@ pub async fn wait_for(client: &mut Client, global: &Global, args: args::Wait) ->
 }
 
 /// A rollback that ended before the wait began is not its result: the service is to be available as it is now.
-pub(super) fn available(found: &ServiceView) -> WaitTarget {
+fn available(found: &ServiceView) -> WaitTarget {
     let Service { key, rollout, .. } = &found.service;
     let RolloutPhase::RolledBack { back_to, .. } = rollout.phase else { return last_rollout(found) };
     eprint(&notices::failed_revision(found));

@@ -73,17 +73,36 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
     }
 }
 
+/// Judges only whether the replicas are available, so that a rollout which awaits a decision does not end the wait.
+pub fn availability(found: Option<&ServiceView>) -> Verdict {
+    let Some(found) = found else {
+        return Verdict::Ended(Outcome::Superseded, "was deleted in the meantime".to_owned());
+    };
+    if lacks_replicas(found) {
+        return open(found);
+    }
+    let Service { key, revision, rollout, .. } = &found.service;
+    let text = match rollout.phase {
+        RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => runs_revision(found, *revision),
+        RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {
+            format!("runs, but its rollout is unfinished; see `wharf rollout status {key}`")
+        }
+    };
+    Verdict::Ended(Outcome::Done, text)
+}
+
+fn lacks_replicas(found: &ServiceView) -> bool {
+    let left_out = found.waiting_on.iter().filter(|waiting| waiting.is_skipped_node()).count() as u32;
+    found.available + left_out < found.wanted
+}
+
 /// After a completed rollout, the wait continues until all replicas are available and the outdated ones have stopped.
 fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> Verdict {
     if found.service.spec.mode == Mode::Global && found.wanted == 0 {
         return Verdict::Open(current_step(found), Some(unplaceable(&without_nodes(found, nodes))));
     }
     // Replicas may be restarting, for example after a reboot of their host.
-    let left_out = found.waiting_on.iter().filter(|waiting| waiting.is_skipped_node()).count() as u32;
-    if found.available + left_out < found.wanted {
-        return open(found);
-    }
-    if !leftovers::outdated(found, nodes).is_empty() {
+    if lacks_replicas(found) || !leftovers::outdated(found, nodes).is_empty() {
         return open(found);
     }
     match leftovers::surplus(found, nodes).len() {

@@ -1,25 +1,29 @@
 //! Shows which data returns, orders the restores, and waits for them and for the services.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use client::{
     Client,
     display::size,
     query::{self, StatusQuery},
+    status::ClusterStatus,
     text::one_line,
+    wait::rollouts::availability,
 };
-use model::{BackupSubject, Name, Timestamp};
+use model::{BackupSubject, Service, Timestamp};
 use proto::v1::{self, restore_backups_request::Scope};
 
 use super::{label, wait};
 use crate::{
-    args::{Waiting, backups::Recovery},
+    args::backups::Recovery,
     exit::{Code, Failure},
     output::{
         clock::{self, Clock},
         eprint, print,
+        progress::Progress,
     },
-    verbs::{confirm::confirm, rollout},
+    verbs::confirm::confirm,
+    wait::Driver,
 };
 
 /// The time that services get to start after their data is back.
@@ -62,25 +66,40 @@ pub(super) async fn run(client: &mut Client, scope: Scope, options: Recovery) ->
             wait_for_services(client, |_| true).await
         }
         Scope::Host(_) => {
-            let subjects = plan.items.iter().filter_map(|item| item.subject.parse::<BackupSubject>().ok());
-            let namespaces =
-                BTreeSet::from_iter(subjects.filter_map(|it| Some(it.volume()?.namespace.clone())));
-            wait_for_services(client, |namespace| namespaces.contains(namespace)).await
+            let subjects: Vec<BackupSubject> =
+                plan.items.iter().filter_map(|item| item.subject.parse().ok()).collect();
+            wait_for_services(client, |service| subjects.iter().any(|it| affects(it, service))).await
         }
     }
 }
 
-/// Waits for the services that lack replicas in the selected namespaces.
+/// Whether a service may have waited for a restore. All services of a namespace can depend on its volumes.
+fn affects(restored: &BackupSubject, service: &Service) -> bool {
+    match restored {
+        BackupSubject::Volume(key) => key.namespace == service.key.namespace,
+        BackupSubject::Image(digest) => {
+            service.spec.template.images().any(|it| it.digest.as_ref() == Some(digest))
+        }
+        BackupSubject::State | BackupSubject::Prune | BackupSubject::Check => false,
+    }
+}
+
+/// Waits until the selected services have all their replicas.
 async fn wait_for_services(
     client: &mut Client,
-    is_selected: impl Fn(&Name) -> bool,
+    is_selected: impl Fn(&Service) -> bool,
 ) -> Result<Code, Failure> {
+    eprint("The restore is complete. Do not repeat it if a service fails to start.\n");
     let mut services = query::status(client, StatusQuery::all()).await?.services;
-    services.retain(|it| {
-        is_selected(&it.service.key.namespace) && !it.service.spec.is_job() && it.available < it.wanted
-    });
-    let targets = services.iter().map(rollout::available).collect();
-    crate::wait::for_replicas(client, targets, &Waiting { wait: true, timeout: START }).await
+    services.retain(|it| is_selected(&it.service) && !it.service.spec.is_job() && it.wanted > 0);
+    let keys = || services.iter().map(|it| &it.service.key);
+    let names: Vec<String> = keys().map(ToString::to_string).collect();
+    let judge = async |_: &mut Client, answer: &ClusterStatus| {
+        Ok(keys().map(|key| availability(answer.service(key))).collect())
+    };
+    let overdue = "has not started in time; `wharf status` says why";
+    let waiting = async |it: &mut Driver| it.watch(client, StatusQuery::all(), &names, overdue, judge).await;
+    Driver::new(Progress::new(), START).until_ctrl_c("the services continue to start", waiting).await
 }
 
 fn text(plan: &v1::RestoreBackupsResponse) -> String {
