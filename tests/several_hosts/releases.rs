@@ -59,6 +59,8 @@ fn an_untested_release_an_undo_after_a_rollback_and_a_site_without_replicas_are_
     let shop = Project::on(hosts.host(1));
     shop.write(SITE);
     shop.says("V=1 wharf up -d web; V=2 wharf up -d web", 0, &["no request has tested revision 2"]);
+    let scaled = shop.ok("wharf scale web 2 --wait && V=2 wharf up -d web 2>&1");
+    assert!(!scaled.contains("no request has tested"), "{scaled}");
     shop.says("V=2 BOOT='0;exit 1' wharf up -d web", 3, &[]);
     let warning = ["revision 3 had already been rolled back", "wharf rollout undo shop/web --to 2"];
     shop.says(&format!("wharf rollout undo web --wait; {PAGE}"), 0, &[warning[0], warning[1], "v1\n200"]);
@@ -71,6 +73,14 @@ fn an_untested_release_an_undo_after_a_rollback_and_a_site_without_replicas_are_
         &["503", "shop/web is scaled to 0", "wharf scale shop/web 1"],
     );
     shop.says(&format!("wharf scale shop/web 1 --wait; wharf status -n shop; {PAGE}"), 0, &["v2\n200"]);
+
+    for (version, stages) in
+        [(4, "steps: [{traffic: 10%, pause: manual}]"), (5, "blueGreen: {pause: manual}")]
+    {
+        shop.write(&SITE.replace("20s", &format!("20s, {stages}")));
+        shop.says(&format!("V={version} wharf up -d web"), 10, &[]);
+        shop.says("wharf rollout promote web --wait", 0, &["no request has tested revision"]);
+    }
     hosts.end();
 }
 
@@ -91,7 +101,7 @@ fn requests_wait_for_a_program_with_a_volume_that_takes_35_seconds_to_listen() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     shop.write(&SITE.replace("20s}}", "5m}}\n    volumes: [/data]"));
-    shop.ok(&format!("wharf up -d web; while sleep 1; do {PAGE}; echo; done >../answers 2>&1 &"));
+    shop.ok(&format!("wharf up -d web; while sleep 1; do {PAGE} || true; echo; done >../answers 2>&1 &"));
     shop.wait_for("cat ../answers", "v1");
     shop.ok("V=2 BOOT=35 wharf up -d web");
     shop.wait_for("cat ../answers", "v2");

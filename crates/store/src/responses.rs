@@ -162,7 +162,7 @@ impl ResponseCounts {
     /// Compares the revisions of a rollout. `None` if it has ended, or the new revision has not responded during it.
     pub fn compare(&self, service: &Service) -> Option<Comparison> {
         let old_revision = compared_revision(service)?;
-        let counts = self.services.get(&service.key).filter(|one| one.created_at == service.created_at)?;
+        let counts = self.of(service)?;
         let new = counts.revisions.get(&service.rollout.to).filter(|_| counts.test.is_of(service))?.all();
         let old = counts.revisions.get(&old_revision).map(Window::all).unwrap_or_default();
         let is_worse = counts.test.evidence >= CONVINCING && new.rate() >= old.rate() + MIN_DIFFERENCE;
@@ -185,8 +185,11 @@ impl ResponseCounts {
 
     /// Whether the current revision of a service has responded to any request of its routes.
     pub fn has_responses(&self, service: &Service) -> bool {
-        let counts = self.services.get(&service.key).filter(|one| one.created_at == service.created_at);
-        counts.is_some_and(|counts| counts.revisions.contains_key(&service.revision))
+        self.of(service).is_some_and(|counts| counts.revisions.contains_key(&service.revision))
+    }
+
+    fn of(&self, service: &Service) -> Option<&OfService> {
+        self.services.get(&service.key).filter(|one| one.created_at == service.created_at)
     }
 
     /// Returns the time of the last response of a revision, if it had steady traffic until then.

@@ -11,10 +11,11 @@ use client::{
     text::{lines, one_line},
     wait::{
         Outcome, Step, Verdict,
+        rollouts::only_keeps_old_replicas,
         routes::{PATIENCE, evaluate, is_unreachable},
     },
 };
-use model::{Problem, RolloutPhase, Service, ServiceKey, Severity};
+use model::{Problem, RolloutPhase, Service, ServiceKey, Severity, Timestamp};
 use proto::v1::certificate_status::State;
 
 use super::{Driver, runs};
@@ -33,6 +34,7 @@ pub(super) async fn follow(
     status: &ClusterStatus,
     driver: &mut Driver,
 ) -> Result<(), Failure> {
+    let began = runs::command_start(status);
     let (mut found, mut nodes) = Default::default();
     let mut round = 0;
     while driver.next_round() {
@@ -50,20 +52,29 @@ pub(super) async fn follow(
         }
     }
     print_notes(&found, &nodes, &driver.ended);
-    let began = runs::command_start(status);
     let (changed, unchanged): (Vec<_>, Vec<_>) = services
         .iter()
         .filter_map(|key| status.service(key))
-        .partition(|it| it.service.rollout.started_at >= began);
+        .partition(|it| switched_at(&it.service).unwrap_or(it.service.rollout.started_at) >= began);
     eprint(&lines(changed.into_iter().filter_map(untested)));
     driver.within(PATIENCE, warn_of_outages(client.clone(), &unchanged)).await;
     Ok(())
 }
 
+/// Returns when the last rollout gave all traffic to its revision. After a promotion, that is long after its start.
+fn switched_at(service: &Service) -> Option<Timestamp> {
+    if let RolloutPhase::Completed { at } = service.rollout.phase {
+        return Some(at);
+    }
+    let (_, progress) = service.stage().filter(|_| only_keeps_old_replicas(service))?;
+    progress.since
+}
+
 /// Returns a note about a finished update that only its start has tested.
 fn untested(found: &ServiceView) -> Option<String> {
     let Service { key, revision, rollout, spec, .. } = &found.service;
-    let is_update = rollout.from.is_some() && matches!(rollout.phase, RolloutPhase::Completed { .. });
+    let is_update =
+        rollout.from.is_some_and(|from| from != rollout.to) && switched_at(&found.service).is_some();
     let is_untested =
         found.lacks_responses && found.wanted > 0 && spec.template.main.health.readiness.is_none();
     (is_update && is_untested)
