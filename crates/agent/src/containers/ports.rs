@@ -30,8 +30,8 @@ const WAIT_PAUSES: Backoff = Backoff::from_millis(10, 100);
 /// The time after which a replica is ready without a port, because its new revision may not have one.
 const MAX_START: Duration = Duration::from_secs(30);
 
-/// The same for a revision that declares a TCP port. In a stop-first update, clients wait for up to this long, and would
-/// be refused by a replica that is ready too early.
+/// The same for a revision that declares a TCP port. In a stop-first update, a replica that is ready too early would
+/// refuse the requests that wait for it.
 const MAX_START_WITH_PORT: Duration = Duration::from_secs(120);
 
 /// The longest delay of a stop. Some connections never get an answer, such as those that deliver logs.
