@@ -67,11 +67,16 @@ fn no_request_fails_while_hosts_are_upgraded_one_by_one() {
             hosts.host(number).stop(daemon);
             hosts.host(number).start(daemon);
             hosts.wait_until_up();
+            // Older followers then forward the calls that they do not know to a leader that does.
+            let transfer = format!("wharf cluster transfer-leader host-{number} && echo leads");
+            Project(hosts.host(1)).wait_for(&transfer, "leads");
         }
         let shop = Project(hosts.host(1));
         let next = shop.ok("echo $(($(wc -l <../answers) + 300))");
         shop.wait_for(&format!("sed -n {}p ../answers", next.trim()), "web");
         assert_eq!(shop.ok("cat ../errors"), "", "host {number} with {path}");
+        let log = fs::read_to_string(hosts.folder(number).join("agent.log")).expect("a log");
+        assert!(!log.contains("the addresses of this host have changed"), "{log}");
     }
     let shop = Project(hosts.host(1));
     shop.wait_for("nft list ruleset | unshare --net nft -f - && echo loaded", "loaded");

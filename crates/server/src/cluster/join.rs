@@ -27,6 +27,7 @@ use trust::{
 };
 
 use crate::{
+    access::ForwardedCaller,
     administration::members::{checked_address, member_error},
     clock,
     cluster::announcement::record_report,
@@ -192,6 +193,10 @@ impl v1::join_server::Join for JoinService {
             return Err(Status::unauthenticated("only hosts of this cluster may call this"));
         };
         check_not_removed(&self.event_loop.local_view().state, *identity)?;
+        // Followers below level 22 forward calls that they do not know. Both addresses would then be the follower's.
+        if ForwardedCaller::from_headers(request.metadata().as_ref()).is_some() {
+            return Err(Status::unimplemented("the called server is of an earlier version"));
+        }
         self.found.add(request.get_ref().called.parse().map_err(invalid)?);
         Ok(Response::new(v1::ExchangeAddressesResponse { caller: from.ip().to_canonical().to_string() }))
     }
