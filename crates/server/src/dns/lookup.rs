@@ -24,18 +24,33 @@ const MAX_SERVERS: usize = 13;
 
 type Records = Vec<RData<'static>>;
 
-/// Returns the addresses of a name. The result is empty after any error.
-pub(crate) async fn addresses(name: &str) -> BTreeSet<IpAddr> {
+/// The addresses of a name at all of its name servers. A CA may ask any of them.
+pub(crate) struct Resolution {
+    /// Empty after any error.
+    pub(crate) addresses: BTreeSet<IpAddr>,
+    /// Whether all servers that answer have the same addresses. They differ while a change spreads.
+    pub(crate) is_consistent: bool,
+}
+
+pub(crate) async fn resolve(name: &str) -> Resolution {
     let target = aliases(name).await.pop().unwrap_or_default();
-    let servers = name_servers(&target).await;
-    let answers = join_all([TYPE::A, TYPE::AAAA].map(|kind| ask_any(&servers, &target, kind))).await;
-    let found = answers.into_iter().flatten().flatten().filter_map(|record| match record {
+    let answers = name_servers(&target).await.into_iter().map(|server| addresses_at(server, &target));
+    let answers = BTreeSet::from_iter(join_all(answers).await.into_iter().flatten());
+    let found = BTreeSet::from_iter(answers.iter().flatten().copied());
+    let addresses = if found.is_empty() { cached_addresses(name).await } else { found };
+    Resolution { addresses, is_consistent: answers.len() <= 1 }
+}
+
+/// Returns `None` if the server does not answer.
+async fn addresses_at(server: IpAddr, name: &str) -> Option<BTreeSet<IpAddr>> {
+    let twice = [server; 2];
+    let (v4, v6) = tokio::join!(ask_any(&twice, name, TYPE::A), ask_any(&twice, name, TYPE::AAAA));
+    let found = v4?.into_iter().chain(v6.unwrap_or_default()).filter_map(|record| match record {
         RData::A(it) => Some(IpAddr::V4(it.address.into())),
         RData::AAAA(it) => Some(IpAddr::V6(it.address.into())),
         _ => None,
     });
-    let found: BTreeSet<IpAddr> = found.collect();
-    if found.is_empty() { cached_addresses(name).await } else { found }
+    Some(found.collect())
 }
 
 /// Returns a name, followed by the targets of its CNAME records.

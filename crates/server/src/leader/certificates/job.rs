@@ -224,13 +224,14 @@ impl Job {
             self.memory.look_up_at = clock::wall() + plan::DAY;
             return Ok(());
         };
-        let addresses = lookup::addresses(host.as_str()).await;
+        let lookup::Resolution { addresses, is_consistent } = lookup::resolve(host.as_str()).await;
         let arriving = arrival::check(host, &addresses, &challenge).await;
         let now = clock::wall();
         self.memory.look_up_at = now + plan::pause_between_lookups(failure, now);
         let lacks_zone = Record::of(host, &self.settings).await.is_none();
         let has_new_zone = std::mem::replace(&mut self.memory.lacks_zone, lacks_zone) && !lacks_zone;
-        let has_moved = has_new_zone || failure::have_changed(&failure.cause, &addresses);
+        // Orders that fail at a lagging name server would use up the CA's limit.
+        let has_moved = has_new_zone || (is_consistent && failure::have_changed(&failure.cause, &addresses));
         let times = [self.memory.round.observe(arriving, failure), has_moved.then(|| after_change(failure))];
         self.hurry(times.into_iter().flatten().min()).await
     }

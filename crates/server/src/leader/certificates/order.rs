@@ -231,7 +231,7 @@ impl Job {
             return refused(&format!("the CA reports for DNS-01: {detail}"));
         }
         let is_tls = *tried == ChallengeType::TlsAlpn01;
-        let addresses = lookup::addresses(self.record.host.as_str()).await;
+        let addresses = lookup::resolve(self.record.host.as_str()).await.addresses;
         let (state, listeners) = (self.context.event_loop.local_view().state, &self.settings.listeners);
         let port = if is_tls { listeners.https_port } else { listeners.http_port };
         let is_about_port = !matches!(kind, "caa" | "dns");
