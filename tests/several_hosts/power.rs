@@ -5,7 +5,9 @@ use std::{fs, time::Duration};
 use tests::{
     Hosts,
     busybox::{busybox_archive, busybox_service},
-    http, wait_for,
+    http,
+    project::Project,
+    wait_for,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -63,4 +65,21 @@ fn loss_of_power_keeps_only_synced_data() {
     host.boot();
     assert_eq!(host.sh("cat /srv/file"), "kept\n");
     assert!(!host.path("/run/file").exists());
+}
+
+#[test]
+fn logs_of_the_previous_run_are_found_after_a_reboot() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "\n  web: {<<: *idle, command: sh -c 'until cat /last 2>/dev/null; do sleep 0.1; done; exit 1'}",
+    );
+    shop.ok("wharf up -d; sync -f /");
+    hosts.host(1).lose_power();
+    hosts.host(1).boot();
+    shop.wait_for("wharf exec web -- sh -c 'echo runs'", "runs\n");
+    // The exit of the container can end this command too.
+    shop.ok("wharf exec web -- sh -c 'echo FATAL >/new; busybox mv /new /last' || true");
+    shop.wait_for("wharf exec web -- sh -c 'test ! -e /last' && wharf logs web.1 --previous", "FATAL");
+    hosts.end();
 }

@@ -37,6 +37,9 @@ use crate::{
 /// The interval at which a following stream checks whether its replica can still write logs.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The error of a time that was converted to the agent's clock and back.
+const ROUNDING_MS: u64 = 2;
+
 /// The selected lines of one container's log.
 #[derive(Clone, Debug)]
 struct LogSelection {
@@ -69,7 +72,8 @@ pub(super) async fn serve(
     let observed = observed(events, replica).await?;
     let service = service(&request)?;
     let dir = host.log_dir(&service, replica);
-    let selections = select(&dir, &request, observed.as_ref()).map_err(StreamError::Failed)?;
+    let selections = select(&dir, &request, observed.as_ref(), host.clock.wall_offset_ms())
+        .map_err(StreamError::Failed)?;
     let origin = LineOrigin { replica, slot: host.slot_of(&service, replica) };
     if request.follow && !request.previous {
         follow(selections, origin, stream, events).await
@@ -97,6 +101,7 @@ fn select(
     dir: &Path,
     request: &v1::LogsRequest,
     observed: Option<&Observed>,
+    wall_offset_ms: i64,
 ) -> Result<Vec<LogSelection>, String> {
     let names = container_names(dir).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => "this node has no logs of the replica (any more)".to_owned(),
@@ -123,7 +128,8 @@ fn select(
     }
     let known = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
     let containers = observed.map_or(&[][..], |observed| &observed.containers);
-    let ran_before = |name: Name| previous_run(&name, containers).map(|run| one(name, Some(run)));
+    let ran_before =
+        |name: Name| previous_run(&name, containers, wall_offset_ms).map(|run| one(name, Some(run)));
     let selections: Vec<LogSelection> = names.into_iter().filter_map(ran_before).collect();
     match selections.is_empty() {
         true => Err(format!("container {known} has no previous run")),
@@ -143,15 +149,20 @@ fn container_names(dir: &Path) -> io::Result<Vec<Name>> {
 /// Returns the time range of the previous run's log lines, or `None` if the container was never restarted.
 ///
 /// The range extends to the start of the next run, because the last lines of a program are dated when they are read,
-/// after its exit.
-fn previous_run(container: &Name, observed: &[ContainerObserved]) -> Option<RangeInclusive<u64>> {
+/// after its exit. Lines are dated by the wall clock, but `observed` by the agent's clock, which lags after a reboot.
+fn previous_run(
+    container: &Name,
+    observed: &[ContainerObserved],
+    wall_offset_ms: i64,
+) -> Option<RangeInclusive<u64>> {
     let container = observed.iter().find(|known| known.name == *container)?;
     let exit = container.last_exit.as_ref()?;
+    let by_wall = |at: u64| at.saturating_add_signed(wall_offset_ms);
     let end = match container.state {
-        ContainerState::Running { since, .. } => exit.at.0.max(since.0.saturating_sub(1)),
+        ContainerState::Running { since, .. } => by_wall(exit.at.0.max(since.0.saturating_sub(1))),
         ContainerState::Waiting | ContainerState::BackingOff { .. } | ContainerState::Ended => u64::MAX,
     };
-    Some(exit.at.0.saturating_sub(exit.ran_for.0)..=end)
+    Some(by_wall(exit.at.0).saturating_sub(exit.ran_for.0 + ROUNDING_MS)..=end)
 }
 
 impl LogSelection {
@@ -320,7 +331,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("main.log"), log(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")])).unwrap();
         let request = v1::LogsRequest { service: "web".into(), ..Default::default() };
-        let all = select(dir.path(), &request, None).unwrap().remove(0);
+        let all = select(dir.path(), &request, None, 0).unwrap().remove(0);
         assert_eq!(texts(&all), ["a", "b", "c", "d"]);
         assert_eq!(texts(&LogSelection { tail: Some(2), ..all.clone() }), ["c", "d"]);
         assert_eq!(texts(&LogSelection { since_unix_ms: Some(3_000), ..all.clone() }), ["c", "d"]);
@@ -347,11 +358,11 @@ mod tests {
                 limits: model::LimitHits::default(),
                 written: None,
             };
-            previous_run(&name, &[container])
+            previous_run(&name, &[container], 60_000)
         };
-        assert_eq!(run(ContainerState::Ended), Some(1_995..=u64::MAX));
+        assert_eq!(run(ContainerState::Ended), Some(61_993..=u64::MAX));
         let again = ContainerState::Running { pid: 7, since: model::Timestamp(2_500), ready: false };
-        assert_eq!(run(again), Some(1_995..=2_499));
+        assert_eq!(run(again), Some(61_993..=62_499));
     }
 
     #[test]
@@ -364,7 +375,7 @@ mod tests {
             previous,
             ..Default::default()
         };
-        let refused = |dir: &Path, request| select(dir, &request, None).unwrap_err();
+        let refused = |dir: &Path, request| select(dir, &request, None, 0).unwrap_err();
         assert_eq!(refused(dir.path(), request("proxy", false)), "the replica has no container proxy");
         assert_eq!(refused(dir.path(), request("main", true)), "container main has no previous run");
         let missing = refused(&dir.path().join("x"), request("main", false));

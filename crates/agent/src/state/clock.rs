@@ -86,6 +86,11 @@ impl Clock {
         Timestamp(self.now().0.saturating_sub(ago.0))
     }
 
+    /// Returns the number of milliseconds by which the wall clock is ahead of this clock.
+    pub(crate) fn wall_offset_ms(&self) -> i64 {
+        wall().0 as i64 - self.now().0 as i64
+    }
+
     /// Converts a time since boot to this clock. Returns 0 for times before the clock's zero.
     pub(crate) fn at(&self, time: BootTime) -> Timestamp {
         let (BootTime(time), BootTime(started)) = (time, self.started);
