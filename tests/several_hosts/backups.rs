@@ -67,6 +67,11 @@ fn volumes_and_files_return_to_a_chosen_backup() {
     project.wait_for(READ, "one one");
     assert_eq!(project.ok("wharf volume cp staging/copy a /srv/new >&2; cat /srv/new/a"), "two\n");
 
+    for command in ["now", "restore --dry-run"] {
+        project.says(&format!("wharf backup {command} staging/copy"), 0, &["no service uses staging/copy.1"]);
+        assert!(!project.ok(&format!("wharf backup {command} data 2>&1")).contains("no service uses"));
+    }
+
     let other = "export WHARF_TOKEN=$(cat /srv/token); cd /; wharf backup";
     project.ok("wharf token create other --role admin --namespace staging >/srv/token");
     for command in [

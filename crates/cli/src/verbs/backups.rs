@@ -5,7 +5,7 @@ mod restore;
 mod show;
 mod wait;
 
-use client::{Client, levels::require_level};
+use client::{Client, levels::require_level, volumes};
 use model::{BackupSubject, FeatureLevel, Name};
 use proto::v1::{
     self, BackupSubjects,
@@ -25,7 +25,7 @@ use crate::{
     },
     connect::connect,
     exit::{Code, Failure},
-    output::say,
+    output::{report, say},
 };
 
 pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
@@ -42,6 +42,7 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             let all = if names.is_empty() {
                 included(client, namespace).await?
             } else {
+                warn_of_unused(client, global, &names).await?;
                 subjects(client, global, &names).await?
             };
             start(client, all).await?;
@@ -66,6 +67,9 @@ pub async fn run(global: &Global, args: Backups) -> Result<Code, Failure> {
             );
         }
         BackupVerb::Restore { names, at, target, node, dry_run } => {
+            if target.is_none() {
+                warn_of_unused(client, global, &names).await?;
+            }
             let sources = subjects(client, global, &names).await?;
             let targets = subjects(client, global, &target.map_or(names, |target| vec![target])).await?;
             let scope = Scope::Volumes(Volumes { sources: targets.into_iter().zip(sources).collect(), node });
@@ -115,6 +119,18 @@ async fn subjects(client: &mut Client, global: &Global, names: &[Target]) -> Res
         subjects.push(BackupSubject::Volume(restored_key(client, global, name).await?).to_string());
     }
     Ok(subjects)
+}
+
+/// A volume stays after its service has got another one, so its old name still works, but no longer means the live data.
+async fn warn_of_unused(client: &mut Client, global: &Global, names: &[Target]) -> Result<(), Failure> {
+    for name in names {
+        let key = restored_key(client, global, name).await?;
+        let listing = volumes::list(client, Some(&key.namespace)).await?;
+        if listing.volume(&key).is_some_and(|it| it.service.is_none() && it.scaled_down.is_none()) {
+            report(&format!("warning: no service uses {key}; `wharf volume ls` shows the volumes in use\n"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns everything that the caller may back up.
