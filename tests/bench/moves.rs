@@ -43,7 +43,7 @@ pub(crate) fn run(rounds: Option<usize>) -> Result<(), String> {
         let failed = payments.during(what, || {
             hosts.cluster.ok(&["volume", "move", "postgres-data", "--wait"]);
         });
-        println!("interruption: {:.1?}", Failure::span(&failed));
+        println!("from the first to the last failed request: {:.1?}", Failure::span(&failed));
     };
     measure("a move with inserts");
     assert_eq!(application.sql(CHANGE_ALL_FILES), "UPDATE 100\n");
