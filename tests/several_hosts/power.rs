@@ -72,14 +72,16 @@ fn logs_of_the_previous_run_are_found_after_a_reboot() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     shop.write(
-        "\n  web: {<<: *idle, command: sh -c 'until cat /last 2>/dev/null; do sleep 0.1; done; exit 1'}",
+        "\n  web: {<<: *idle, command: sh -c 'echo begins; until cat /last 2>/dev/null; do sleep 0.1; done; exit 1'}",
     );
     shop.ok("wharf up -d; sync -f /");
     hosts.host(1).lose_power();
     hosts.host(1).boot();
     shop.wait_for("wharf exec web -- sh -c 'echo runs'", "runs\n");
+    assert_eq!(shop.ok("wharf logs web.1 --previous | grep -c begins"), "1\n");
     // The exit of the container can end this command too.
     shop.ok("wharf exec web -- sh -c 'echo FATAL >/new; busybox mv /new /last' || true");
     shop.wait_for("wharf exec web -- sh -c 'test ! -e /last' && wharf logs web.1 --previous", "FATAL");
+    assert_eq!(shop.ok("wharf logs web.1 --previous | grep -c begins"), "1\n");
     hosts.end();
 }

@@ -4,7 +4,7 @@ use model::{Exit, ExitCause, Millis, Phase, RestartWhen, Stop, Timestamp};
 
 use crate::{
     action::{Action, ContainerExit, SIGTERM, StopSignal},
-    event::{ActionError, Fault, ProbeKind},
+    event::{ActionError, Fault, ProbeKind, Started},
     probes::Prober,
     record::Stage,
     replica::{Effects, Ending, EndingReason, Live, Replica, Role},
@@ -103,16 +103,16 @@ impl Replica {
         &mut self,
         now: Timestamp,
         index: usize,
-        result: Result<u32, ActionError>,
+        result: Result<Started, ActionError>,
         out: &mut Effects,
     ) {
         if self.record.containers[index].stage != Stage::Starting {
             return;
         }
         match result {
-            Ok(pid) => {
+            Ok(Started { pid, at }) => {
                 self.record.timeline.started.get_or_insert(now);
-                self.begin_running(index, pid, now);
+                self.begin_running(index, pid, at.unwrap_or(now));
             }
             Err(ActionError { reason, fault: Fault::Node }) => {
                 // The attempt number is not reused, because the start may have left files behind.

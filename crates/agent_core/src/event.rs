@@ -32,8 +32,8 @@ pub enum Event {
     LeaseRenewed { until: Timestamp },
     /// The result of `Prepare`.
     Prepared { replica: ReplicaId, result: Result<Prepared, ActionError> },
-    /// The result of `StartContainer`: the process id on the host.
-    Started { id: ContainerId, result: Result<u32, ActionError> },
+    /// The result of `StartContainer`.
+    Started { id: ContainerId, result: Result<Started, ActionError> },
     /// The first process of a container ended, and with it all others inside.
     Exited { id: ContainerId, exit: Exit },
     /// The number of times that a running container has reached its resource limits.
@@ -167,6 +167,15 @@ pub struct Prepared {
     pub address: Ipv4Addr,
     /// The readiness probes that the images declare, in the order of [`model::ReplicaTemplate::containers`].
     pub image_probes: Vec<Option<Probe>>,
+}
+
+/// The first process of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Started {
+    /// The process id on the host.
+    pub pid: u32,
+    /// `None` if it is unknown. The time of the event would be later than the first log lines.
+    pub at: Option<Timestamp>,
 }
 
 /// The failure of an action.

@@ -54,6 +54,7 @@ pub use action::{Action, Change, Condition, ContainerExit, ProbeTarget, SIGTERM,
 pub use endpoints::ServiceEndpoints;
 pub use event::{
     ActionError, ContainerStatus, Event, Fault, Inventory, Ports, Prepared, ProbeKind, ShutdownReason,
+    Started,
 };
 pub use id::{ContainerId, ContainerIdError};
 pub use observe::Overview;
@@ -360,7 +361,7 @@ impl Core {
         &mut self,
         now: Timestamp,
         id: &ContainerId,
-        result: Result<u32, ActionError>,
+        result: Result<Started, ActionError>,
         out: &mut Effects,
     ) -> BTreeSet<ReplicaId> {
         let listens = self.assignment(id.replica).is_some_and(|it| self.balancer.listens(&it.service));

@@ -6,7 +6,7 @@
 
 use std::{collections::HashMap, net::Ipv4Addr, sync::Arc, time::Instant};
 
-use agent_core::{Action, ActionError, ContainerId, Event, Fault, Prepared};
+use agent_core::{Action, ActionError, ContainerId, Event, Fault, Prepared, Started};
 use error_chain::chain;
 use model::{Assignment, ContainerSpec, Name, ReplicaId};
 use supervision::{Panicked, contain};
@@ -224,7 +224,7 @@ impl WorkerContext {
         id: ContainerId,
         assignment: Assignment,
         address: Ipv4Addr,
-    ) -> Result<u32, ActionError> {
+    ) -> Result<Started, ActionError> {
         // After a restart of the agent, a replica is started without being prepared again.
         if self.host.sandbox(id.replica).is_none() {
             values::fetch_missing(&self.host, &assignment).await?;

@@ -2,9 +2,9 @@
 
 use std::{net::Ipv4Addr, path::Path, time::Duration};
 
-use agent_core::{ActionError, ContainerId, SIGTERM, StopSignal};
+use agent_core::{ActionError, ContainerId, SIGTERM, Started, StopSignal};
 use error_chain::chain;
-use model::{Assignment, Name, OnPartition, ReplicaId};
+use model::{Assignment, Name, OnPartition, ReplicaId, Timestamp};
 use runtime::{LogTarget, Rootfs, StartError, StartRequest, Status};
 
 use super::{
@@ -34,13 +34,13 @@ fn needs_lease(assignment: &Assignment) -> bool {
 }
 
 impl Host {
-    /// Starts a container and returns its process id on the host.
+    /// Starts a container.
     pub(crate) fn start(
         &self,
         id: &ContainerId,
         assignment: &Assignment,
         address: Ipv4Addr,
-    ) -> Result<u32, ActionError> {
+    ) -> Result<Started, ActionError> {
         let sandbox = self.startable(assignment, address)?;
         let image_of = |name: &_| sandbox.containers.get(name).map(|it| (&it.image, it.ids()));
         let notes = self.create_volumes(assignment, Moment::Start, image_of)?;
@@ -91,12 +91,15 @@ impl Host {
             init: startable.init,
         };
         match self.runtime.start(&request) {
-            Ok(started) => Ok(u32::try_from(started.pid).unwrap_or_default()),
-            Err(StartError::Exists(_)) => self.take_over(&rid),
+            Ok(started) => Ok(Started {
+                pid: u32::try_from(started.pid).unwrap_or_default(),
+                at: Some(self.clock.at_wall(Timestamp(started.started_ms))),
+            }),
+            Err(StartError::Exists(_)) => self.take_over(&rid).map(|pid| Started { pid, at: None }),
             // An attempt is not started again. The monitor reports its exit, if only as an unknown one.
             Err(error) if assignment.attempt.is_some() && error.may_have_run() => {
                 tracing::warn!(%id, error = chain(&error), "the result of a start is unknown");
-                Ok(0)
+                Ok(Started { pid: 0, at: None })
             }
             Err(mut error) => {
                 let container =

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use model::{ContainerObserved, ContainerState, Name, Observed, Phase, ReplicaId, ServiceKey};
+use model::{ContainerObserved, ContainerState, Name, Observed, Phase, ReplicaId, ServiceKey, Timestamp};
 use proto::{
     search::LogSearch,
     v1::{self, relay_frame::Frame},
@@ -72,7 +72,7 @@ pub(super) async fn serve(
     let observed = observed(events, replica).await?;
     let service = service(&request)?;
     let dir = host.log_dir(&service, replica);
-    let selections = select(&dir, &request, observed.as_ref(), host.clock.wall_offset_ms())
+    let selections = select(&dir, &request, observed.as_ref(), |at| host.clock.wall_time(at))
         .map_err(StreamError::Failed)?;
     let origin = LineOrigin { replica, slot: host.slot_of(&service, replica) };
     if request.follow && !request.previous {
@@ -101,7 +101,7 @@ fn select(
     dir: &Path,
     request: &v1::LogsRequest,
     observed: Option<&Observed>,
-    wall_offset_ms: i64,
+    wall_time: impl Fn(Timestamp) -> Timestamp,
 ) -> Result<Vec<LogSelection>, String> {
     let names = container_names(dir).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => "this node has no logs of the replica (any more)".to_owned(),
@@ -128,8 +128,7 @@ fn select(
     }
     let known = names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
     let containers = observed.map_or(&[][..], |observed| &observed.containers);
-    let ran_before =
-        |name: Name| previous_run(&name, containers, wall_offset_ms).map(|run| one(name, Some(run)));
+    let ran_before = |name: Name| previous_run(&name, containers, &wall_time).map(|run| one(name, Some(run)));
     let selections: Vec<LogSelection> = names.into_iter().filter_map(ran_before).collect();
     match selections.is_empty() {
         true => Err(format!("container {known} has no previous run")),
@@ -153,16 +152,18 @@ fn container_names(dir: &Path) -> io::Result<Vec<Name>> {
 fn previous_run(
     container: &Name,
     observed: &[ContainerObserved],
-    wall_offset_ms: i64,
+    wall_time: impl Fn(Timestamp) -> Timestamp,
 ) -> Option<RangeInclusive<u64>> {
     let container = observed.iter().find(|known| known.name == *container)?;
     let exit = container.last_exit.as_ref()?;
-    let by_wall = |at: u64| at.saturating_add_signed(wall_offset_ms);
+    let by_wall = |at: u64| wall_time(Timestamp(at)).0;
     let end = match container.state {
-        ContainerState::Running { since, .. } => by_wall(exit.at.0.max(since.0.saturating_sub(1))),
+        ContainerState::Running { since, .. } => {
+            by_wall(exit.at.0.max(since.0.saturating_sub(1 + ROUNDING_MS)))
+        }
         ContainerState::Waiting | ContainerState::BackingOff { .. } | ContainerState::Ended => u64::MAX,
     };
-    Some(by_wall(exit.at.0).saturating_sub(exit.ran_for.0 + ROUNDING_MS)..=end)
+    Some(by_wall(exit.at.0.saturating_sub(exit.ran_for.0 + ROUNDING_MS))..=end)
 }
 
 impl LogSelection {
@@ -331,7 +332,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("main.log"), log(&[(1, "a"), (2, "b"), (3, "c"), (4, "d")])).unwrap();
         let request = v1::LogsRequest { service: "web".into(), ..Default::default() };
-        let all = select(dir.path(), &request, None, 0).unwrap().remove(0);
+        let all = select(dir.path(), &request, None, |at| at).unwrap().remove(0);
         assert_eq!(texts(&all), ["a", "b", "c", "d"]);
         assert_eq!(texts(&LogSelection { tail: Some(2), ..all.clone() }), ["c", "d"]);
         assert_eq!(texts(&LogSelection { since_unix_ms: Some(3_000), ..all.clone() }), ["c", "d"]);
@@ -345,7 +346,7 @@ mod tests {
         let run = |state| {
             let exit = model::Exit {
                 cause: model::ExitCause::Code(127),
-                at: model::Timestamp(2_000),
+                at: Timestamp(2_000),
                 ran_for: model::Millis(5),
             };
             let name: Name = "main".parse().unwrap();
@@ -358,11 +359,11 @@ mod tests {
                 limits: model::LimitHits::default(),
                 written: None,
             };
-            previous_run(&name, &[container], 60_000)
+            previous_run(&name, &[container], |at| at + model::Millis(60_000))
         };
         assert_eq!(run(ContainerState::Ended), Some(61_993..=u64::MAX));
-        let again = ContainerState::Running { pid: 7, since: model::Timestamp(2_500), ready: false };
-        assert_eq!(run(again), Some(61_993..=62_499));
+        let again = ContainerState::Running { pid: 7, since: Timestamp(2_500), ready: false };
+        assert_eq!(run(again), Some(61_993..=62_497));
     }
 
     #[test]
@@ -375,7 +376,7 @@ mod tests {
             previous,
             ..Default::default()
         };
-        let refused = |dir: &Path, request| select(dir, &request, None, 0).unwrap_err();
+        let refused = |dir: &Path, request| select(dir, &request, None, |at| at).unwrap_err();
         assert_eq!(refused(dir.path(), request("proxy", false)), "the replica has no container proxy");
         assert_eq!(refused(dir.path(), request("main", true)), "container main has no previous run");
         let missing = refused(&dir.path().join("x"), request("main", false));

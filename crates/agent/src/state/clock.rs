@@ -86,9 +86,11 @@ impl Clock {
         Timestamp(self.now().0.saturating_sub(ago.0))
     }
 
-    /// Returns the number of milliseconds by which the wall clock is ahead of this clock.
-    pub(crate) fn wall_offset_ms(&self) -> i64 {
-        wall().0 as i64 - self.now().0 as i64
+    /// Converts a time of this clock to the wall clock. Correct unless the wall clock was set since. For an earlier boot,
+    /// the difference between the clocks is unknown, and the result may be too early.
+    pub(crate) fn wall_time(&self, at: Timestamp) -> Timestamp {
+        let converted = Timestamp(wall().0.saturating_sub(self.now().since(at).0));
+        if at <= self.started_at { converted.min(at) } else { converted }
     }
 
     /// Converts a time since boot to this clock. Returns 0 for times before the clock's zero.

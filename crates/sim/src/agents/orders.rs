@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use agent_core::{Action, ActionError, ContainerId, Event, Prepared, ProbeKind};
+use agent_core::{Action, ActionError, ContainerId, Event, Prepared, ProbeKind, Started};
 use model::{Assignment, Desired, Exit, ExitCause, Millis, Phase, ReplicaId};
 
 use super::{BalancerUpdate, Node};
@@ -174,7 +174,7 @@ impl World {
         self.volumes_open(node, &id, assignment);
         self.values_open(node, &id, assignment);
         self.record_start(node, &id);
-        Event::Started { id, result: Ok(pid) }
+        Event::Started { id, result: Ok(Started { pid, at: None }) }
     }
 
     fn signal(&mut self, node: usize, id: &ContainerId) {

@@ -10,7 +10,7 @@ use std::{
 
 use agent_core::{
     Action, ActionError, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Prepared, ProbeKind,
-    Record, ShutdownReason,
+    Record, ShutdownReason, Started,
 };
 use model::{
     Assignment, Bytes, ContainerState, Desired, DirectoryEntry, DirectoryUpdate, Dispatch, Endpoint, Exit,
@@ -85,7 +85,7 @@ impl Dialogue {
             // started ID ok|[not-now] REASON...
             "started" => {
                 let id = container(rest[0]);
-                let result = ok_or_error(&rest[1..]).map(|()| 100 + id.attempt);
+                let result = ok_or_error(&rest[1..]).map(|()| Started { pid: 100 + id.attempt, at: None });
                 self.send(Event::Started { id, result })
             }
             // exited ID CAUSE

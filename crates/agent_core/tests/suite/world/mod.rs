@@ -11,7 +11,7 @@ use std::{
 
 use agent_core::{
     Action, ActionError, Change, ContainerId, ContainerStatus, Core, Event, Inventory, Prepared, Published,
-    Record,
+    Record, Started,
 };
 use model::{
     Assignment, AttemptRules, Backoff, Bytes, ContainerSpec, Desired, Dispatch, Exit, ExitCause, Health,
@@ -357,7 +357,7 @@ impl World {
         } else {
             ActionError::of_node("no room")
         };
-        let result = if well { Ok(1) } else { Err(bad) };
+        let result = if well { Ok(Started { pid: 1, at: Some(self.now) }) } else { Err(bad) };
         self.send(Event::Started { id: id.clone(), result });
         if outlives_lease {
             self.run_keepers();
