@@ -13,6 +13,8 @@ const FOLLOW_UP_PAUSE: Millis = Millis::from_secs(45);
 const FOLLOW_UPS: u8 = 12;
 /// The number of failures after which no check brings an order forward. Let's Encrypt pauses a name after 1,152.
 const MAX_WATCHED_FAILURES: u32 = 800;
+/// How long name servers get to agree. Those with rotating or regional answers never do.
+const SPREADING: Millis = Millis::from_secs(10 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChallengeKind {
@@ -70,6 +72,8 @@ pub struct Round {
     /// The result of the latest check: the kind that would arrive, if any. `None` before the first one.
     checked: Option<Option<ChallengeKind>>,
     follow_ups: u8,
+    /// Since when the name servers have given different addresses.
+    disagree_since: Option<Timestamp>,
 }
 
 impl Round {
@@ -82,6 +86,13 @@ impl Round {
         let kind = self.checked.flatten().filter(|it| untried.contains(it)).or(untried.first().copied())?;
         (self.tried[kind as usize], self.goes_on) = (true, untried.len() > 1);
         Some(kind)
+    }
+
+    /// Records whether the name servers agree, and returns whether their addresses can be a reason for an early order.
+    /// Orders that fail at a lagging one would use up the CA's limit.
+    pub fn has_spread(&mut self, agree: bool, now: Timestamp) -> bool {
+        self.disagree_since = (!agree).then(|| self.disagree_since.unwrap_or(now));
+        self.disagree_since.is_none_or(|since| now.since(since) >= SPREADING)
     }
 
     /// Records which challenge would arrive now, and returns the time of an early order if there is a reason for one.
@@ -141,6 +152,14 @@ mod tests {
             not_after,
             renew_at: past,
         }
+    }
+
+    #[test]
+    fn name_servers_get_ten_minutes_to_agree_on_each_change() {
+        let mut round = Round::default();
+        let lookups = [(false, 0), (false, 9), (false, 10), (true, 11), (false, 12), (true, 13)];
+        let results = lookups.map(|(agree, minute)| round.has_spread(agree, Timestamp(minute * 60_000)));
+        assert_eq!(results, [false, false, true, true, false, true]);
     }
 
     proptest! {

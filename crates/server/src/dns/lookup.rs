@@ -43,8 +43,7 @@ pub(crate) async fn resolve(name: &str) -> Resolution {
 
 /// Returns `None` if the server does not answer.
 async fn addresses_at(server: IpAddr, name: &str) -> Option<BTreeSet<IpAddr>> {
-    let twice = [server; 2];
-    let (v4, v6) = tokio::join!(ask_any(&twice, name, TYPE::A), ask_any(&twice, name, TYPE::AAAA));
+    let (v4, v6) = tokio::join!(ask_one(server, name, TYPE::A), ask_one(server, name, TYPE::AAAA));
     let found = v4?.into_iter().chain(v6.unwrap_or_default()).filter_map(|record| match record {
         RData::A(it) => Some(IpAddr::V4(it.address.into())),
         RData::AAAA(it) => Some(IpAddr::V6(it.address.into())),
@@ -72,8 +71,7 @@ pub(super) async fn aliases(name: &str) -> Vec<String> {
 /// Whether all name servers that answer have the same CNAME record at a name, or none.
 pub(super) async fn agree_on_alias(name: &str) -> bool {
     let servers = name_servers(name.split_once('.').map_or(name, |(_, parent)| parent)).await;
-    let answers =
-        servers.into_iter().map(|server| async move { ask_any(&[server; 2], name, TYPE::CNAME).await });
+    let answers = servers.into_iter().map(|server| ask_one(server, name, TYPE::CNAME));
     let answers = Vec::from_iter(join_all(answers).await.into_iter().flatten());
     answers.windows(2).all(|pair| pair[0] == pair[1])
 }
@@ -83,8 +81,7 @@ pub(super) async fn have_text(zone: &str, name: &str, value: &str) -> Vec<(IpAdd
     let is_wanted =
         |record| matches!(record, RData::TXT(text) if text.iter_raw().eq([(value.as_bytes(), None)]));
     let answers = name_servers(zone).await.into_iter().map(|server| async move {
-        // A lost packet must not hide a server that lags.
-        let records = ask_any(&[server; 2], name, TYPE::TXT).await?;
+        let records = ask_one(server, name, TYPE::TXT).await?;
         Some((server, records.into_iter().any(is_wanted)))
     });
     join_all(answers).await.into_iter().flatten().collect()
@@ -133,6 +130,11 @@ async fn cached_addresses(name: &str) -> BTreeSet<IpAddr> {
     // The final dot excludes search domains.
     let found = timeout(2 * TIMEOUT, lookup_host((format!("{name}."), 0))).await;
     found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
+}
+
+/// Sends the question twice, because a lost packet must not hide a server that lags.
+async fn ask_one(server: IpAddr, name: &str, kind: TYPE) -> Option<Records> {
+    ask_any(&[server; 2], name, kind).await
 }
 
 /// Returns the first answer of any of the servers.

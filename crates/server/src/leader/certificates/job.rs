@@ -230,9 +230,12 @@ impl Job {
         self.memory.look_up_at = now + plan::pause_between_lookups(failure, now);
         let lacks_zone = Record::of(host, &self.settings).await.is_none();
         let has_new_zone = std::mem::replace(&mut self.memory.lacks_zone, lacks_zone) && !lacks_zone;
-        // Orders that fail at a lagging name server would use up the CA's limit.
-        let has_moved = has_new_zone || (is_consistent && failure::have_changed(&failure.cause, &addresses));
-        let times = [self.memory.round.observe(arriving, failure), has_moved.then(|| after_change(failure))];
+        let round = &mut self.memory.round;
+        let has_spread = round.has_spread(is_consistent, now);
+        let has_moved = has_new_zone || (has_spread && failure::have_changed(&failure.cause, &addresses));
+        let after_arrival =
+            if has_spread || arriving.is_none() { round.observe(arriving, failure) } else { None };
+        let times = [after_arrival, has_moved.then(|| after_change(failure))];
         self.hurry(times.into_iter().flatten().min()).await
     }
 }
