@@ -264,7 +264,8 @@ pub(crate) fn tls_pool(cluster: ClusterId, pin: Pin, addresses: &[String]) -> Re
 
 fn explain_unreachable(socket: &Path, unreachable: Unreachable) -> Error {
     const HELP: &str = "start a local cluster with `wharf dev`, name another socket with --socket or \
-                        WHARF_SOCKET, or add a remote cluster with `wharf context add`";
+                        WHARF_SOCKET, or add a remote cluster with `wharf context add`; a CI job needs a value in \
+                        WHARF_TOKEN or WHARF_CLUSTER";
     let failure = Error::new(format!("no server answers at {}", socket.display()));
     let Some(error) = unreachable.tried.first() else { return failure.help(HELP) };
     let Some(io) = io_error(error) else {
