@@ -206,6 +206,28 @@ fn a_drill_changes_nothing_and_a_new_host_continues_a_lost_cluster() {
 }
 
 #[test]
+fn a_recovery_shows_why_a_service_does_not_start() {
+    let mut hosts = Hosts::start(1);
+    hosts.boot_next();
+    let lost = Project::on(hosts.host(1));
+    lost.write(
+        "\n  web: {<<: *idle, command: sh -c 'cat /host/key && exec sleep 9999', volumes: ['/srv/host:/host:ro']}",
+    );
+    lost.ok("mkdir /srv/host; touch /srv/host/key; wharf up -d");
+    lost.ok(&format!("mkdir $TMPDIR/backups; wharf backup setup {DESTINATION}"));
+    hosts.host(1).lose_power();
+
+    hosts.host(2).found_cluster();
+    hosts.host(2).sh("mkdir /srv/shop /srv/host");
+    let new = Project(hosts.host(2));
+    new.ok(&format!("(wharf backup recover-cluster {DESTINATION} --yes; echo RECOVERED) >log 2>&1 &"));
+    new.wait_for("cat log", "| cat: can't open '/host/key'");
+    new.says("grep RECOVERED log", 1, &[]);
+    new.wait_for("touch /srv/host/key; cat log", "RECOVERED");
+    hosts.end();
+}
+
+#[test]
 fn a_recovery_waits_for_a_site_whose_rollout_awaited_promotion() {
     let mut hosts = Hosts::start(1);
     hosts.boot_next();

@@ -112,6 +112,17 @@ fn results_of_waiting() {
 }
 
 #[test]
+fn a_paused_rollout_fails_the_wait_for_availability_only_if_replicas_stay_away() {
+    let target = WaitTarget::Available { service: fixtures::manifest("").key };
+    let (at, reason) = (fixtures::at(70_000), REASON.to_owned());
+    let mut paused = found(RolloutPhase::Paused { reason, at, cause: model::PauseCause::Failure });
+    let Verdict::Open(_, Some(doubt)) = evaluate(&target, Some(&paused), &[]) else { panic!("no doubt") };
+    assert!(Code::from(doubt.outcome) == Code::FailedAndPaused && doubt.text.ends_with(REASON), "{doubt:?}");
+    paused.available = 4;
+    assert!(told(&evaluate(&target, Some(&paused), &[])).starts_with("exit code 0: runs"));
+}
+
+#[test]
 fn exit_codes_are_ordered_by_severity() {
     use Code::{DeadlinePassed, Done, FailedAndPaused, RolledBack, Superseded, Unplaceable};
     let worse = [Done, RolledBack, FailedAndPaused, DeadlinePassed, Unplaceable, Superseded];

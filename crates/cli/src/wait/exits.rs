@@ -95,14 +95,14 @@ impl ExitReporter {
 
     /// After a failure, prints the last log lines of revisions whose containers did not exit, but never became ready,
     /// and those of failed runs. The output of a job is not repeated.
-    pub(super) async fn explain(
+    pub(super) async fn explain<'a>(
         &self,
         client: &mut Client,
-        last: &ClusterStatus,
+        services: impl Iterator<Item = &'a ServiceView>,
         outputs: &RunOutputs,
         progress: &mut Progress,
     ) {
-        for found in &last.services {
+        for found in services {
             let (key, rollout) = (&found.service.key, &found.service.rollout);
             let has_failed = !matches!(rollout.phase, RolloutPhase::Completed { .. })
                 && !found.service.awaits_promotion()
@@ -131,16 +131,20 @@ impl ExitReporter {
 
     fn find_new(&mut self, target: &WaitTarget, answer: &ClusterStatus) -> Vec<NewExit> {
         let began = *self.began.get_or_insert(answer.now);
-        let WaitTarget::Runs { service, generation, revision } = target else { return Vec::new() };
+        let service = target.service();
         let Some(found) = answer.service(service) else { return Vec::new() };
         let rollout = &found.service.rollout;
-        if rollout.generation < *generation {
-            return Vec::new();
-        }
-        self.awaited.insert(service.clone(), *revision);
+        let revision = match target {
+            WaitTarget::Runs { generation, revision, .. } if rollout.generation >= *generation => {
+                Some(*revision)
+            }
+            WaitTarget::Available { .. } => None,
+            WaitTarget::Runs { .. } | WaitTarget::Gone { .. } => return Vec::new(),
+        };
+        self.awaited.insert(service.clone(), revision.unwrap_or(found.service.revision));
         let since = match rollout.phase {
-            // The wait is for the revision that runs after a rollback, not for the one that failed.
-            _ if rollout.to != *revision => began,
+            // The wait is not for this rollout, but for example for the revision that runs after its rollback.
+            _ if Some(rollout.to) != revision => began,
             // The service was scaled, for example. Earlier exits are not related to that.
             RolloutPhase::Completed { .. } => began,
             RolloutPhase::Progressing
@@ -153,7 +157,7 @@ impl ExitReporter {
         for event in of_service.filter(|event| event.at >= since) {
             if let Some(EventKind::ContainerExited { replica, slot, container, exit, stop: None, .. }) =
                 &event.kind
-                && is_of_target(found, *replica, *revision)
+                && is_of_target(found, *replica, revision)
                 && self.told.insert((*replica, container.clone(), exit.at))
             {
                 let replica_name = container_name(service, Some(slot.get()), container.as_str());
@@ -172,11 +176,12 @@ fn note_hint(lines: &[String], found: &ServiceView, progress: &mut Progress) -> 
     hint.inspect(|hint| progress.note(&format!("  help: {hint}"))).is_some()
 }
 
-/// Whether the replica belongs to the awaited revision. That is assumed for replicas that were removed. Attempts of runs do not count.
-fn is_of_target(found: &ServiceView, replica: ReplicaId, target: RevisionNumber) -> bool {
+/// Whether the replica belongs to the awaited revision, if there is one. That is assumed for replicas that were removed.
+/// Attempts of runs do not count.
+fn is_of_target(found: &ServiceView, replica: ReplicaId, target: Option<RevisionNumber>) -> bool {
     let known = found.replicas.iter().find(|known| known.replica.id == replica);
     let is_attempt = found.service.runs.iter().any(|run| run.attempt(replica).is_some());
-    !is_attempt && known.is_none_or(|known| known.replica.revision == target)
+    !is_attempt && known.zip(target).is_none_or(|(known, target)| known.replica.revision == target)
 }
 
 fn describe(exit: &Exit) -> String {

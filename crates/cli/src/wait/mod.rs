@@ -78,7 +78,8 @@ async fn with_advice(
     scope: Scope,
 ) -> Result<Code, Failure> {
     let advice = targets.iter().map(WaitTarget::follow_up_advice);
-    let advice: Vec<String> = ["the change continues".to_owned()].into_iter().chain(advice).collect();
+    let mut advice: Vec<String> = ["the change continues".to_owned()].into_iter().chain(advice).collect();
+    advice.dedup();
     let waiting = async |driver: &mut Driver| follow(client, targets, scope, driver).await;
     let result = Driver::new(Progress::new(), timeout).until_ctrl_c(&advice.join("\n"), waiting).await;
     result.map_err(|failure| failure.help(advice.join("; ")))
@@ -121,7 +122,11 @@ pub async fn follow(
     outputs.warn_of_gaps();
     match driver.worst().is_deployed() {
         true => report(&rollouts::warnings(&answer)),
-        false => exits.explain(client, &answer, &outputs, &mut driver.progress).await,
+        false => {
+            let failed =
+                answer.services.iter().filter(|it| results.get(&it.service.key) != Some(&Outcome::Done));
+            exits.explain(client, failed, &outputs, &mut driver.progress).await;
+        }
     }
     let has_routes = |key: &_| answer.service(key).is_some_and(|found| !found.service.spec.routes.is_empty());
     let deployed = results.into_iter().filter(|(_, outcome)| Code::from(*outcome).is_deployed());

@@ -71,6 +71,8 @@ impl Step {
 pub enum WaitTarget {
     /// The spec of this generation is running.
     Runs { service: ServiceKey, generation: Generation, revision: RevisionNumber },
+    /// All replicas are available, of any revision. A rollout that awaits a decision does not end the wait.
+    Available { service: ServiceKey },
     /// The service is deleted.
     Gone { service: ServiceKey },
 }
@@ -83,7 +85,9 @@ impl WaitTarget {
 
     pub fn service(&self) -> &ServiceKey {
         match self {
-            WaitTarget::Runs { service, .. } | WaitTarget::Gone { service } => service,
+            WaitTarget::Runs { service, .. }
+            | WaitTarget::Available { service }
+            | WaitTarget::Gone { service } => service,
         }
     }
 
@@ -93,6 +97,7 @@ impl WaitTarget {
             WaitTarget::Runs { service, .. } => {
                 format!("follow the rollout with `wharf rollout status {service} --wait`")
             }
+            WaitTarget::Available { .. } => "`wharf status` shows what does not run".to_owned(),
             WaitTarget::Gone { service } => {
                 format!("check the deletion with `wharf get services {service}`")
             }

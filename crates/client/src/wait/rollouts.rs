@@ -29,12 +29,16 @@ const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for the cluster to end a rollout whose dependency has failed, which gives the more exact result.
 const FAILED_DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long to wait for the replicas of a paused rollout, which replaces none that fail.
+const PAUSED_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+
 /// `found` is the service of the target, `None` if it does not exist. `nodes` are all nodes of the cluster.
 pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeView]) -> Verdict {
     match (target, found) {
         (WaitTarget::Gone { .. }, None) => Verdict::Ended(Outcome::Done, "deleted".to_owned()),
         (WaitTarget::Gone { .. }, Some(found)) => evaluate_deletion(found),
-        (WaitTarget::Runs { .. }, None) => {
+        (WaitTarget::Available { .. }, Some(found)) => evaluate_availability(found),
+        (WaitTarget::Runs { .. } | WaitTarget::Available { .. }, None) => {
             Verdict::Ended(Outcome::Superseded, "was deleted in the meantime".to_owned())
         }
         (WaitTarget::Runs { generation, revision, .. }, Some(found)) => {
@@ -73,15 +77,20 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
     }
 }
 
-/// Judges only whether the replicas are available, so that a rollout which awaits a decision does not end the wait.
-pub fn availability(found: Option<&ServiceView>) -> Verdict {
-    let Some(found) = found else {
-        return Verdict::Ended(Outcome::Superseded, "was deleted in the meantime".to_owned());
-    };
-    if lacks_replicas(found) {
-        return open(found);
-    }
+fn evaluate_availability(found: &ServiceView) -> Verdict {
     let Service { key, revision, rollout, .. } = &found.service;
+    if lacks_replicas(found) {
+        return match (open(found), &rollout.phase) {
+            (Verdict::Open(step, None), RolloutPhase::Paused { reason, .. }) => {
+                let text = format!("lacks replicas, and its rollout is paused: {reason}");
+                Verdict::Open(
+                    step,
+                    Some(Doubt { patience: PAUSED_TIMEOUT, outcome: Outcome::FailedAndPaused, text }),
+                )
+            }
+            (verdict, _) => verdict,
+        };
+    }
     let text = match rollout.phase {
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => runs_revision(found, *revision),
         RolloutPhase::Progressing | RolloutPhase::RollingBack { .. } | RolloutPhase::Paused { .. } => {

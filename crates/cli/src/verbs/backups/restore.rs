@@ -6,24 +6,21 @@ use client::{
     Client,
     display::size,
     query::{self, StatusQuery},
-    status::ClusterStatus,
     text::one_line,
-    wait::rollouts::availability,
 };
 use model::{BackupSubject, Service, Timestamp};
 use proto::v1::{self, restore_backups_request::Scope};
 
 use super::{label, wait};
 use crate::{
-    args::backups::Recovery,
+    args::{Waiting, backups::Recovery},
     exit::{Code, Failure},
     output::{
         clock::{self, Clock},
         eprint, print,
-        progress::Progress,
     },
     verbs::confirm::confirm,
-    wait::Driver,
+    wait::{WaitTarget, for_replicas},
 };
 
 /// The time that services get to start after their data is back.
@@ -91,15 +88,10 @@ async fn wait_for_services(
 ) -> Result<Code, Failure> {
     eprint("The restore is complete. Do not repeat it if a service fails to start.\n");
     let mut services = query::status(client, StatusQuery::all()).await?.services;
-    services.retain(|it| is_selected(&it.service) && !it.service.spec.is_job() && it.wanted > 0);
-    let keys = || services.iter().map(|it| &it.service.key);
-    let names: Vec<String> = keys().map(ToString::to_string).collect();
-    let judge = async |_: &mut Client, answer: &ClusterStatus| {
-        Ok(keys().map(|key| availability(answer.service(key))).collect())
-    };
-    let overdue = "has not started in time; `wharf status` says why";
-    let waiting = async |it: &mut Driver| it.watch(client, StatusQuery::all(), &names, overdue, judge).await;
-    Driver::new(Progress::new(), START).until_ctrl_c("the services continue to start", waiting).await
+    let should_run = |it: &Service| !it.spec.is_job() && it.deleting_since.is_none();
+    services.retain(|it| is_selected(&it.service) && should_run(&it.service) && it.wanted > 0);
+    let targets = services.into_iter().map(|it| WaitTarget::Available { service: it.service.key }).collect();
+    for_replicas(client, targets, &Waiting { wait: true, timeout: START }).await
 }
 
 fn text(plan: &v1::RestoreBackupsResponse) -> String {
