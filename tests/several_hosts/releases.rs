@@ -59,7 +59,7 @@ fn an_untested_release_an_undo_after_a_rollback_and_a_site_without_replicas_are_
     let shop = Project::on(hosts.host(1));
     shop.write(SITE);
     shop.says("V=1 wharf up -d web; V=2 wharf up -d web", 0, &["no request has tested revision 2"]);
-    let scaled = shop.ok("wharf scale web 2 --wait && V=2 wharf up -d web 2>&1");
+    let scaled = shop.ok("exec 2>&1; wharf scale web 2 --wait; V=2 wharf up -d web");
     assert!(!scaled.contains("no request has tested"), "{scaled}");
     shop.says("V=2 BOOT='0;exit 1' wharf up -d web", 3, &[]);
     let warning = ["revision 3 had already been rolled back", "wharf rollout undo shop/web --to 2"];

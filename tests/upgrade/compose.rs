@@ -68,13 +68,15 @@ fn no_request_fails_while_hosts_are_upgraded_one_by_one() {
             hosts.host(number).start(daemon);
             hosts.wait_until_up();
             // Older followers then forward the calls that they do not know to a leader that does.
-            let transfer = format!("wharf cluster transfer-leader host-{number} && echo leads");
-            Project(hosts.host(1)).wait_for(&transfer, "leads");
+            let transfer = format!("wharf cluster transfer-leader host-{number} && echo TRANSFERRED");
+            Project(hosts.host(1)).wait_for(&transfer, "TRANSFERRED");
         }
         let shop = Project(hosts.host(1));
         let next = shop.ok("echo $(($(wc -l <../answers) + 300))");
         shop.wait_for(&format!("sed -n {}p ../answers", next.trim()), "web");
         assert_eq!(shop.ok("cat ../errors"), "", "host {number} with {path}");
+    }
+    for number in 1..=3 {
         let log = fs::read_to_string(hosts.folder(number).join("agent.log")).expect("a log");
         assert!(!log.contains("the addresses of this host have changed"), "{log}");
     }
