@@ -97,7 +97,7 @@ impl WaitTarget {
             WaitTarget::Runs { service, .. } => {
                 format!("follow the rollout with `wharf rollout status {service} --wait`")
             }
-            WaitTarget::Available { .. } => "`wharf status` shows what does not run".to_owned(),
+            WaitTarget::Available { .. } => "`wharf get services -A` shows the ready replicas".to_owned(),
             WaitTarget::Gone { service } => {
                 format!("check the deletion with `wharf get services {service}`")
             }
