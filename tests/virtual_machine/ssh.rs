@@ -56,6 +56,9 @@ fn one_command_upgrades_the_packages_of_the_last_release() {
         .iter()
         .for_each(|machine| drop(machine.ok("mv /root/old /usr/bin/wharf; rm /root/wharf.*")));
     cluster.form_cluster();
+    // Emulated, the unoptimized agent of the release needs 25 seconds for a restart, so its replicas would be replaced.
+    // `upgrade/one_command.rs` has the same upgrade with the default.
+    cluster.machine(1).ok("wharf cluster settings --node-lost-after 2m");
     cluster.add_servers();
     let laptop = admit(cluster.machines());
     laptop.ok("ssh a wharf token create alice --role admin | wharf context add prod --address ssh://a --address ssh://b");
