@@ -31,4 +31,10 @@ fn a_broken_program_is_taken_back_and_an_interrupted_upgrade_completes() {
         assert!(laptop.complete(command) >= 5);
     });
     laptop.says("wharf exec wharf-dashboard/dashboard.1 -- /wharf host --help", 0, &["SSH"]);
+    // The nodes still have the old image. If it counted, one of the two would be named by its digest.
+    laptop.says(
+        "wharf ui publish; wharf get services wharf-dashboard/dashboard -o yaml",
+        0,
+        &["image: wharf.local/hello:1"],
+    );
 }

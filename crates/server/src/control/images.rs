@@ -112,6 +112,7 @@ impl Control {
             found.into_iter().flat_map(|image| users.name(&view.state, image, may_read.as_ref())).collect();
         images.extend(pushed::list(&view, node, may_read.as_ref()));
         images.iter_mut().for_each(|image| users.add_services(image));
+        // Stable, so images that have lost a name stay before the one that has it now. `wharf ui publish` needs that.
         images.sort_by(|a, b| (&a.reference, &a.node_name).cmp(&(&b.reference, &b.node_name)));
         Ok(v1::ListImagesResponse { images })
     }

@@ -129,7 +129,10 @@ async fn facts(client: &mut Client, addresses: Vec<String>) -> Result<Facts, Fai
     let nodes = query::status(client, StatusQuery::nodes()).await?.nodes;
     let images = client.list_images(v1::ListImagesRequest::default()).await?.into_inner().images;
     let tag = format!("{DEMO_REPOSITORY}:1");
-    let builds = images.iter().filter(|image| image.reference == tag).filter_map(|image| {
+    // Earlier builds that services still refer to are listed under the tag too, but before the node's current one.
+    let current: BTreeMap<_, _> =
+        images.iter().filter(|it| it.reference == tag).map(|it| (it.node, it)).collect();
+    let builds = current.values().filter_map(|image| {
         let node = nodes.iter().find(|node| node.node.info.id.0 == image.node)?;
         Some((image.digest.as_str(), node.node.info.agent_version.as_str()))
     });
