@@ -257,6 +257,9 @@ fn scaling_to_0_waits_for_the_last_process() {
     let fake = Fake::start(Script { services: vec![stopping()], ..Script::default() });
     let late = wharf(&fake.socket(), &["scale", "web", "0", "--wait", "--timeout", "300ms"]);
     assert_eq!(late.code, 5, "{late:#?}");
+    fake.stop();
+    // The first server may still count the watch of that command.
+    let fake = Fake::start(Script { services: vec![stopping()], ..Script::default() });
     let ended = while_waiting(&fake, &["scale", "web", "0", "--wait"], |_| {
         fake.now(vec![v1::ServiceStatus { replicas: Vec::new(), ..stopping() }]);
     });
