@@ -66,7 +66,8 @@ pub enum RequestError {
     #[error("there is nothing to pause: the last rollout of service {service} is {phase}")]
     NothingToPause { service: ServiceKey, phase: &'static str },
     #[error(
-        "service {service} has no stable revision to go back to; `wharf rollout history {service}` shows its revisions"
+        "service {service} has no stable revision to go back to; `wharf rollout history {service}` shows its revisions. \
+         If its first deploy has failed, correct the cause and deploy again"
     )]
     NothingToUndo { service: ServiceKey },
     #[error(
