@@ -183,6 +183,7 @@ impl Core {
                 slot: it.slot,
                 revision: it.revision,
                 volumes: it.volumes.clone(),
+                reserved: Some(it.template.reserved()),
             })
             .collect()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{CopyId, Generation, Name, NodeId, ReplicaId, RevisionNumber, ServiceKey, Slot};
+use crate::{Amount, CopyId, Generation, Name, NodeId, ReplicaId, RevisionNumber, ServiceKey, Slot};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AfterRestore {
@@ -22,4 +22,6 @@ pub struct RunningReplica {
     pub slot: Slot,
     pub revision: RevisionNumber,
     pub volumes: BTreeMap<Name, CopyId>,
+    /// The resources of the template that the node runs.
+    pub reserved: Option<Amount>,
 }

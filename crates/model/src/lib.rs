@@ -8,6 +8,7 @@
 
 pub mod acme;
 mod after_restore;
+mod amount;
 pub mod assignment;
 mod author;
 mod backup;
@@ -73,6 +74,7 @@ pub mod waiting;
 
 pub use acme::{AccountBinding, AcmeOptions, DnsProvider, DnsZone, UpdateServer};
 pub use after_restore::{AfterRestore, RunningReplica};
+pub use amount::Amount;
 pub use assignment::{Assignment, Dispatch};
 pub use author::{Author, Deploy, JobIdentity, Requester};
 pub use backup::{

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use crate::{CopyId, Name, NodeId, ReplicaId, RevisionNumber, RunNumber, ServiceKey, Slot, Timestamp};
+use crate::{
+    Amount, CopyId, Name, NodeId, ReplicaId, RevisionNumber, RunNumber, ServiceKey, Slot, Timestamp,
+};
 
 /// An attempt to fill one slot of a service at one revision. A replica never moves to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +27,9 @@ pub struct Replica {
     /// The node on which the slot has to be. The scheduler chooses no other one, and a replica that is elsewhere is
     /// replaced. Global services and rebalancing set it.
     pub target: Option<NodeId>,
+    /// Counts instead of the resources of `revision`. A restored state sets it for the replicas that it adopts, because
+    /// their nodes can run a template that the state lacks.
+    pub reserved: Option<Amount>,
 }
 
 impl Replica {

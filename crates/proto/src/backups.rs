@@ -76,6 +76,7 @@ table::conversions! {
         slot: slot,
         revision: newtype(RevisionNumber),
         volumes: map(parsed, newtype(CopyId)),
+        reserved: optional,
     }
     AfterRestore as v1::AfterRestore {
         unchecked: each(newtype(NodeId)),

@@ -1,9 +1,9 @@
 //! Conversions of containers with their commands, limits, mounts, capabilities and probes.
 
 use model::{
-    Bytes, Capabilities, ContainerSpec, Device, FileAccess, Health, HostAccess, ImageRef, MilliCpu, Millis,
-    Mount, MountedValues, NfsExport, Probe, ProbeAction, Reservation, Resources, Ulimit, probe::ProbePort,
-    volume_names,
+    Amount, Bytes, Capabilities, ContainerSpec, Device, FileAccess, Health, HostAccess, ImageRef, MilliCpu,
+    Millis, Mount, MountedValues, NfsExport, Probe, ProbeAction, Reservation, Resources, Ulimit,
+    probe::ProbePort, volume_names,
 };
 
 use crate::{
@@ -61,6 +61,10 @@ table::conversions! {
         reserve: unless_default,
     }
 
+    Amount as v1::Amount {
+        cpu as cpu_millicores: newtype(MilliCpu),
+        memory as memory_bytes: newtype(Bytes),
+    }
     Reservation as v1::Reservation {
         cpu as cpu_millicores: optional_newtype(MilliCpu),
         memory as memory_bytes: optional_newtype(Bytes),

@@ -157,6 +157,7 @@ table::conversions! {
         stop_reason: optional,
         run: optional_newtype(RunNumber),
         target: optional_newtype(NodeId),
+        reserved: optional,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The requirements of a replica for its node: resources, and the feature level of the agent.
 
-use model::{ContainerSpec, FeatureLevel, ReplicaTemplate, RevisionNumber, Service};
+use model::{FeatureLevel, ReplicaTemplate, RevisionNumber, Service};
 use store::State;
 
 use crate::Amount;
@@ -27,17 +27,6 @@ impl Demand {
         let contents = template.value_refs().filter_map(|used| state.value_sets().content(used.content?));
         let needs =
             contents.map(|content| model::value_set::needs(&content.values)).fold(policy, FeatureLevel::max);
-        Demand { needs: template.needs().max(needs), wants: demand(template) }
+        Demand { needs: template.needs().max(needs), wants: template.reserved() }
     }
-}
-
-/// Returns the resources that are reserved for one replica. Init containers run one at a time, before the others.
-pub fn demand(template: &ReplicaTemplate) -> Amount {
-    let containers = template.sidecars.iter().chain([&template.main]);
-    let together = containers.map(of_container).fold(Amount::NOTHING, Amount::plus);
-    template.init.iter().map(of_container).fold(together, Amount::at_least)
-}
-
-pub(crate) fn of_container(container: &ContainerSpec) -> Amount {
-    Amount { cpu: container.resources.reserved_cpu(), memory: container.resources.reserved_memory() }
 }

@@ -14,7 +14,6 @@ use store::{Observations, State};
 use crate::{
     Amount, Decision, Pending,
     board::Board,
-    demand::{demand, of_container},
     filter::merge,
     groups::Groups,
     rules::{misplaced, serving},
@@ -116,7 +115,7 @@ fn probe(change: &ChangedService<'_>, next: &Pending) -> Option<Pending> {
         Mode::Job(_) => Some(Pending { is_counted: true, ..attempt() }),
         Mode::Global if change.slots.is_empty() => Some(next.clone()),
         Mode::Global | Mode::Replicated => (rollout.awaited_run == Some(AwaitedRun::Due)).then(|| Pending {
-            wants: of_container(&spec.template.main),
+            wants: spec.template.main.reserved(),
             volumes: if spec.template.shared_volumes().next().is_some() {
                 next.volumes.clone()
             } else {
@@ -240,7 +239,9 @@ impl<'a> Forecast<'a> {
     fn share(&self, replica: &Replica) -> Amount {
         let has_ended = self.observed.replica(replica.id).is_some_and(|seen| seen.has_ended());
         let revision = self.state.revision(&replica.service, replica.revision).filter(|_| !has_ended);
-        revision.map_or(Amount::NOTHING, |revision| demand(&revision.template))
+        revision.map_or(Amount::NOTHING, |revision| {
+            replica.reserved.unwrap_or_else(|| revision.template.reserved())
+        })
     }
 
     fn release(&mut self, replica: &Replica, node: NodeId) {

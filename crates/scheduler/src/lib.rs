@@ -39,28 +39,21 @@ use std::{
 };
 
 use model::{
-    BoundVolume, Bytes, FeatureLevel, MilliCpu, NodeId, PlacementRules, ReplicaId, RevisionNumber,
-    ServiceKey, Slot, Unplaceable,
+    BoundVolume, FeatureLevel, NodeId, PlacementRules, ReplicaId, RevisionNumber, ServiceKey, Slot,
+    Unplaceable,
 };
 
 use board::Board;
-pub use demand::demand;
 pub use elsewhere::{UnfitUser, place_elsewhere, unfit};
 pub use filter::merge;
 pub use forecast::{ChangedService, Unfit, forecast};
 pub use groups::NewGroup;
 pub use host_ports::{HeldPorts, HostPorts};
 pub use ineligible::Ineligible;
+pub use model::Amount;
 pub use rebalance::{Move, MoveStatus, Obstacle, Volumes, rebalance};
 pub use rules::{Eligibility, Related, excluding_reservation, misplaced};
 pub use views::views;
-
-/// An amount of cpu and memory: requested by a replica, or free on a node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Amount {
-    pub cpu: MilliCpu,
-    pub memory: Bytes,
-}
 
 /// A replica without a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -179,40 +172,5 @@ impl Pending {
     /// Returns the resources that the replica needs on a node beyond those that its predecessor frees there.
     pub fn wants_on(&self, node: NodeId) -> Amount {
         self.wants.beyond(&self.frees, node)
-    }
-}
-
-impl Amount {
-    pub const NOTHING: Amount = Amount { cpu: MilliCpu(0), memory: Bytes(0) };
-
-    pub fn plus(self, other: Amount) -> Amount {
-        Amount {
-            cpu: MilliCpu(self.cpu.0.saturating_add(other.cpu.0)),
-            memory: Bytes(self.memory.0.saturating_add(other.memory.0)),
-        }
-    }
-
-    fn times(self, count: u64) -> Amount {
-        Amount {
-            cpu: MilliCpu(self.cpu.0.saturating_mul(count)),
-            memory: Bytes(self.memory.0.saturating_mul(count)),
-        }
-    }
-
-    /// Subtracts an amount, saturating at 0.
-    pub fn less(self, other: Amount) -> Amount {
-        Amount {
-            cpu: MilliCpu(self.cpu.0.saturating_sub(other.cpu.0)),
-            memory: Bytes(self.memory.0.saturating_sub(other.memory.0)),
-        }
-    }
-
-    /// Subtracts the amounts that become free on a node.
-    fn beyond(self, frees: &[(NodeId, Amount)], node: NodeId) -> Amount {
-        frees.iter().filter(|(on, _)| *on == node).fold(self, |wants, (_, amount)| wants.less(*amount))
-    }
-
-    pub fn at_least(self, other: Amount) -> Amount {
-        Amount { cpu: self.cpu.max(other.cpu), memory: self.memory.max(other.memory) }
     }
 }

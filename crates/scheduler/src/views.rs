@@ -219,7 +219,8 @@ fn entries<'a>(state: &'a State, service: &'a Service, occupants: Occupants) -> 
             }
             (template, demand)
         });
-        Entry { replica, template: template.clone(), demand: *demand }
+        let wants = replica.reserved.unwrap_or(demand.wants);
+        Entry { replica, template: template.clone(), demand: Demand { wants, ..*demand } }
     };
     replicas.map(entry).collect()
 }

@@ -142,7 +142,7 @@ impl Host {
         replicas.insert(id.replica, template);
         let used = replicas
             .values()
-            .map(|template| scheduler::demand(template))
+            .map(|template| template.reserved())
             .fold(scheduler::Amount::NOTHING, scheduler::Amount::plus);
         if used.cpu > self.cpu || used.memory > self.memory {
             let (cpu, memory) = (self.cpu, self.memory);

@@ -98,6 +98,7 @@ fn replica(id: u64, slot: u32, node: Option<NodeId>) -> Replica {
         created_at: at(1_000),
         placed_at: node.map(|_| at(1_002)),
         stop_reason: None,
+        reserved: None,
         volumes: Default::default(),
         run: None,
         target: None,

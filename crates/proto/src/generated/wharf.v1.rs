@@ -570,6 +570,14 @@ pub struct Reservation {
     #[prost(uint64, optional, tag = "2")]
     pub memory_bytes: ::core::option::Option<u64>,
 }
+/// The resources that all containers of a replica reserve together.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Amount {
+    #[prost(uint64, tag = "1")]
+    pub cpu_millicores: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Mount {
     #[prost(oneof = "mount::Kind", tags = "1, 2, 3, 4, 5, 6")]
@@ -1677,6 +1685,9 @@ pub struct Replica {
     /// The node on which the slot has to be.
     #[prost(fixed64, optional, tag = "12")]
     pub target: ::core::option::Option<u64>,
+    /// Counts instead of the resources of the revision. Only present if a restored state has adopted the replica.
+    #[prost(message, optional, tag = "13")]
+    pub reserved: ::core::option::Option<Amount>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StopReason {
@@ -5281,6 +5292,8 @@ pub mod running_replicas {
             ::prost::alloc::string::String,
             u64,
         >,
+        #[prost(message, optional, tag = "6")]
+        pub reserved: ::core::option::Option<super::Amount>,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

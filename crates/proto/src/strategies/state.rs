@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    AccessRole, AccessToken, AddressRange, BoundVolume, ClusterTrust, Event, EventKind, Generation, HostRole,
-    HostTrust, Ipv6Subnet, JoinToken, Member, MemberId, MemberPart, Node, NodeId, NodeInfo, Pin,
+    AccessRole, AccessToken, AddressRange, Amount, BoundVolume, ClusterTrust, Event, EventKind, Generation,
+    HostRole, HostTrust, Ipv6Subnet, JoinToken, Member, MemberId, MemberPart, Node, NodeId, NodeInfo, Pin,
     RegistryLogin, RemainingUses, Replica, ReplicaRange, Revision, RevisionHash, RevisionStatus, RoleBinding,
     Rollout, RolloutPhase, Scheduling, Scope, ScriptRuns, ScriptState, SecretHash, SecretText, Service,
     Settings, StopReason, Subnet, TokenId, Unplaceable, Version, WaitingOn,
@@ -168,6 +168,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
         copies(),
         option::of(run_number()),
         option::of(node_id()),
+        option::of((cpu(), size()).prop_map(|(cpu, memory)| Amount { cpu, memory })),
     );
     (replica_id(), key(), slot(), number(), placed, desired(), time(), option::of(stop_reason())).prop_map(
         |(
@@ -175,7 +176,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
             service,
             slot,
             revision,
-            (node, placed_at, volumes, run, target),
+            (node, placed_at, volumes, run, target, reserved),
             desired,
             created_at,
             stop_reason,
@@ -193,6 +194,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
                 stop_reason,
                 run,
                 target,
+                reserved,
             }
         },
     )

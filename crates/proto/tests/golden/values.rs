@@ -342,6 +342,7 @@ fn replicas() -> Vec<Replica> {
         created_at: AT,
         placed_at: None,
         stop_reason: None,
+        reserved: None,
         volumes: Default::default(),
         run: None,
         target: None,

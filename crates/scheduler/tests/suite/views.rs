@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 use model::{
     Bytes, ContainerObserved, ContainerSpec, ContainerState, Desired, Digest, FeatureLevel, ImageRef,
     MilliCpu, Millis, Name, NodeId, NodeInfo, Observed, Phase, ReplicaId, ReplicaTemplate, Resources,
-    RevisionHash, RevisionNumber, ServiceKey, ServiceSpec, Slot, StopReason, Timeline, Timestamp, Version,
+    RevisionHash, RevisionNumber, RunningReplica, ServiceKey, ServiceSpec, Slot, StopReason, Timeline,
+    Timestamp, Version,
 };
-use scheduler::{Amount, Decision, NodeView, Pending, demand, place, views};
+use scheduler::{Amount, Decision, NodeView, Pending, place, views};
 use store::{Apply, Command, NodeStatus, Observations, ReplicaPlacement, State, Step};
 
 const NOW: Timestamp = Timestamp(1_000);
@@ -139,11 +140,32 @@ impl Cluster {
 #[test]
 fn demand_is_the_sum_of_containers_or_the_largest_init_container() {
     let mut whole = template(container("main", Some(500), 100));
-    assert_eq!(demand(&whole), amount(500, 100));
+    assert_eq!(whole.reserved(), amount(500, 100));
     whole.sidecars = vec![container("proxy", None, 50), container("log", Some(100), 20)];
-    assert_eq!(demand(&whole), amount(600, 170));
+    assert_eq!(whole.reserved(), amount(600, 170));
     whole.init = vec![container("migrate", None, 400), container("warm", Some(900), 10)];
-    assert_eq!(demand(&whole), amount(900, 400));
+    assert_eq!(whole.reserved(), amount(900, 400));
+}
+
+#[test]
+fn a_restored_state_counts_the_resources_of_replicas_that_are_newer_than_its_backup() {
+    let mut cluster = Cluster::new();
+    cluster.state.mark_restored();
+    let newer = RunningReplica {
+        id: ReplicaId(1),
+        service: cluster.service.clone(),
+        slot: Slot::FIRST,
+        revision: RevisionNumber(3),
+        volumes: BTreeMap::new(),
+        reserved: Some(amount(200, 900)),
+    };
+    cluster.commit(Command::CheckNode { node: NODE, running: Some(vec![newer]), at: NOW });
+    cluster.see(1, Phase::Running);
+    assert_eq!(cluster.views().1.allocated, amount(200, 900));
+
+    cluster.create(2, 1, 2, Desired::Prepared);
+    let successor = cluster.views().0.remove(0);
+    assert_eq!((successor.wants, successor.frees), (amount(0, 700), vec![(NODE, amount(200, 900))]));
 }
 
 #[test]

@@ -102,6 +102,6 @@ fn has_room(state: &State, node: &Node, service: &Service) -> bool {
         node.ledger.records().map(|record| &record.assignment).filter(|one| one.service != service.key);
     let own = state.revision(&service.key, service.revision).map(|revision| &revision.template);
     let templates = others.map(|one| &one.template).chain(own);
-    let used = templates.map(|template| scheduler::demand(template)).fold(Amount::NOTHING, Amount::plus);
+    let used = templates.map(|template| template.reserved()).fold(Amount::NOTHING, Amount::plus);
     used.cpu <= node.info.cpu && used.memory <= node.info.memory
 }

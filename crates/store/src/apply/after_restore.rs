@@ -79,7 +79,7 @@ impl State {
     }
 
     fn adopt_replica(&mut self, node: NodeId, running: RunningReplica, at: Timestamp) {
-        let RunningReplica { id, service: key, slot, revision, volumes } = running;
+        let RunningReplica { id, service: key, slot, revision, volumes, reserved } = running;
         let Some(service) =
             self.service(&key).filter(|it| it.deleting_since.is_none() && !it.spec.is_job()).cloned()
         else {
@@ -107,6 +107,7 @@ impl State {
             stop_reason: None,
             run: None,
             target: (service.spec.mode == Mode::Global).then_some(node),
+            reserved,
         };
         // A replica with other copies stops, and its service waits until a user has adopted them.
         let has_known_copies = self.volume_uses(&replica).iter().all(|used| {

@@ -145,6 +145,7 @@ impl State {
                     stop_reason,
                     run: None,
                     target: None,
+                    reserved: None,
                 });
                 changes.replicas.insert(id);
             }

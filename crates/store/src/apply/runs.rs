@@ -115,6 +115,7 @@ impl State {
             placed_at: None,
             volumes: BTreeMap::new(),
             stop_reason: None,
+            reserved: None,
             run: Some(number),
             target: None,
         });
