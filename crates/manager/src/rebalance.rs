@@ -207,6 +207,9 @@ fn explain(obstacle: Obstacle, service: &ServiceKey) -> String {
         Obstacle::Unsettled => {
             format!("replicas of {service} are not ready or are being replaced; try again once all are ready")
         }
+        Obstacle::Outdated => {
+            format!("{service} is newer than the restored state of the cluster; deploy it again first")
+        }
         Obstacle::Volumes => "it has volumes; --volumes moves it together with its data".to_owned(),
     }
 }

@@ -22,6 +22,6 @@ pub struct RunningReplica {
     pub slot: Slot,
     pub revision: RevisionNumber,
     pub volumes: BTreeMap<Name, CopyId>,
-    /// The resources of the template that the node runs.
+    /// The resources of the template that the node runs. `None` if the agent does not report them.
     pub reserved: Option<Amount>,
 }

@@ -27,8 +27,8 @@ pub struct Replica {
     /// The node on which the slot has to be. The scheduler chooses no other one, and a replica that is elsewhere is
     /// replaced. Global services and rebalancing set it.
     pub target: Option<NodeId>,
-    /// Counts instead of the resources of `revision`. A restored state sets it for the replicas that it adopts, because
-    /// their nodes can run a template that the state lacks.
+    /// The resources of a replica that a restored state has adopted. They override those of `revision`, because the node
+    /// can run a template that the state lacks.
     pub reserved: Option<Amount>,
 }
 

@@ -62,6 +62,8 @@ pub enum Obstacle {
     Rollout,
     /// A replica of the service is missing, not ready, or being replaced.
     Unsettled,
+    /// No successor could start: [`State::explain_outdated`].
+    Outdated,
     Volumes,
 }
 
@@ -143,6 +145,9 @@ fn obstacle(
     let revision = state.revision(&service.key, service.revision);
     if volumes == Volumes::Stay && revision.is_some_and(|one| !one.template.volumes().is_empty()) {
         return Some(Obstacle::Volumes);
+    }
+    if state.explain_outdated(&service.key, service.revision).is_some() {
+        return Some(Obstacle::Outdated);
     }
     match service.rollout.phase {
         RolloutPhase::Completed { .. } | RolloutPhase::RolledBack { .. } => {}

@@ -1685,7 +1685,7 @@ pub struct Replica {
     /// The node on which the slot has to be.
     #[prost(fixed64, optional, tag = "12")]
     pub target: ::core::option::Option<u64>,
-    /// Counts instead of the resources of the revision. Only present if a restored state has adopted the replica.
+    /// The resources of a replica that a restored state has adopted. They override those of the revision.
     #[prost(message, optional, tag = "13")]
     pub reserved: ::core::option::Option<Amount>,
 }

@@ -10,7 +10,7 @@ use model::{
     AddressRange, Assignment, Bytes, ContainerObserved, ContainerState, Desired, DirectoryEntry,
     DirectoryUpdate, Dispatch, Endpoint, Exit, ExitCause, LimitHits, ListedCaller, ListedReplica, ListedRule,
     ListedService, ListedSource, MilliCpu, NodeEncryption, NodeImage, Observed, ObservedIpv6, Phase,
-    Protocol, SessionAffinity, Stop, Timeline, Timestamp, TunnelKey, Usage,
+    Protocol, RunningReplica, SessionAffinity, Stop, Timeline, Timestamp, TunnelKey, Usage,
 };
 use proptest::{
     bool,
@@ -210,6 +210,16 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
     };
     let images = || vec(image(), 0..3);
     let sent_at = || option::of(any::<u64>().prop_map(Timestamp));
+    let running =
+        (replica_id(), key(), slot(), number(), super::volumes::copies(), option::of(super::state::amount()))
+            .prop_map(|(id, service, slot, revision, volumes, reserved)| RunningReplica {
+                id,
+                service,
+                slot,
+                revision,
+                volumes,
+                reserved,
+            });
     let hello = (
         any::<u64>(),
         node_info(),
@@ -219,18 +229,23 @@ pub(crate) fn agent_says() -> impl Strategy<Value = AgentMessage> {
         sent_at(),
         tunnel_key(),
         super::volumes::inventory(),
+        option::of(vec(running, 0..3)),
     )
-        .prop_map(|(protocol_version, node, observed, images, level, sent_at, tunnel_key, volumes)| Hello {
-            volumes,
-            protocol_version,
-            node,
-            observed,
-            images,
-            level,
-            sent_at,
-            tunnel_key,
-            running: None,
-        });
+        .prop_map(
+            |(protocol_version, node, observed, images, level, sent_at, tunnel_key, volumes, running)| {
+                Hello {
+                    volumes,
+                    protocol_version,
+                    node,
+                    observed,
+                    images,
+                    level,
+                    sent_at,
+                    tunnel_key,
+                    running,
+                }
+            },
+        );
     let report = (observed(), vec(container_exit(), 0..3), sent_at(), tunnel_key())
         .prop_map(|(observed, exits, sent_at, tunnel_key)| Report { observed, exits, sent_at, tunnel_key });
     prop_oneof![

@@ -161,6 +161,10 @@ pub(crate) fn hash() -> impl Strategy<Value = RevisionHash> {
     any::<[u8; 32]>().prop_map(RevisionHash)
 }
 
+pub(crate) fn amount() -> impl Strategy<Value = Amount> {
+    (cpu(), size()).prop_map(|(cpu, memory)| Amount { cpu, memory })
+}
+
 pub(crate) fn replica() -> impl Strategy<Value = Replica> {
     let placed = (
         option::of(node_id()),
@@ -168,7 +172,7 @@ pub(crate) fn replica() -> impl Strategy<Value = Replica> {
         copies(),
         option::of(run_number()),
         option::of(node_id()),
-        option::of((cpu(), size()).prop_map(|(cpu, memory)| Amount { cpu, memory })),
+        option::of(amount()),
     );
     (replica_id(), key(), slot(), number(), placed, desired(), time(), option::of(stop_reason())).prop_map(
         |(

@@ -8,7 +8,9 @@ use model::{
     RevisionHash, RevisionNumber, RunningReplica, ServiceKey, ServiceSpec, Slot, StopReason, Timeline,
     Timestamp, Version,
 };
-use scheduler::{Amount, Decision, NodeView, Pending, place, views};
+use scheduler::{
+    Amount, Decision, MoveStatus, NodeView, Obstacle, Pending, Volumes, place, rebalance, views,
+};
 use store::{Apply, Command, NodeStatus, Observations, ReplicaPlacement, State, Step};
 
 const NOW: Timestamp = Timestamp(1_000);
@@ -110,6 +112,19 @@ impl Cluster {
         self.commit(Command::Place { placements, at: NOW });
     }
 
+    fn restore_with_newer_replicas(&mut self, count: u32, reserved: Amount) {
+        self.state.mark_restored();
+        let newer = (1..=count).map(|slot| RunningReplica {
+            id: ReplicaId(slot.into()),
+            service: self.service.clone(),
+            slot: Slot::new(slot).unwrap(),
+            revision: RevisionNumber(3),
+            volumes: BTreeMap::new(),
+            reserved: Some(reserved),
+        });
+        self.commit(Command::CheckNode { node: NODE, running: Some(newer.collect()), at: NOW });
+    }
+
     fn see(&mut self, id: u64, phase: Phase) {
         self.see_with(id, phase, Vec::new());
     }
@@ -150,22 +165,24 @@ fn demand_is_the_sum_of_containers_or_the_largest_init_container() {
 #[test]
 fn a_restored_state_counts_the_resources_of_replicas_that_are_newer_than_its_backup() {
     let mut cluster = Cluster::new();
-    cluster.state.mark_restored();
-    let newer = RunningReplica {
-        id: ReplicaId(1),
-        service: cluster.service.clone(),
-        slot: Slot::FIRST,
-        revision: RevisionNumber(3),
-        volumes: BTreeMap::new(),
-        reserved: Some(amount(200, 900)),
-    };
-    cluster.commit(Command::CheckNode { node: NODE, running: Some(vec![newer]), at: NOW });
+    cluster.restore_with_newer_replicas(1, amount(200, 900));
     cluster.see(1, Phase::Running);
     assert_eq!(cluster.views().1.allocated, amount(200, 900));
 
     cluster.create(2, 1, 2, Desired::Prepared);
     let successor = cluster.views().0.remove(0);
     assert_eq!((successor.wants, successor.frees), (amount(0, 700), vec![(NODE, amount(200, 900))]));
+}
+
+#[test]
+fn replicas_that_are_newer_than_a_restored_state_are_not_rebalanced() {
+    let mut cluster = Cluster::new();
+    cluster.restore_with_newer_replicas(2, amount(0, 400));
+    cluster.add_node(NodeId(2), Ipv4Addr::new(192, 0, 2, 2));
+    let service = cluster.state.service(&cluster.service).unwrap();
+    let moves = rebalance(&cluster.state, &cluster.observed, &[service], Volumes::Stay);
+    let statuses: Vec<_> = moves.iter().map(|it| it.status).collect();
+    assert_eq!(statuses, [MoveStatus::Blocked(Obstacle::Outdated)]);
 }
 
 #[test]
