@@ -187,13 +187,17 @@ fn create_successors(draft: &mut Draft<'_>, ids: &mut IdSource) {
 fn prepare_for_volume_moves(draft: &mut Draft<'_>, ids: &mut IdSource) {
     let slots: Vec<Slot> = draft.wanted_slots().filter(|&slot| awaits_volume_move(draft, slot)).collect();
     for slot in slots {
-        let is_surge = |new: &SlotReplica<'_>| new.node.is_none() && new.desired == Desired::Running;
-        if let Some(new) = draft.successor(slot).filter(is_surge) {
-            draft.stop(&new, StopReason::Surplus);
-        }
+        stop_unplaced_surge(draft, slot);
         if draft.successor(slot).is_none() {
             draft.create(slot, draft.target, Desired::Prepared, ids);
         }
+    }
+}
+
+fn stop_unplaced_surge(draft: &mut Draft<'_>, slot: Slot) {
+    let is_surge = |new: &SlotReplica<'_>| new.node.is_none() && new.desired == Desired::Running;
+    if let Some(new) = draft.successor(slot).filter(is_surge) {
+        draft.stop(&new, StopReason::Surplus);
     }
 }
 
@@ -221,6 +225,12 @@ fn surge(draft: &mut Draft<'_>, ids: &mut IdSource) {
 }
 
 fn prepare(draft: &mut Draft<'_>, ids: &mut IdSource) {
+    // Successors from the time when the service used start-first would wait for room beside their predecessors.
+    for slot in outdated_slots(draft) {
+        if draft.outdated(slot).any(|old| !old.eviction.is_lost()) {
+            stop_unplaced_surge(draft, slot);
+        }
+    }
     let is_prepared =
         |slot: &Slot| draft.successor(*slot).is_some_and(|new| new.desired == Desired::Prepared);
     let prepared = outdated_slots(draft).filter(is_prepared).count();

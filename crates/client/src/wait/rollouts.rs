@@ -8,8 +8,8 @@ use std::{
 };
 
 use model::{
-    Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey, Strategy, Unplaceable,
-    WaitingOn,
+    Desired, Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey, Strategy,
+    Unplaceable, WaitingOn,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, WaitTarget, leftovers, runs};
@@ -151,8 +151,15 @@ fn stopping(found: &ServiceView, left: usize) -> Verdict {
 
 fn open(found: &ServiceView) -> Verdict {
     let doubt = found.waiting_on.iter().find_map(|waiting| {
-        let WaitingOn::Placement { reason, .. } = &waiting.on else { return None };
-        Some(unplaceable(reason))
+        let WaitingOn::Placement { slot, reason } = &waiting.on else { return None };
+        let mut doubt = unplaceable(reason);
+        let of_slot = found.replicas.iter().filter(|it| it.replica.slot == *slot);
+        let is_surge = of_slot.filter(|it| it.replica.desired == Desired::Running).count() > 1;
+        if is_surge && reason.too_little_cpu + reason.too_little_memory > 0 {
+            doubt.text += "; the old replica keeps its resources until the new one is ready, unless the update's `order` \
+                           is `stop-first`";
+        }
+        Some(doubt)
     });
     // The slots of a run can wait for the room that its other slots use.
     let advances =
