@@ -1,6 +1,6 @@
 //! Bad releases of Compose projects with default settings, as a client sees them.
 
-use tests::{Hosts, project::Project};
+use tests::{Hosts, hosts::FIRST_SERVER, project::Project};
 
 /// A site that answers with `$STATUS` and `$V` after `$DELAY` seconds, and listens `$BOOT` seconds after its start.
 const SITE: &str = r#"
@@ -168,5 +168,47 @@ fn hosts_whose_replicas_do_not_reach_each_other_are_avoided_and_named() {
     shop.ok("for try in 1 2 3 4; do curl -fsm 5 http://10.77.0.11:8080/hostname; done");
     hosts.host(2).sh("nft delete table ip fault");
     shop.wait_for("wharf status -n shop", "nothing needs attention");
+    hosts.end();
+}
+
+#[test]
+fn a_release_after_the_backup_of_a_restored_state_serves_on_all_hosts() {
+    let hosts = Hosts::start(2);
+    let (first, shop) = (hosts.host(1), Project::on(hosts.host(1)));
+    let all_serve = |page: &str| {
+        for host in hosts.all() {
+            hosts.host(host).sh("mkdir -p /srv/shop");
+            Project(hosts.host(host)).wait_for(PAGE, page);
+        }
+    };
+    shop.write(SITE);
+    shop.ok("V=1 wharf up -d web; wharf cluster backup ../state --backup-key ../key; V=2 wharf up -d web");
+    // The second time, the node still has to know that its replica is newer.
+    for _ in 0..2 {
+        first.stop("server");
+        first.sh("rm -r /var/lib/wharf/server");
+        shop.ok(&format!("wharf cluster restore ../state --backup-key ../key --advertise {FIRST_SERVER}"));
+        first.start("server");
+        hosts.wait_until_up();
+        shop.wait_for("wharf status", "was deployed after the backup");
+        shop.wait_for("wharf get services", "1/1");
+        all_serve("v2\n200");
+    }
+    shop.ok("V=3 wharf up -d web");
+    all_serve("v3\n200");
+    shop.wait_for("wharf status -n shop", "nothing needs attention");
+    hosts.end();
+}
+
+#[test]
+fn a_release_without_room_beside_its_predecessor_continues_with_stop_first() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    let deploy = "deploy: {resources: {reservations: {memory: $MEMORY}}, update_config: {order: $ORDER}}";
+    shop.write(&SITE.replacen("command:", &format!("{deploy}\n    command:"), 1));
+    shop.ok(r#"awk '/MemTotal/ { print "MEMORY=" int($2 * 0.6 / 1024) "M" }' /proc/meminfo >.env"#);
+    shop.ok("V=1 ORDER=start-first wharf up -d web");
+    shop.says("V=2 ORDER=start-first wharf up -d web", 6, &["`order` is `stop-first`"]);
+    shop.says(&format!("{PAGE}; V=2 ORDER=stop-first wharf up -d web; {PAGE}"), 0, &["v1\n200", "v2\n200"]);
     hosts.end();
 }

@@ -66,6 +66,7 @@ impl Core {
                 // A replica's template never changes. Nor do its volumes, except for heirs.
                 Some(replica) => {
                     replica.record.dropped = false;
+                    replica.record.listed_revision = assignment.revision;
                     replica.record.set_desired(assignment.desired);
                     replica.record.assignment.is_stop_first = assignment.is_stop_first;
                     replica.record.assignment.volumes.extend(assignment.volumes);

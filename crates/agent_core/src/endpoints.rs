@@ -127,7 +127,7 @@ pub(super) fn services<'a>(
                 address,
                 is_ready: replica.record.ready_since.is_some(),
                 has_ipv6: replica.ipv6.is_some(),
-                revision: assignment.revision,
+                revision: replica.record.listed_revision,
             };
             let endpoints = add_replica(&mut services, &listed);
             if endpoints.listed.prefer_local {

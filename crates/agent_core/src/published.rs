@@ -161,7 +161,7 @@ fn add_own<'a>(offers: &mut Vec<Offer<'a>>, services: &'a Services, replica: &Ow
     for own in &assignment.template.ports {
         let candidate = address.map(|address| Candidate {
             backend: SocketAddrV4::new(address, own.port),
-            revision: assignment.revision,
+            revision: replica.record.listed_revision,
             accepts_ipv6: ipv6.is_some_and(|ipv6| ipv6.ports.contains(&(own.protocol, own.port))),
         });
         offers.extend(Offer::of(own, service, candidate));

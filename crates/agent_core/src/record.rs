@@ -4,12 +4,17 @@
 
 use std::net::Ipv4Addr;
 
-use model::{Assignment, Desired, Exit, Millis, Phase, Probe, ReplicaId, Timeline, Timestamp};
+use model::{
+    Assignment, Desired, Exit, Millis, Phase, Probe, ReplicaId, RevisionNumber, Timeline, Timestamp,
+};
 
 /// The durable state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub assignment: Assignment,
+    /// The revision under which the leader lists the replica, which decides about its traffic. It differs from that of
+    /// `assignment` if a restored state has adopted the replica.
+    pub listed_revision: RevisionNumber,
     pub phase: Phase,
     /// The address of the sandbox, once it exists.
     pub address: Option<Ipv4Addr>,
@@ -67,6 +72,7 @@ impl Record {
     pub fn new(assignment: Assignment, now: Timestamp) -> Record {
         let containers = assignment.template.containers().map(|_| ContainerRecord::default()).collect();
         Record {
+            listed_revision: assignment.revision,
             assignment,
             phase: Phase::Assigned,
             address: None,

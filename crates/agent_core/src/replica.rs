@@ -8,7 +8,7 @@ use std::{fmt, net::Ipv4Addr};
 
 use model::{
     Bytes, ContainerSpec, Desired, LimitHits, Name, Observed, ObservedIpv6, OnPartition, Phase, ReplicaId,
-    Timestamp,
+    RevisionNumber, Timestamp,
 };
 
 use crate::{
@@ -146,6 +146,7 @@ pub(super) enum Drain {
 /// The part of a replica's state that affects the load balancer. The ports are computed again only if it changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BalanceState {
+    revision: RevisionNumber,
     publishes: bool,
     has_started: bool,
     pub(super) serves: bool,
@@ -311,6 +312,7 @@ impl Replica {
 
     pub(super) fn balance_state(&self) -> BalanceState {
         BalanceState {
+            revision: self.record.listed_revision,
             publishes: self.record.phase < Phase::Removed,
             has_started: self.record.phase >= Phase::Running,
             serves: self.record.ready_since.is_some() && self.address().is_some(),

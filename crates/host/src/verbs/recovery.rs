@@ -32,9 +32,9 @@ pub fn restore(args: args::Restore) -> Result<Code, Failure> {
         membership.write(&data)?;
     }
     say(format_args!(
-        "restored cluster {} with {} services, as of {}",
+        "restored cluster {} with {}, as of {}",
         restored.cluster,
-        restored.services,
+        client::text::count(restored.services as u64, "service"),
         client::display::utc(backup.taken_at)
     ));
     print_removed_members(&restored.gone);

@@ -4,7 +4,7 @@
 //! here. Their field numbers must never be reused.
 
 use agent_core::{ContainerRecord, Record, Stage};
-use model::{Assignment, FeatureLevel, Millis, Timeline, Timestamp};
+use model::{Assignment, FeatureLevel, Millis, RevisionNumber, Timeline, Timestamp};
 use prost::Message;
 use proto::{DecodeError, table, v1};
 
@@ -53,6 +53,9 @@ struct Entry {
     containers: Vec<ContainerEntry>,
     #[prost(uint64, optional, tag = "11")]
     longest_ready_ms: Option<u64>,
+    /// Absent: the revision of the assignment.
+    #[prost(uint64, optional, tag = "12")]
+    listed_revision: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -115,6 +118,7 @@ pub(super) fn encode(record: &Record) -> Vec<u8> {
         failure: record.failure.clone(),
         containers: record.containers.iter().map(Into::into).collect(),
         longest_ready_ms: record.longest_ready.map(|span| span.0),
+        listed_revision: Some(record.listed_revision.0).filter(|it| *it != record.assignment.revision.0),
     };
     entry.encode_to_vec()
 }
@@ -134,6 +138,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, EntryError> {
         return Err(EntryError::Field("containers"));
     }
     Ok(Record {
+        listed_revision: entry.listed_revision.map_or(assignment.revision, RevisionNumber),
         phase: phase.try_into().map_err(|_| EntryError::Field("phase"))?,
         address: entry.address.map(Into::into),
         timeline: Timeline::try_from(entry.timeline.ok_or(EntryError::Field("timeline"))?)?,
@@ -214,6 +219,7 @@ pub(super) mod tests {
             skips_scripts: false,
         };
         let mut record = Record::new(assignment, Timestamp(5));
+        record.listed_revision = RevisionNumber(1);
         record.phase = Phase::Running;
         record.address = Some([10, 0, 0, 7].into());
         record.ready_since = Some(Timestamp(9));
