@@ -208,7 +208,7 @@ fn a_release_without_room_beside_its_predecessor_continues_with_stop_first() {
     shop.write(&SITE.replacen("command:", &format!("{deploy}\n    command:"), 1));
     shop.ok(r#"awk '/MemTotal/ { print "MEMORY=" int($2 * 0.6 / 1024) "M" }' /proc/meminfo >.env"#);
     shop.ok("V=1 ORDER=start-first wharf up -d web");
-    shop.says("V=2 ORDER=start-first wharf up -d web", 6, &["`order` is `stop-first`"]);
+    shop.says("V=2 ORDER=start-first wharf up -d web", 6, &["`order` to `stop-first`"]);
     shop.says(&format!("{PAGE}; V=2 ORDER=stop-first wharf up -d web; {PAGE}"), 0, &["v1\n200", "v2\n200"]);
     hosts.end();
 }

@@ -226,6 +226,7 @@ fn surge(draft: &mut Draft<'_>, ids: &mut IdSource) {
 
 fn prepare(draft: &mut Draft<'_>, ids: &mut IdSource) {
     // Successors from the time when the service used start-first would wait for room beside their predecessors.
+    // Those of lost replicas stay, because `fill_vacant` would create them again.
     for slot in outdated_slots(draft) {
         if draft.outdated(slot).any(|old| !old.eviction.is_lost()) {
             stop_unplaced_surge(draft, slot);

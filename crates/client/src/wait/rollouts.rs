@@ -8,8 +8,8 @@ use std::{
 };
 
 use model::{
-    Desired, Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey, Strategy,
-    Unplaceable, WaitingOn,
+    Desired, Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey, Slot,
+    Strategy, Unplaceable, WaitingOn,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, WaitTarget, leftovers, runs};
@@ -153,11 +153,8 @@ fn open(found: &ServiceView) -> Verdict {
     let doubt = found.waiting_on.iter().find_map(|waiting| {
         let WaitingOn::Placement { slot, reason } = &waiting.on else { return None };
         let mut doubt = unplaceable(reason);
-        let of_slot = found.replicas.iter().filter(|it| it.replica.slot == *slot);
-        let is_surge = of_slot.filter(|it| it.replica.desired == Desired::Running).count() > 1;
-        if is_surge && reason.too_little_cpu + reason.too_little_memory > 0 {
-            doubt.text += "; the old replica keeps its resources until the new one is ready, unless the update's `order` \
-                           is `stop-first`";
+        if reason.too_little_cpu + reason.too_little_memory > 0 && could_stop_first(found, *slot) {
+            doubt.text += "; if it fits without the old replica, set the update's `order` to `stop-first`";
         }
         Some(doubt)
     });
@@ -165,6 +162,14 @@ fn open(found: &ServiceView) -> Verdict {
     let advances =
         found.service.spec.is_job() && found.attempts.iter().any(|view| view.replica.node.is_some());
     Verdict::Open(current_step(found), doubt.filter(|_| !advances))
+}
+
+/// Whether an update keeps the old replica of a slot running only because its order is start-first.
+fn could_stop_first(found: &ServiceView, slot: Slot) -> bool {
+    let mut of_slot = found.replicas.iter().map(|it| &it.replica).filter(|it| it.slot == slot);
+    found.service.spec.update.strategy == Strategy::Rolling
+        && !found.stops_first
+        && of_slot.any(|it| it.desired == Desired::Running && it.revision != found.service.revision)
 }
 
 /// Returns the doubt about a replica that no node can run.

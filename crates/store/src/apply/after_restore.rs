@@ -36,7 +36,7 @@ impl State {
         (revision <= *self.after_restore.outdated.get(service)?).then(|| {
             format!(
                 "{service} was deployed after the backup from which the cluster was restored. Its newer replicas continue, \
-                 but none can replace them: deploy the current version again, or start the older one with `wharf rollout \
+                 but none can replace them: deploy your newest file again, or start the older one with `wharf rollout \
                  restart {service}`"
             )
         })
