@@ -129,7 +129,13 @@ impl World {
         let observed = agent.core.observed();
         for replica in assigned.values().copied().filter(|replica| self.converges(view, replica)) {
             let said = view.observed.replica(replica.id).map(|seen| timeless(seen));
-            let seen = observed.iter().find(|seen| seen.replica == replica.id).map(timeless);
+            let mut seen = observed.iter().find(|seen| seen.replica == replica.id).map(timeless);
+            // The leader accepts reports only about the containers that the state knows.
+            if is_newer_than_state(view, replica)
+                && let Some((seen, known)) = seen.as_mut().zip(view.state.template_of(replica))
+            {
+                seen.containers.retain(|one| known.containers().any(|it| it.name == one.name));
+            }
             if said != seen {
                 return Some(format!("{name}: {} is {seen:?}, but the server has {said:?}", replica.id));
             }
@@ -151,7 +157,7 @@ impl World {
                 let Some(replica) = view.state.replica(record.id()) else { continue };
                 let ready = record.address.filter(|_| record.ready_since.is_some());
                 // After a restore, the state does not know the ports of a newer replica.
-                let is_newer = view.state.explain_outdated(&replica.service, replica.revision).is_some()
+                let is_newer = is_newer_than_state(view, replica)
                     && view
                         .state
                         .template_of(replica)
@@ -213,7 +219,8 @@ impl World {
             }
             Desired::Running => {
                 let revision = view.state.revision(&replica.service, replica.revision)?;
-                let template = &revision.template;
+                let newer = node.ledger.get(id).filter(|_| is_newer_than_state(view, replica));
+                let template = newer.map_or(&revision.template, |record| &record.assignment.template);
                 let phase = node.ledger.get(id).map(|record| record.phase);
                 let service = view.state.service(&replica.service)?;
                 let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
@@ -239,6 +246,11 @@ impl World {
             }
         }
     }
+}
+
+/// Whether the node of a replica may run a template that a restored state lacks.
+fn is_newer_than_state(view: &View, replica: &Replica) -> bool {
+    view.state.explain_outdated(&replica.service, replica.revision).is_some()
 }
 
 /// The addresses behind each published port.
