@@ -155,7 +155,7 @@ impl Laptop {
         self.says(
             "wharf cluster status; ls .config/wharf/backups; wharf status",
             0,
-            &["level    22", "level-21.key"],
+            &["level    23", "level-21.key"],
         );
         assert_eq!(containers(), before);
         assert!(

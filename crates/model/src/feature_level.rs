@@ -19,7 +19,7 @@ pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
     /// The features of each level, from level 1 on.
-    pub const FEATURES: [&str; 22] = [
+    pub const FEATURES: [&str; 23] = [
         "everything older than feature levels",
         "the level in use",
         "image names in the replicated state, retries of paused rollouts, `dependsOn`, `health: none`",
@@ -42,6 +42,7 @@ impl FeatureLevel {
         "the role ci, grants, limits and previews of namespaces, logins of CI jobs, images for several platforms",
         "notifications and their receivers",
         "pinned host paths, `imageVolumes`, files from images and into volumes, scripts, `networks`, default resources",
+        "containers, health checks and project files that behave as under Docker",
     ];
 
     pub const FIRST: FeatureLevel = FeatureLevel(1);
@@ -141,6 +142,8 @@ impl FeatureLevel {
     pub const BACKUPS: FeatureLevel = FeatureLevel(22);
     /// [`crate::AcmeOptions`], `forwardAuth` and `scheme` of routes, and own certificates that outlast their secret.
     pub const SITE_MOVES: FeatureLevel = FeatureLevel(22);
+    /// Containers, health checks and project files that behave as under Docker.
+    pub const COMPOSE_SEMANTICS: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 
