@@ -1,7 +1,6 @@
 //! Errors of the image store, each with a solution for the user. Loading has its own errors: `load::LoadError`.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use image_archive::IoError;
 use reference::{Digest, ReferenceError};
@@ -51,19 +50,4 @@ pub enum Error {
     User(#[from] UserError),
     #[error(transparent)]
     Io(#[from] IoError),
-    #[error("unpacking layer {layer} came to an unexpected end; see the log, then try again")]
-    Panicked { layer: Digest },
-    /// The error of another caller that performed the same operation.
-    #[error(transparent)]
-    Shared(Arc<Error>),
-}
-
-impl Error {
-    /// The error itself, also if it is shared between callers.
-    pub fn cause(&self) -> &Error {
-        match self {
-            Error::Shared(inner) => inner.cause(),
-            other => other,
-        }
-    }
 }

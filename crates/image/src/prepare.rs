@@ -7,7 +7,7 @@
 //! Preparing an image that is already unpacked costs one `getxattr` per layer. The manifest and the configuration are
 //! read and verified once per process and image.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -71,16 +71,16 @@ pub(crate) struct Layer {
     pub(crate) diff_id: Digest,
 }
 
-/// The layers that are being unpacked, so that concurrent callers share the work.
+/// One lock for each layer, held while the layer is unpacked.
 #[derive(Debug, Default)]
-pub(crate) struct UnpackTasks {
-    running: Mutex<HashMap<Digest, Arc<UnpackTask>>>,
+pub(crate) struct LayerLocks {
+    held: Mutex<HashSet<Digest>>,
+    released: Condvar,
 }
 
-#[derive(Debug, Default)]
-struct UnpackTask {
-    outcome: Mutex<Option<Result<(), Arc<Error>>>>,
-    finished: Condvar,
+struct LayerGuard<'a> {
+    locks: &'a LayerLocks,
+    layer: &'a Digest,
 }
 
 enum Presence {
@@ -94,8 +94,7 @@ enum Presence {
 impl Store {
     /// Unpacks the missing layers of an image, and returns its directories and configuration.
     ///
-    /// Concurrent callers wait for the first one that unpacks a layer, and share its result or error. `digest` is that
-    /// of a manifest, or of the multi-platform index that it was selected from.
+    /// `digest` is that of a manifest, or of the multi-platform index that it was selected from.
     pub fn prepare(&self, digest: &Digest) -> Result<Prepared, Error> {
         let inner = &self.inner;
         let listed = inner.state().index.by_digest(digest).cloned();
@@ -218,20 +217,11 @@ impl Inner {
         layer: &Layer,
         open: &dyn Fn() -> Result<Box<dyn Read + 'a>, Error>,
     ) -> Result<(), Error> {
-        let (task, mine) = self.unpack_tasks.join(&layer.diff_id);
-        if !mine {
-            return task.wait().map_err(Error::Shared);
+        let _guard = self.layer_locks.lock(&layer.diff_id);
+        match presence(&self.layer_path(&layer.diff_id))? {
+            Presence::Absent => self.unpack(image, layer, open()?),
+            Presence::Present | Presence::HidesLower => Ok(()),
         }
-        let guard = CompletionGuard { unpack_tasks: &self.unpack_tasks, task: &task, layer: &layer.diff_id };
-        // Another caller may have finished it since the caller checked.
-        let outcome = match presence(&self.layer_path(&layer.diff_id)) {
-            Ok(Presence::Absent) => open().and_then(|content| self.unpack(image, layer, content)),
-            Ok(Presence::Present | Presence::HidesLower) => Ok(()),
-            Err(error) => Err(error.into()),
-        };
-        let outcome = outcome.map_err(Arc::new);
-        guard.with(outcome.clone());
-        outcome.map_err(Error::Shared)
     }
 
     fn unpack(&self, image: &Digest, layer: &Layer, content: Box<dyn Read + '_>) -> Result<(), Error> {
@@ -276,51 +266,20 @@ impl Inner {
     }
 }
 
-impl UnpackTasks {
-    /// Returns the shared result for a layer, and whether the caller has to unpack it.
-    fn join(&self, layer: &Digest) -> (Arc<UnpackTask>, bool) {
-        let mut running = self.running.lock();
-        if let Some(task) = running.get(layer) {
-            return (Arc::clone(task), false);
+impl LayerLocks {
+    fn lock<'a>(&'a self, layer: &'a Digest) -> LayerGuard<'a> {
+        let mut held = self.held.lock();
+        while !held.insert(layer.clone()) {
+            self.released.wait(&mut held);
         }
-        let task = Arc::new(UnpackTask::default());
-        running.insert(layer.clone(), Arc::clone(&task));
-        (task, true)
+        LayerGuard { locks: self, layer }
     }
 }
 
-impl UnpackTask {
-    fn wait(&self) -> Result<(), Arc<Error>> {
-        let mut outcome = self.outcome.lock();
-        loop {
-            match &*outcome {
-                Some(outcome) => return outcome.clone(),
-                None => self.finished.wait(&mut outcome),
-            }
-        }
-    }
-}
-
-/// Publishes the result of unpacking a layer. After a panic, it publishes an error, so that other callers do not wait
-/// for ever.
-struct CompletionGuard<'a> {
-    unpack_tasks: &'a UnpackTasks,
-    task: &'a UnpackTask,
-    layer: &'a Digest,
-}
-
-impl CompletionGuard<'_> {
-    fn with(self, outcome: Result<(), Arc<Error>>) {
-        *self.task.outcome.lock() = Some(outcome);
-    }
-}
-
-impl Drop for CompletionGuard<'_> {
+impl Drop for LayerGuard<'_> {
     fn drop(&mut self) {
-        let panicked = || Err(Arc::new(Error::Panicked { layer: self.layer.clone() }));
-        self.task.outcome.lock().get_or_insert_with(panicked);
-        self.unpack_tasks.running.lock().remove(self.layer);
-        self.task.finished.notify_all();
+        self.locks.held.lock().remove(self.layer);
+        self.locks.released.notify_all();
     }
 }
 

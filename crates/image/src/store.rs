@@ -33,7 +33,7 @@ use crate::durable::{Trash, make_directory, replace_file};
 use crate::error::Error;
 use crate::index::Index;
 use crate::inherited::mark_layers;
-use crate::prepare::{ParsedImage, UnpackTasks};
+use crate::prepare::{LayerLocks, ParsedImage};
 use crate::push::Uploads;
 use crate::unpack::Limits;
 
@@ -50,7 +50,7 @@ pub(crate) struct Inner {
     pub(crate) blobs: Blobs,
     pub(crate) trash: Trash,
     pub(crate) state: Mutex<State>,
-    pub(crate) unpack_tasks: UnpackTasks,
+    pub(crate) layer_locks: LayerLocks,
     pub(crate) uploads: Uploads,
     next_temporary: AtomicU64,
     /// The lock is held as long as the store is open.
@@ -99,7 +99,7 @@ impl Store {
             limits,
             trash,
             state: Mutex::new(state),
-            unpack_tasks: UnpackTasks::default(),
+            layer_locks: LayerLocks::default(),
             uploads: Uploads::default(),
             next_temporary: AtomicU64::new(0),
             _lock: lock,

@@ -85,9 +85,9 @@ impl From<Failure> for ActionError {
             Failure::NoDigest { .. } | Failure::NotHere { .. } | Failure::Compile(_) => {
                 ActionError::of_replica(chain(&failure))
             }
-            Failure::Image { source, .. } => match source.cause() {
+            Failure::Image { source, .. } => match **source {
                 // The disk may be full only temporarily.
-                image::Error::Io(_) | image::Error::Unpack { .. } | image::Error::Panicked { .. } => {
+                image::Error::Io(_) | image::Error::Unpack { .. } => {
                     node_error(&failure)
                 }
                 _ => classify(&failure),

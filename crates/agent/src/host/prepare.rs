@@ -186,7 +186,7 @@ impl Host {
         let digest = image.digest.as_ref();
         let digest = digest.ok_or_else(|| Failure::NoDigest { container: name(), reference: reference() })?;
         let not_here = || Failure::NotHere { reference: reference(), digest: digest.to_string() };
-        self.images.prepare(digest).map_err(|source| match source.cause() {
+        self.images.prepare(digest).map_err(|source| match source {
             image::Error::NoSuchImage { .. } => not_here(),
             _ => Failure::Image { container: name(), reference: reference(), source: Box::new(source) },
         })

@@ -30,7 +30,8 @@ use tokio::{
     sync::{Semaphore, mpsc},
     time::{sleep, timeout},
 };
-use tonic::{Code, Streaming, transport::Channel};
+use tokio_stream::{Stream, StreamExt as _};
+use tonic::{Code, Status, transport::Channel};
 
 use crate::{
     fault::classify,
@@ -53,7 +54,6 @@ const MAX_MANIFEST_BYTES: u64 = 8 << 20;
 const FIND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the next chunk from another node.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
-const TIMED_OUT: &str = "the transfer stalled";
 
 #[derive(Debug)]
 pub(crate) struct Copier {
@@ -160,8 +160,7 @@ async fn copy_from(
     };
     let (store, image) = (host.images.clone(), image.clone());
     let copy = move || {
-        let parts =
-            RemoteParts { channel, runtime: Handle::current(), kind: Mutex::new(RefusalKind::Unusable) };
+        let parts = RemoteParts { channel, runtime: Handle::current(), refusals: Refusals::new() };
         let pulled = match extent {
             Extent::Own(keep) => store.pull(&image, &parts, keep).map(drop),
             Extent::AllPlatforms => store.pull_all_platforms(&image, &parts),
@@ -169,7 +168,7 @@ async fn copy_from(
         let Err(error) = pulled else { return Ok(Ok(())) };
         match classify(&error) {
             ActionError { fault: Fault::Node, reason } => Err(ActionError::of_node(reason)),
-            ActionError { fault: Fault::Replica, reason } => Ok(Err(Refusal { kind: parts.kind(), reason })),
+            ActionError { fault: Fault::Replica, reason } => Ok(Err(Refusal { kind: parts.refusals.kind(), reason })),
         }
     };
     blocking(copy).await.map_err(|panic| ActionError::of_node(chain(&panic)))?
@@ -180,36 +179,45 @@ async fn copy_from(
 struct RemoteParts {
     channel: Channel,
     runtime: Handle,
-    /// The most promising kind among the refusals, which decides about a retry.
-    kind: Mutex<RefusalKind>,
+    refusals: Refusals,
+}
+
+/// The most promising kind among the refusals of one node, which decides about a retry.
+#[derive(Clone, Debug)]
+struct Refusals(Arc<Mutex<RefusalKind>>);
+
+impl Refusals {
+    fn new() -> Refusals {
+        Refusals(Arc::new(Mutex::new(RefusalKind::Unusable)))
+    }
+
+    fn kind(&self) -> RefusalKind {
+        *self.0.lock()
+    }
+
+    /// Waits for the next answer of the node, and notes a refusal.
+    async fn answer<T>(&self, answer: impl Future<Output = Result<T, Status>>) -> io::Result<T> {
+        let stalled = |_| Status::deadline_exceeded("the transfer stalled");
+        timeout(CHUNK_TIMEOUT, answer).await.map_err(stalled).flatten().map_err(|status| {
+            let kind = match status.code() {
+                Code::ResourceExhausted => RefusalKind::Busy,
+                Code::NotFound | Code::DataLoss => RefusalKind::Unusable,
+                _ => RefusalKind::Unreachable,
+            };
+            let mut best = self.0.lock();
+            *best = kind.max(*best);
+            io::Error::other(status.message().to_owned())
+        })
+    }
 }
 
 impl RemoteParts {
-    fn kind(&self) -> RefusalKind {
-        *self.kind.lock()
-    }
-
-    fn refused(&self, kind: RefusalKind, reason: &str) -> io::Error {
-        let mut best = self.kind.lock();
-        *best = kind.max(*best);
-        io::Error::other(reason.to_owned())
-    }
-
     fn ask(&self, digest: &Digest) -> io::Result<Chunks> {
         let request = v1::GetPartRequest { digest: digest.to_string() };
         let mut client = CopiesClient::new(self.channel.clone());
-        let answer = self.runtime.block_on(async { timeout(CHUNK_TIMEOUT, client.get_part(request)).await });
-        let parts =
-            answer.map_err(|_| self.refused(RefusalKind::Unreachable, TIMED_OUT))?.map_err(|status| {
-                let kind = match status.code() {
-                    Code::ResourceExhausted => RefusalKind::Busy,
-                    Code::NotFound => RefusalKind::Unusable,
-                    _ => RefusalKind::Unreachable,
-                };
-                self.refused(kind, status.message())
-            })?;
+        let parts = self.runtime.block_on(self.refusals.answer(client.get_part(request)))?;
         let (sender, received) = mpsc::channel(QUEUED_CHUNKS);
-        self.runtime.spawn(contain(forward(parts.into_inner(), sender)));
+        self.runtime.spawn(contain(forward(parts.into_inner(), self.refusals.clone(), sender)));
         Ok(Chunks::new(received))
     }
 }
@@ -228,18 +236,40 @@ impl Origin for RemoteParts {
 }
 
 /// Forwards a layer or document from another node to the thread that stores it.
-async fn forward(mut parts: Streaming<v1::PartChunk>, chunks: mpsc::Sender<io::Result<Bytes>>) {
+async fn forward(
+    mut parts: impl Stream<Item = Result<v1::PartChunk, Status>> + Unpin,
+    refusals: Refusals,
+    chunks: mpsc::Sender<io::Result<Bytes>>,
+) {
     loop {
-        let chunk = match timeout(CHUNK_TIMEOUT, parts.message()).await {
+        let chunk = match refusals.answer(parts.try_next()).await {
             // An empty chunk would mark the end.
-            Ok(Ok(Some(part))) if part.content.is_empty() => continue,
-            Ok(Ok(Some(part))) => Ok(part.content),
-            Ok(Ok(None)) => Ok(Bytes::new()),
-            Ok(Err(status)) => Err(io::Error::other(status.message().to_owned())),
-            Err(_) => Err(io::Error::other(TIMED_OUT)),
+            Ok(Some(part)) if part.content.is_empty() => continue,
+            other => other.map(|part| part.map_or_else(Bytes::new, |part| part.content)),
         };
         if !chunks::send(&chunks, chunk).await {
             return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn transfers_that_break_off_or_stall_are_retried_unless_the_source_is_damaged() {
+        for (end, expected) in [
+            (Some(Status::unknown("the connection was reset")), RefusalKind::Unreachable),
+            (None, RefusalKind::Unreachable),
+            (Some(Status::data_loss("cannot read")), RefusalKind::Unusable),
+        ] {
+            let first = Ok(v1::PartChunk { content: Bytes::from_static(b"first") });
+            let parts = tokio_stream::iter([first].into_iter().chain(end.map(Err)));
+            let (refusals, (sender, mut received)) = (Refusals::new(), mpsc::channel(2));
+            forward(parts.chain(tokio_stream::pending()), refusals.clone(), sender).await;
+            assert!(received.recv().await.unwrap().is_ok() && received.recv().await.unwrap().is_err());
+            assert_eq!(refusals.kind(), expected);
         }
     }
 }

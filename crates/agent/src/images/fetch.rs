@@ -144,7 +144,7 @@ fn can_run(store: &Store, digest: &Digest) -> bool {
     match store.prepare(digest) {
         Ok(_) => true,
         Err(error) => {
-            !matches!(error.cause(), image::Error::NoSuchImage { .. } | image::Error::DamagedBlob { .. })
+            !matches!(error, image::Error::NoSuchImage { .. } | image::Error::DamagedBlob { .. })
         }
     }
 }

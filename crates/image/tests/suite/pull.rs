@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
-use std::sync::{Condvar, Mutex};
-use std::time::Duration;
+use std::sync::{Condvar, Mutex, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
 
 use crate::support::{Home, Layout, Tar, architecture, gzip, home, listing};
 use error_chain::chain;
@@ -140,6 +141,49 @@ fn after_a_failure_only_the_missing_layers_are_fetched() {
     *registry.damaged.lock().unwrap() = None;
     assert_eq!(home.store.pull(&list, &registry, Keep::Nothing).unwrap().layers.len(), 4);
     assert_eq!(registry.asked(), 1);
+}
+
+#[test]
+fn a_busy_origin_fails_no_other_pull_of_the_same_layer() {
+    /// An origin that refuses one layer.
+    struct Busy<'a> {
+        registry: &'a Registry,
+        layer: Digest,
+        refuses: mpsc::SyncSender<()>,
+    }
+    impl Origin for Busy<'_> {
+        fn manifest(&self, digest: &Digest) -> io::Result<Vec<u8>> {
+            self.registry.manifest(digest)
+        }
+
+        fn blob(&self, digest: &Digest, size_bytes: u64) -> io::Result<Box<dyn Read + '_>> {
+            if *digest != self.layer {
+                return self.registry.blob(digest, size_bytes);
+            }
+            // The first message starts the other pull, and the second one waits until that pull needs the layer.
+            (0..2).for_each(|_| self.refuses.send(()).unwrap());
+            Err(io::Error::other("busy"))
+        }
+    }
+
+    let home = home();
+    let (registry, tars) = (Registry::new(&home), layers(2));
+    let (base, derived) = (registry.push(&tars[..1]), registry.push(&tars));
+    let (refuses, refusing) = mpsc::sync_channel(0);
+    let busy = Busy { registry: &registry, layer: Digest::of(&gzip(&tars[0])), refuses };
+    thread::scope(|scope| {
+        let refused = scope.spawn(|| home.store.pull(&base, &busy, Keep::All));
+        refusing.recv().unwrap();
+        let other = scope.spawn(|| home.store.pull(&derived, &registry, Keep::All));
+        // Layers are fetched in parallel, so the pull waits for the common layer when its own is stored.
+        let (own, deadline) = (Digest::of(&gzip(&tars[1])), Instant::now() + Duration::from_secs(120));
+        while home.store.part(&own).unwrap().is_none() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(1));
+        }
+        refusing.recv().unwrap();
+        assert!(chain(&refused.join().unwrap().unwrap_err()).ends_with("busy"));
+        assert_eq!(other.join().unwrap().unwrap().layers.len(), 2);
+    });
 }
 
 #[test]
