@@ -39,9 +39,9 @@ pub(crate) fn apply_mtu<'a>(
 
 /// Gives sandboxes that an earlier process created the addresses and routes of new ones (`pool.rs`).
 ///
-/// Earlier versions created sandboxes without IPv6 addresses. Still earlier ones send packets to other sandboxes of the
-/// host directly over the bridge; a reply to a connection whose destination was translated would then reach the client
-/// without the reverse translation. The change takes no connection down.
+/// Earlier versions created sandboxes without IPv6 addresses or the route to the resolver. Still earlier ones send
+/// packets to other sandboxes of the host directly over the bridge; a reply to a connection whose destination was
+/// translated would then reach the client without the reverse translation. The change takes no connection down.
 pub(crate) fn configure<'a>(
     versions: &[IpVersion],
     bridge: Bridge,

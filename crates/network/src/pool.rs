@@ -15,7 +15,7 @@ use std::{
 use parking_lot::{Condvar, Mutex};
 
 use crate::{
-    Config, Subnet,
+    Config, LOOPBACK_RESOLVER, Subnet,
     config::Names,
     error::Error,
     host::{self, Bridge},
@@ -163,6 +163,13 @@ pub(crate) fn configure(
         route::route_through_gateway(inside, version, link::SANDBOX_LINK, subnet, address);
         route::add_default_route(inside, version, link::SANDBOX_LINK, subnet.gateway());
     }
+    link::accept_loopback_sources(inside, link::SANDBOX_LINK);
+    route::divert_loopback_address(
+        inside,
+        link::SANDBOX_LINK,
+        (LOOPBACK_RESOLVER, subnet.gateway()),
+        address,
+    );
 }
 
 /// Adds static neighbours to a link, if there is IPv6. The firewall drops the messages by which the kernel would find

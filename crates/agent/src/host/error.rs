@@ -87,9 +87,7 @@ impl From<Failure> for ActionError {
             }
             Failure::Image { source, .. } => match **source {
                 // The disk may be full only temporarily.
-                image::Error::Io(_) | image::Error::Unpack { .. } => {
-                    node_error(&failure)
-                }
+                image::Error::Io(_) | image::Error::Unpack { .. } => node_error(&failure),
                 _ => classify(&failure),
             },
             Failure::HostUsers { .. } => ActionError::of_replica(chain(&failure)),

@@ -212,9 +212,7 @@ mod tests {
         };
         let of_layer =
             image::Error::Fetch { image: String::new(), layer: Digest::of(b""), source: carried() };
-        for error in
-            [PullError::from(LoadError::Fetch(carried())), of_layer.into()]
-        {
+        for error in [PullError::from(LoadError::Fetch(carried())), of_layer.into()] {
             assert_eq!(PullFailure::Store(error).action_error().fault, Fault::Node);
         }
     }

@@ -9,7 +9,7 @@ use std::{
 use agent_core::ServiceEndpoints;
 use model::{Assignment, ServiceKey, Slot};
 use names::{Caller, ServicePort, ServiceRecords, Zone};
-use network::Network;
+use network::{LOOPBACK_RESOLVER, Network};
 use tokio::sync::watch;
 
 /// The names that the resolver knows.
@@ -39,10 +39,11 @@ impl Names {
             own if own.is_loopback() || own.is_unspecified() => address.into(),
             other => other,
         };
+        let servers = assignment.template.dns_servers.iter();
         let caller = Caller {
             service: assignment.service.clone(),
             slot: assignment.attempt.is_none().then_some(assignment.slot.get()),
-            name_servers: assignment.template.dns_servers.iter().map(of_replica).collect(),
+            name_servers: servers.filter(|server| **server != LOOPBACK_RESOLVER).map(of_replica).collect(),
         };
         self.change_callers(|zone| zone.add_caller(address, caller));
     }

@@ -168,7 +168,9 @@ async fn copy_from(
         let Err(error) = pulled else { return Ok(Ok(())) };
         match classify(&error) {
             ActionError { fault: Fault::Node, reason } => Err(ActionError::of_node(reason)),
-            ActionError { fault: Fault::Replica, reason } => Ok(Err(Refusal { kind: parts.refusals.kind(), reason })),
+            ActionError { fault: Fault::Replica, reason } => {
+                Ok(Err(Refusal { kind: parts.refusals.kind(), reason }))
+            }
         }
     };
     blocking(copy).await.map_err(|panic| ActionError::of_node(chain(&panic)))?

@@ -143,8 +143,6 @@ async fn is_present(host: &Host, wanted: &WantedImage) -> Result<bool, ActionErr
 fn can_run(store: &Store, digest: &Digest) -> bool {
     match store.prepare(digest) {
         Ok(_) => true,
-        Err(error) => {
-            !matches!(error, image::Error::NoSuchImage { .. } | image::Error::DamagedBlob { .. })
-        }
+        Err(error) => !matches!(error, image::Error::NoSuchImage { .. } | image::Error::DamagedBlob { .. }),
     }
 }

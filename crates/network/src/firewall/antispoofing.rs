@@ -16,7 +16,7 @@ use super::{
     uapi::datatype::{ETHER_ADDR, IFNAME, pair},
 };
 use crate::config::Names;
-use crate::{ip::IpVersion, netlink::link};
+use crate::{Subnet, ip::IpVersion, netlink::link};
 
 const CHAIN: &str = "guard";
 /// The pairs of a port and its address.
@@ -61,6 +61,8 @@ pub(super) fn table<'a>(names: &'a Names, allowed_ports: &BTreeMap<String, Ipv4A
     let ipv4 = || Rule::new().ether_type(ETHER_IPV4);
     table.rule(CHAIN, ipv4().ether_destination_in(ETHERNETS).drop());
     table.rule(CHAIN, ipv4().ether_destination_is_group().destination_in(NEIGHBOURS).drop());
+    // Sandboxes would accept these packets (`link::accept_loopback_sources`).
+    table.rule(CHAIN, ipv4().ether_destination_is_group().destination(Want::Is, Subnet::LOOPBACK).drop());
     table.rule(CHAIN, own(PORTS[0], ETHER_IPV4, IPV4_SOURCE).accept());
     // Sandboxes have no use for multicast, as it finds neighbours that are configured.
     let ipv6 = || Rule::new().ether_type(ETHER_IPV6);

@@ -4,7 +4,7 @@
 //!
 //! | chain       | hook, priority       | purpose |
 //! |-------------|----------------------|---------|
-//! | `sanity`    | prerouting, raw      | drops packets of sandboxes from foreign addresses and to 127.0.0.0/8 |
+//! | `sanity`    | prerouting, raw      | drops packets of sandboxes from foreign addresses and to 127.0.0.0/8, except DNS queries |
 //! | `disconnect` | prerouting, mangle  | resets connections with lost hosts; `disconnect_local` does so for the host itself |
 //! | `challenges` | output, raw         | hides the packets that provoke these resets from conntrack |
 //! | `incoming`  | prerouting, dstnat   | published ports, reached from outside and from sandboxes; virtual addresses and DNS queries of sandboxes |
@@ -105,6 +105,7 @@ fn before_routing(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig
     let from_bridge = || Rule::new().in_link(Want::Is, &names.bridge);
 
     table.base_chain("sanity", hook("filter", RAW));
+    resolver::admit(table, names, base_config);
     // `route_localnet` lets the host's 127.0.0.1 reach replicas. Without this rule, it would also let replicas reach
     // programs that listen on the host's 127.0.0.1 (the class of CVE-2020-8558). Replies to the host pass, because they
     // are translated back to 127.0.0.1 after this chain.

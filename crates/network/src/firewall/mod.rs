@@ -50,7 +50,7 @@ pub use foreign::{BlockingChain, OpenError};
 pub(crate) use foreign::{blocking, ports::blocking as blocking_ports};
 use policies::AppliedPolicies;
 pub(crate) use publish::Publication;
-pub use resolver::RESOLVER_PORT;
+pub use resolver::{LOOPBACK_RESOLVER, RESOLVER_PORT};
 use services::{Applied, Retired};
 use table::{Family, Table};
 use transaction::{generation, ignore_not_found, is_unsupported};

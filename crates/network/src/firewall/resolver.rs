@@ -2,6 +2,11 @@
 //!
 //! Sandboxes send queries to port 53 of their gateway. The resolver listens on another port of the same address,
 //! because other programs of the host may use port 53, and services may publish it.
+//!
+//! Queries to [`LOOPBACK_RESOLVER`] take the same path: each sandbox has a route to that address through its gateway
+//! (`pool.rs`). A sandbox therefore needs neither a socket nor firewall rules of its own.
+
+use std::net::Ipv4Addr;
 
 use super::{
     base::BaseConfig,
@@ -16,6 +21,9 @@ use crate::{Protocol, Subnet, config::Names};
 /// clients retry instead of failing.
 pub const RESOLVER_PORT: u16 = 7_453;
 
+/// The second address of the resolver in each sandbox. Docker has its resolver there, and configurations name it.
+pub const LOOPBACK_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
 const DNS_PORT: u16 = 53;
 const PROTOCOLS: [Protocol; 2] = [Protocol::Udp, Protocol::Tcp];
 
@@ -23,8 +31,27 @@ fn gateways(base_config: &BaseConfig) -> impl Iterator<Item = Subnet> {
     base_config.subnets().map(|subnet| Subnet::of_one(subnet.gateway()))
 }
 
-/// Adds rules to `incoming` that change the port of queries. They come before the published ports.
+/// Returns the rules that match queries from a subnet of sandboxes to [`LOOPBACK_RESOLVER`].
+fn loopback_queries(names: &Names, subnet: Subnet) -> [Rule; 2] {
+    let from_sandbox = Rule::new().in_link(Want::Is, &names.bridge).source(Want::Is, subnet);
+    let query = from_sandbox.destination(Want::Is, Subnet::of_one(LOOPBACK_RESOLVER));
+    PROTOCOLS.map(|protocol| query.clone().protocol(protocol).destination_port(DNS_PORT))
+}
+
+/// Adds rules to `sanity` that exempt queries from the ban on loopback addresses.
+pub(super) fn admit(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
+    for query in base_config.subnets().flat_map(|subnet| loopback_queries(names, subnet)) {
+        table.rule("sanity", query.accept());
+    }
+}
+
+/// Adds rules to `incoming` that send queries to the resolver. They come before the published ports.
 pub(super) fn redirect(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
+    for subnet in base_config.subnets() {
+        for query in loopback_queries(names, subnet) {
+            table.rule("incoming", query.dnat_to_endpoint(subnet.gateway(), RESOLVER_PORT));
+        }
+    }
     for gateway in gateways(base_config) {
         for protocol in PROTOCOLS {
             let query = Rule::new().in_link(Want::Is, &names.bridge).destination(Want::Is, gateway);

@@ -38,6 +38,11 @@ pub(super) mod uapi {
     pub(super) const INFO_SLAVE_KIND: u16 = 4;
     pub(super) const INFO_SLAVE_DATA: u16 = 5;
     pub(super) const BRIDGE_PORT_HAIRPIN: u16 = 4;
+    pub(super) const AF_INET: u16 = 2;
+    pub(super) const INET_CONF: u16 = 1;
+    /// `IPV4_DEVCONF_*`, linux/ip.h.
+    pub(super) const ARP_IGNORE: u16 = 19;
+    pub(super) const ROUTE_LOCALNET: u16 = 26;
     pub(super) const AF_INET6: u16 = 10;
     pub(super) const ADDR_GEN_MODE: u16 = 8;
     pub(super) const ADDR_GEN_MODE_NONE: u8 = 1;
@@ -166,6 +171,27 @@ pub(crate) fn bring_up(batch: &mut Batch, index: u32) {
 pub(crate) fn disable_ipv6_link_local(batch: &mut Batch, index: u32, mtu: Option<u32>) {
     let step = "disable automatic IPv6 addresses of the link";
     batch.add(step, uapi::NEWLINK, 0, &header(index, 0, 0), |link| no_link_local(link, mtu));
+}
+
+/// Lets a link receive packets from 127.0.0.0/8. The kernel's setting also admits packets to that range, so the link
+/// stops answering ARP requests for it. Source: the kernel's ip-sysctl.rst.
+pub(crate) fn accept_loopback_sources(batch: &mut Batch, index: u32) {
+    const IGNORE_HOST_SCOPE: u32 = 3;
+    let settings = |settings: &mut Attributes<'_>| {
+        settings.u32(uapi::ARP_IGNORE, IGNORE_HOST_SCOPE);
+        settings.u32(uapi::ROUTE_LOCALNET, 1);
+    };
+    batch.add(
+        "let the link receive answers of the resolver",
+        uapi::NEWLINK,
+        0,
+        &header(index, 0, 0),
+        |link| {
+            link.nest(uapi::AF_SPEC, |families| {
+                families.nest(uapi::AF_INET, |inet| inet.nest(uapi::INET_CONF, settings));
+            });
+        },
+    );
 }
 
 /// Sets the largest packet size in bytes.

@@ -29,6 +29,7 @@ mod uapi {
     pub(super) const RTA_GATEWAY: u16 = 5;
     pub(super) const RTA_PREFSRC: u16 = 7;
     pub(super) const TABLE_MAIN: u8 = 254;
+    pub(super) const TABLE_LOCAL: u8 = 255;
     pub(super) const PROTOCOL_STATIC: u8 = 4;
     pub(super) const SCOPE_LINK: u8 = 253;
     pub(super) const TYPE_UNICAST: u8 = 1;
@@ -162,6 +163,29 @@ pub(crate) fn delete_direct_route(batch: &mut Batch, version: IpVersion, index: 
         route.bytes(uapi::RTA_DST, &version.octets(to));
         route.u32(uapi::RTA_OIF, index);
     });
+}
+
+/// Routes one IPv4 loopback address through a gateway. The route is in the table `local`, which precedes all others.
+pub(crate) fn divert_loopback_address(
+    batch: &mut Batch,
+    index: u32,
+    (to, gateway): (Ipv4Addr, Ipv4Addr),
+    source: Ipv4Addr,
+) {
+    let mut header = route_header(IpVersion::V4, 32, uapi::ONLINK);
+    header[4] = uapi::TABLE_LOCAL;
+    batch.add(
+        "set the route to the resolver",
+        uapi::NEWROUTE,
+        flag::CREATE | flag::REPLACE,
+        &header,
+        |route| {
+            route.bytes(uapi::RTA_DST, &to.octets());
+            route.bytes(uapi::RTA_GATEWAY, &gateway.octets());
+            route.bytes(uapi::RTA_PREFSRC, &source.octets());
+            route.u32(uapi::RTA_OIF, index);
+        },
+    );
 }
 
 /// Adds a default route through `gateway`.

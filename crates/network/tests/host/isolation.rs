@@ -8,7 +8,7 @@ use std::{
 use network::{Network, Protocol, Subnet};
 
 use crate::test_host::{
-    GATEWAY, HOST, INNER, OUTER, OUTSIDE, SHORT, UdpClient, ask, enter, ip, published, serve_on,
+    GATEWAY, HOST, INNER, OUTER, OUTSIDE, SHORT, UdpClient, ask, enter, ip, published, run, serve_on,
     with_test_host,
 };
 
@@ -38,10 +38,38 @@ fn replicas_do_not_reach_what_listens_on_the_hosts_loopback() {
         });
         // The same packets pass without the rule, which proves that the test detects its absence.
         let table = &test_host.config.name;
-        crate::test_host::run("nft", &format!("flush chain ip {table} sanity"));
+        run("nft", &format!("flush chain ip {table} sanity"));
         enter(&sandboxes[0].netns, || {
             assert_eq!(ask((Ipv4Addr::LOCALHOST, 2379)).unwrap().name, "secret");
         });
+    });
+}
+
+#[test]
+fn replicas_do_not_reach_what_listens_on_the_loopback_of_a_neighbour() {
+    with_test_host(|test_host| {
+        let network = test_host.open();
+        let sandboxes = test_host.sandboxes_with_servers(&network, 2);
+        // With br_netfilter, the rule that protects the host's loopback would drop the packets too.
+        let _missing = std::fs::write("/proc/sys/net/bridge/bridge-nf-call-iptables", "0");
+        let local = (Ipv4Addr::LOCALHOST, 7);
+        let server = enter(&sandboxes[1].netns, || UdpSocket::bind(local).unwrap());
+        server.set_read_timeout(Some(SHORT)).unwrap();
+        let arrives_after = |command: &str| {
+            enter(&sandboxes[0].netns, || {
+                ip(command);
+                UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"hello", local).unwrap();
+            });
+            server.recv(&mut [0; 5]).is_ok()
+        };
+        enter(&sandboxes[0].netns, || ip("route del local 127.0.0.1 table local"));
+        let on_link = format!("route replace 127.0.0.1 dev eth0 src {} table local", sandboxes[0].address);
+        let broadcast = "neighbour replace 127.0.0.1 dev eth0 lladdr ff:ff:ff:ff:ff:ff";
+        enter(&sandboxes[0].netns, || ip(&on_link));
+        assert!(!arrives_after(broadcast));
+        run("nft", &format!("flush chain bridge {} guard", test_host.config.name));
+        assert!(arrives_after(broadcast), "only the rule has dropped the broadcast");
+        assert!(!arrives_after("neighbour del 127.0.0.1 dev eth0"), "the neighbour has answered ARP");
     });
 }
 
@@ -203,11 +231,8 @@ fn the_doctor_passes_on_this_host_and_leaves_nothing() {
         let told = |name| checks.iter().find(|check| check.name == name).map(|check| check.detail.as_str());
         assert!(told("addresses").unwrap().contains("reaches 10.80.0.0/16 through out0"), "{checks:#?}");
         assert_eq!(told("mtu"), Some("out0 has an MTU of 1300; at least 1340 are needed"));
-        crate::test_host::run("nft", "add table ip docker");
-        crate::test_host::run(
-            "nft",
-            "add chain ip docker FORWARD { type filter hook forward priority 0 ; policy drop ; }",
-        );
+        run("nft", "add table ip docker");
+        run("nft", "add chain ip docker FORWARD { type filter hook forward priority 0 ; policy drop ; }");
         let checks = network::doctor(Subnet::PRIVATE_QUARTER);
         let policy = checks.iter().find(|check| check.name == "other firewalls").unwrap();
         assert_eq!(policy.status, network::Status::Warning);

@@ -1,11 +1,12 @@
-//! DNS queries of sandboxes to their gateway.
+//! DNS queries of sandboxes to their gateway and to 127.0.0.11.
 
-use std::io::ErrorKind;
+use std::{io::ErrorKind, net::Ipv4Addr};
 
-use network::{Protocol, Published, RESOLVER_PORT};
+use network::{LOOPBACK_RESOLVER, Protocol, Published, RESOLVER_PORT};
 
 use crate::test_host::{
-    GATEWAY, HOST, INNER, SHORT, UdpClient, ask, enter, ip, run, serve_at, serve_on, with_test_host,
+    GATEWAY, HOST, INNER, SHORT, UdpClient, ask, enter, ip, run, serve_at, serve_on,
+    with_and_without_bridge_netfilter, with_test_host,
 };
 
 const DNS: u16 = 53;
@@ -37,6 +38,37 @@ fn dns_queries_of_sandboxes_reach_the_resolver_even_if_port_53_is_used_and_publi
             ip(&format!("route add {GATEWAY}/32 via {HOST}"));
             is_dropped()
         }));
+    });
+}
+
+#[test]
+fn queries_to_the_loopback_address_reach_the_resolver_beside_a_server_of_the_sandbox() {
+    with_and_without_bridge_netfilter(|test_host| {
+        let network = test_host.open();
+        let sandbox = test_host.sandboxes_with_servers(&network, 1).remove(0);
+        // A sandbox of an earlier version gets the route from the next process, and keeps it after that one.
+        enter(&sandbox.netns, || {
+            ip(&format!("route del {LOOPBACK_RESOLVER} table local"));
+            std::fs::write("/proc/sys/net/ipv4/conf/eth0/route_localnet", "0").unwrap();
+        });
+        drop(network);
+        let new = test_host.open().create_sandbox("new", [10, 77, 0, 20].into()).unwrap();
+        serve_at("host", (LOOPBACK_RESOLVER, DNS));
+        serve_at("host", (LOOPBACK_RESOLVER, INNER));
+        let early = enter(&new.netns, || UdpClient::to((LOOPBACK_RESOLVER, DNS)));
+        assert_eq!(early.ask_within(SHORT).unwrap_err().kind(), ErrorKind::WouldBlock);
+        serve_at("resolver", (GATEWAY, RESOLVER_PORT));
+        for sandbox in [sandbox, new] {
+            enter(&sandbox.netns, || {
+                serve_on("own", DNS);
+                let to = (LOOPBACK_RESOLVER, DNS);
+                for answer in [ask(to).unwrap(), UdpClient::to(to).ask().unwrap()] {
+                    assert_eq!((answer.name.as_str(), answer.seen), ("resolver", sandbox.address.into()));
+                }
+                assert_eq!(ask((Ipv4Addr::LOCALHOST, DNS)).unwrap().name, "own");
+                assert!(UdpClient::to((LOOPBACK_RESOLVER, INNER)).ask_within(SHORT).is_err());
+            });
+        }
     });
 }
 

@@ -71,6 +71,12 @@ impl Rule {
         self.load(&octets).dnat_to_address()
     }
 
+    /// `dnat ip to address:port`
+    pub(crate) fn dnat_to_endpoint(self, address: Ipv4Addr, port: u16) -> Rule {
+        let octets = self.version.octets(address);
+        self.load(&octets).load_into(reg::REG_2, &port.to_be_bytes()).dnat_to_address_and_mapped_port()
+    }
+
     /// `th dport map @ports`: takes the backend's port from an anonymous map of this batch.
     pub(crate) fn map_port(self, map: &str, map_id: u32) -> Rule {
         self.payload(TRANSPORT_HEADER, 2, 2, reg::REG_1).lookup(map, Some(map_id), Some(reg::REG_2))
@@ -194,8 +200,12 @@ impl Rule {
 
     /// Loads a constant into register 1.
     fn load(self, value: &[u8]) -> Rule {
+        self.load_into(reg::REG_1, value)
+    }
+
+    fn load_into(self, register: u32, value: &[u8]) -> Rule {
         self.expression("immediate", |immediate| {
-            immediate.be32(attr::IMMEDIATE_DREG, reg::REG_1);
+            immediate.be32(attr::IMMEDIATE_DREG, register);
             immediate.nest(attr::IMMEDIATE_DATA, |data| data.bytes(attr::DATA_VALUE, value));
         })
     }
