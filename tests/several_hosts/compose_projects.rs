@@ -306,6 +306,35 @@ fn services_spread_beside_a_reservation_and_changes_name_only_what_differs() {
     hosts.end();
 }
 
+#[test]
+fn single_caller_keeps_the_address_of_its_name_through_updates_and_scaled_ones_have_their_own() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  proxy: {<<: *idle, environment: [V], x-wharf: {placement: {nodes: {wharf/name: host-1}}}}
+  app:
+    <<: *idle
+    command: sh -c 'exec busybox httpd -f -v -p 0.0.0.0:80 -h /bin 2>/callers'
+    x-wharf: {placement: {nodes: {wharf/name: host-2}}}",
+    );
+    let call = "wharf exec proxy.1 -- busybox wget -qO /dev/null http://app/sh; \
+        wharf exec app -- busybox tail -n 1 /callers";
+    let address_of = |name: &str| {
+        let answer = shop.ok(&format!("wharf exec app -- busybox nslookup -type=a {name}. 127.0.0.11"));
+        format!("{}:", answer.split_whitespace().last().expect("an address"))
+    };
+    shop.ok("wharf up -d");
+    shop.wait_for(call, "response:200");
+    let named = address_of("proxy");
+    for version in 1..=2 {
+        shop.says(&format!("V={version} wharf up -d; {call}"), 0, &[&named]);
+    }
+    shop.ok("wharf scale proxy 2 --wait");
+    shop.wait_for(call, &address_of("1.proxy"));
+    hosts.end();
+}
+
 /// Runs a script of `compose/`, which starts its own hosts.
 fn passes(script: &str, arguments: &[&str]) {
     let mut command = Command::new(format!("{}/compose/{script}", env!("CARGO_MANIFEST_DIR")));

@@ -16,7 +16,7 @@ use subnet::Policies;
 
 use crate::{
     action::Action,
-    endpoints::{OwnReplica, Services, services},
+    endpoints::{OwnReplica, Services, add_represented, services},
     policies::policies,
     published::{Published, published},
     replica::{Drain, Registration, Replica},
@@ -64,10 +64,11 @@ impl Balancer {
         // Attempts of runs are only callers.
         let serving = replicas.iter().filter(|replica| replica.record.assignment.attempt.is_none());
         let staying = serving.clone().filter(|replica| !self.drains_early(replica));
-        let services = Arc::new(services(staying, &self.directory, &self.unreachable));
+        let mut services = services(staying, &self.directory, &self.unreachable);
+        add_represented(&mut services, &replicas, &self.directory);
         let ports = published(serving, &services, &self.directory, &self.unreachable);
         let policies = policies(replicas.iter(), &self.directory).map(Arc::new);
-        let wanted = Order { ports, services, policies };
+        let wanted = Order { ports, services: Arc::new(services), policies };
         if self.ordered.as_ref() == Some(&wanted) && !self.has_changes {
             return None;
         }

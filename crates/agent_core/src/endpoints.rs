@@ -47,6 +47,8 @@ pub struct ServiceEndpoints {
     pub with_ipv6: BTreeSet<Ipv4Addr>,
     /// The replicas of this node, if the service prefers them.
     pub preferred: BTreeSet<Ipv4Addr>,
+    /// The replicas whose connections come from the virtual address, including those that start or stop.
+    pub represented: BTreeSet<Ipv4Addr>,
 }
 
 impl ServiceEndpoints {
@@ -156,6 +158,31 @@ pub(super) fn services<'a>(
         }
     }
     services
+}
+
+/// Fills in [`ServiceEndpoints::represented`].
+pub(super) fn add_represented(services: &mut Services, replicas: &[OwnReplica<'_>], directory: &Directory) {
+    for (service, address) in own_members(replicas.iter()).chain(listed_members(directory)) {
+        if let Some(endpoints) = services.get_mut(service).filter(|of| of.listed.calls_from_virtual_address) {
+            endpoints.represented.insert(address);
+        }
+    }
+}
+
+/// Returns the service and the address of each replica of this node that may have connections.
+pub(super) fn own_members<'a>(
+    replicas: impl Iterator<Item = &'a OwnReplica<'a>>,
+) -> impl Iterator<Item = (&'a ServiceKey, Ipv4Addr)> {
+    let present = replicas.filter(|replica| replica.record.phase < Phase::Removed);
+    present.filter_map(|replica| Some((&replica.record.assignment.service, replica.address?)))
+}
+
+/// Returns the service and the address of each replica of the other nodes.
+pub(super) fn listed_members(directory: &Directory) -> impl Iterator<Item = (&ServiceKey, Ipv4Addr)> {
+    directory.nodes().values().flat_map(|node| {
+        let replicas = node.replicas.iter().map(|replica| (&replica.service, replica.address));
+        replicas.chain(node.callers.iter().flatten().map(|caller| (&caller.service, caller.address)))
+    })
 }
 
 /// Adds a replica to its service, and returns the service.

@@ -8,10 +8,10 @@ use std::{
     net::Ipv4Addr,
 };
 
-use model::{Directory, ListedRule, ListedSource, Phase, ServiceKey};
+use model::{Directory, ListedRule, ListedSource, ServiceKey};
 use subnet::{Policies, Policy, PolicyRule, PolicySource};
 
-use crate::endpoints::OwnReplica;
+use crate::endpoints::{OwnReplica, listed_members, own_members};
 
 type Members<'a> = BTreeMap<&'a ServiceKey, BTreeSet<Ipv4Addr>>;
 
@@ -23,9 +23,7 @@ pub(super) fn policies<'a>(
     if !directory.is_known() {
         return None;
     }
-    let present = replicas.filter(|replica| replica.record.phase < Phase::Removed);
-    let own: Vec<(&ServiceKey, Ipv4Addr)> =
-        present.filter_map(|replica| Some((&replica.record.assignment.service, replica.address?))).collect();
+    let own: Vec<(&ServiceKey, Ipv4Addr)> = own_members(replicas).collect();
     let members = members(&own, directory);
     let mut policies = Policies::default();
     for (service, sandboxes) in &members {
@@ -54,11 +52,7 @@ pub(super) fn policies<'a>(
 /// Returns the addresses of all replicas by their services.
 fn members<'a>(own: &[(&'a ServiceKey, Ipv4Addr)], directory: &'a Directory) -> Members<'a> {
     let mut members = Members::new();
-    let elsewhere = directory.nodes().values().flat_map(|node| {
-        let replicas = node.replicas.iter().map(|replica| (&replica.service, replica.address));
-        replicas.chain(node.callers.iter().flatten().map(|caller| (&caller.service, caller.address)))
-    });
-    for (service, address) in own.iter().copied().chain(elsewhere) {
+    for (service, address) in own.iter().copied().chain(listed_members(directory)) {
         members.entry(service).or_default().insert(address);
     }
     members

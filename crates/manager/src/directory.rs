@@ -16,8 +16,8 @@ use std::{
 
 use model::{
     AllowRule, Desired, DirectoryEntry, DirectoryUpdate, Endpoint, FeatureLevel, ListedCaller, ListedProxies,
-    ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Node, NodeEncryption, NodeId,
-    Port, Replica, ReplicaId, Service, ServiceKey, ServiceSpec, Timestamp, UnreachableReason,
+    ListedReplica, ListedRule, ListedService, ListedServices, ListedSource, Mode, Node, NodeEncryption,
+    NodeId, Port, Replica, ReplicaId, Service, ServiceKey, ServiceSpec, Timestamp, UnreachableReason,
 };
 
 use crate::{
@@ -299,7 +299,10 @@ impl<C: Codec> Manager<C> {
             .replicas_of(&service.key)
             .any(|it| self.observed.replica(it.id).is_some_and(|seen| seen.listens))
             || !has_ready && self.directory.services.get(&service.key).is_some_and(|it| it.listens);
+        // Programs connect back to their callers, so the address must lead to the calling replica, also an unready one.
+        let is_single = service.spec.mode == Mode::Replicated && service.spec.replicas <= 1;
         ListedService {
+            calls_from_virtual_address: is_single && serve_unready,
             virtual_address,
             listens,
             ports,

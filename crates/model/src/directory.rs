@@ -125,6 +125,8 @@ pub struct ListedService {
     pub networks: Vec<Name>,
     /// See [`crate::ServiceSpec::serve_unready`].
     pub serve_unready: bool,
+    /// Whether other replicas see the virtual address as the source of this service's connections.
+    pub calls_from_virtual_address: bool,
     /// Whether the role `ci` has deployed the service, so that its published ports yield to programs of the host.
     pub is_restricted: bool,
 }

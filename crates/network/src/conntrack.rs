@@ -26,6 +26,7 @@ use crate::{
     firewall::{
         ports::Ports,
         services::{Backend, Balanced, Service, Services},
+        sources::Sources,
     },
     ip::{IpVersion, sandbox_address},
     netlink::{Error, Socket, message::Batch},
@@ -163,6 +164,24 @@ pub(crate) fn delete_refused(
         }
     }
     Ok(deleted)
+}
+
+/// Deletes the UDP flows that come from one of these virtual addresses, unless it still stands for their caller. A server
+/// that keeps sending to the same port of the address would otherwise never reach the next replica.
+pub(crate) fn delete_former_callers(
+    socket: &mut Socket,
+    versions: &[IpVersion],
+    addresses: &BTreeSet<Ipv4Addr>,
+    sources: &Sources,
+) -> Result<(), Error> {
+    for (_, flow) in flows(socket, versions, &[Scope::all(Protocol::Udp)].into())? {
+        let present = sandbox_address(flow.source.0).and_then(|caller| sources.get(&caller));
+        let seen = sandbox_address(flow.reply_destination.0);
+        if seen.is_some_and(|seen| addresses.contains(&seen) && present != Some(&seen)) {
+            delete(socket, &flow)?;
+        }
+    }
+    Ok(())
 }
 
 impl Flow {

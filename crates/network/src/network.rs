@@ -86,6 +86,8 @@ struct Balancer {
     has_new_rules: bool,
     /// Flows that may have to be deleted since the last publication.
     stale_scopes: BTreeSet<Scope>,
+    /// Virtual addresses that may still be the source of flows from former callers.
+    reduced_sources: BTreeSet<Ipv4Addr>,
     /// The subnets of all backends that services ever had: our own, and those of all hosts that were ever connected.
     sandbox_subnets: BTreeSet<Subnet>,
     /// The dropped connections with lost hosts, by the subnets of these.
@@ -143,6 +145,7 @@ impl Network {
             flows,
             has_new_rules: false,
             stale_scopes: BTreeSet::new(),
+            reduced_sources: BTreeSet::new(),
             sandbox_subnets,
             dropped: BTreeMap::new(),
             challenger: Challenger::open(versions),

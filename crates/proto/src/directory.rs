@@ -106,6 +106,7 @@ pub(crate) fn listed_service((key, listed): (&ServiceKey, &Arc<ListedService>)) 
         holds: listed.holds,
         listens: listed.listens,
         serve_unready: listed.serve_unready,
+        calls_from_virtual_address: listed.calls_from_virtual_address,
         restricted: listed.is_restricted,
     }
 }
@@ -132,6 +133,7 @@ impl TryFrom<wire::ListedService> for (ServiceKey, Arc<ListedService>) {
             aliases: wire.aliases,
             networks: field::each_parsed(&wire.networks, "networks")?,
             serve_unready: wire.serve_unready,
+            calls_from_virtual_address: wire.calls_from_virtual_address,
             is_restricted: wire.restricted,
         };
         Ok((field::required(wire.key, "key")?, Arc::new(listed)))

@@ -78,6 +78,8 @@ pub(crate) fn spawn(
                     let connected = new_directory.map_or(Ok(()), |directory| host.connect(&directory));
                     // Before the ports, which lead to new replicas.
                     if let Some(policies) = policies {
+                        // The policies hold back the first connection of a new caller until its source is translated.
+                        host.translate_sources(&services)?;
                         host.network.restrict(&policies)?;
                     }
                     host.publish(&ports, &services)?;

@@ -93,6 +93,17 @@ impl Host {
             .map(|found| ObservedIpv6 { address: found.address, ports: found.ports.into_iter().collect() }))
     }
 
+    /// Makes the replicas of this node see the virtual addresses of the callers that have one as their source.
+    pub(crate) fn translate_sources(
+        &self,
+        services: &BTreeMap<ServiceKey, ServiceEndpoints>,
+    ) -> Result<(), network::Error> {
+        let sources = services.values().flat_map(|service| {
+            service.represented.iter().filter_map(|replica| Some((*replica, service.listed.virtual_address?)))
+        });
+        self.network.translate_sources(sources.collect())
+    }
+
     /// Replaces all published ports, virtual addresses and names.
     pub(crate) fn publish(
         &self,

@@ -399,6 +399,9 @@ fn service(key: &ServiceKey, listed: &ListedService) -> String {
     if listed.serve_unready {
         rules += &format!(" {key} serves unready");
     }
+    if listed.calls_from_virtual_address {
+        rules += &format!(" {key} calls from its address");
+    }
     if listed.prefer_local {
         rules += &format!(" {key} prefers local");
     }

@@ -15,20 +15,21 @@
 //! | `ports`     | input, after filters | moves VXLAN packets to another port while WireGuard has theirs |
 //! | `sources`   | output, raw          | sends all VXLAN packets from one port |
 //! | `redirects` | output, filter       | drops ICMP errors that would mislead sandboxes; refuses connections of the host to virtual addresses |
-//! | `leave`     | postrouting, srcnat  | uses the host's address as the source if replies must return through it |
+//! | `leave`     | postrouting, srcnat  | uses the host's address as the source if replies must return through it; gives callers their virtual addresses |
 //!
 //! Packets between sandboxes of one host pass these chains too, because sandboxes have a route to each other through
 //! the bridge's address. Replies are therefore translated back, and backends see the client's own address.
 //!
 //! With an overlay, [`super::tunnel`] adds rules for the tunnels, the chain `ports`, and sets of the hosts at their
-//! other ends. [`super::ports`], [`super::virtual_addresses`], [`super::resolver`], [`super::hairpins`] and
-//! [`super::lost_connections`] explain their rules and sets.
+//! other ends. [`super::ports`], [`super::virtual_addresses`], [`super::resolver`], [`super::hairpins`],
+//! [`super::sources`] and [`super::lost_connections`] explain their rules and sets.
 
 use std::net::Ipv4Addr;
 
 use super::{
     hairpins, lost_connections, ports, resolver,
     rule::{Rule, Want, state},
+    sources,
     table::{FORWARD, Family, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING, Table},
     tunnel::{self, TunnelConfig},
     virtual_addresses,
@@ -44,7 +45,8 @@ const VIRTUAL_ADDRESSES_ID: u32 = 5;
 const HAIRPINS_ID: u32 = 6;
 pub(super) const MOVED_PEERS_ID: u32 = 7;
 const LOST_CONNECTIONS_ID: u32 = 8;
-pub(super) const FIRST_FREE_SET_ID: u32 = 11;
+const CALLERS_ID: u32 = 11;
+pub(super) const FIRST_FREE_SET_ID: u32 = 12;
 
 pub(super) const RAW: i32 = -300;
 pub(super) const DESTINATION_NAT: i32 = -100;
@@ -98,6 +100,7 @@ fn sets(table: &mut Table<'_>) {
     ports::sets(table, REFUSED_IDS);
     virtual_addresses::sets(table, IpVersion::V4, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
     hairpins::set(table, IpVersion::V4, HAIRPINS_ID);
+    sources::map(table, IpVersion::V4, CALLERS_ID);
 }
 
 fn before_routing(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
@@ -196,7 +199,7 @@ pub(super) fn create_leave(table: &mut Table<'_>) {
     table.base_chain("leave", Hook { chain_type: "nat", number: POSTROUTING, priority: SOURCE_NAT });
 }
 
-/// Adds rules to `leave` that let replies return through this host.
+/// Adds rules to `leave` that let replies return through this host, and that give callers their virtual addresses.
 pub(super) fn translate_sources(
     table: &mut Table<'_>,
     names: &Names,
@@ -204,6 +207,7 @@ pub(super) fn translate_sources(
     base_config: &BaseConfig,
 ) {
     hairpins::masquerade(table, names, version);
+    sources::translate(table, names, version);
     if base_config.tunnel_config.is_some() {
         tunnel::leave(table, names, version, base_config.subnet);
     }

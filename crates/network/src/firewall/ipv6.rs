@@ -10,6 +10,7 @@ use super::{
     base::{self, BaseConfig, DESTINATION_NAT, FILTER, RAW},
     hairpins, lost_connections, ports,
     rule::Rule,
+    sources,
     table::{Family, Hook, INPUT, OUTPUT, PREROUTING, Table},
     tunnel, virtual_addresses,
 };
@@ -21,6 +22,7 @@ const HAIRPINS_ID: u32 = 2;
 const LOST_CONNECTIONS_ID: u32 = 3;
 const VIRTUAL_SERVICES_ID: u32 = 4;
 const VIRTUAL_ADDRESSES_ID: u32 = 5;
+const CALLERS_ID: u32 = 7;
 
 /// Returns the table with its sets. `sandboxes` are the addresses of all sandboxes of this host.
 pub(super) fn sets(names: &Names, sandboxes: impl Iterator<Item = Ipv4Addr>) -> Table<'_> {
@@ -29,6 +31,7 @@ pub(super) fn sets(names: &Names, sandboxes: impl Iterator<Item = Ipv4Addr>) -> 
     ports::maps(&mut table, V6, SERVICES_IDS);
     virtual_addresses::sets(&mut table, V6, VIRTUAL_SERVICES_ID, VIRTUAL_ADDRESSES_ID);
     hairpins::set(&mut table, V6, HAIRPINS_ID);
+    sources::map(&mut table, V6, CALLERS_ID);
     hairpins::add(&mut table, V6, sandboxes);
     table
 }

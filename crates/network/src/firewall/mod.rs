@@ -24,6 +24,7 @@ mod resolver;
 mod restrict;
 mod rule;
 pub(crate) mod services;
+pub(crate) mod sources;
 mod table;
 mod transaction;
 pub(crate) mod tunnel;
@@ -74,6 +75,8 @@ pub(crate) struct Firewall {
     /// The number in the names of the newest chains of services.
     serial: u32,
     policies: AppliedPolicies,
+    /// `None` until the first sources: those of an earlier process are kept.
+    sources: Option<sources::Sources>,
     /// The bridge ports of sandboxes and their addresses.
     allowed_ports: BTreeMap<String, Ipv4Addr>,
     /// `false` on a kernel without nf_tables for bridges.
@@ -136,6 +139,7 @@ impl Firewall {
             publications: 0,
             serial: 0,
             policies: AppliedPolicies::default(),
+            sources: None,
             allowed_ports,
             has_antispoofing: true,
             supports_affinity: None,
@@ -186,6 +190,9 @@ impl Firewall {
         let mut table = base::static_rules(names, &self.base_config, sandboxes);
         if self.has_ipv6() {
             table.batch.append(self.ipv6_sets(names).batch);
+        }
+        if let Some(known) = &self.sources {
+            self.versions.iter().for_each(|version| sources::fill(&mut table, *version, known));
         }
         table
     }
@@ -294,6 +301,7 @@ impl Firewall {
     pub(crate) fn remove(&mut self) -> Result<(), Error> {
         remove_tables(&self.names.clone(), |batch| self.commit(batch))?;
         self.applied = None;
+        self.sources = None;
         self.policies = AppliedPolicies::default();
         self.retired = Retired::default();
         self.allowed_ports = BTreeMap::new();

@@ -1,5 +1,7 @@
 //! Publishes services and enforces policies, and deletes the flows that contradict them.
 
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
 use super::{Balancer, Network};
 use crate::{
     Policies, Protocol, Published, VirtualService,
@@ -25,6 +27,20 @@ impl Network {
             let deleted = conntrack::delete_refused(&mut balancer.flows, versions, policies, &host)?;
             tracing::debug!(deleted, "connections that policies refuse were ended");
             balancer.has_new_rules = false;
+        }
+        Ok(())
+    }
+
+    /// Makes connections from exactly these addresses appear to the sandboxes of this host as coming from a virtual
+    /// address. Policies still apply to the real address. The sources of an earlier process stay until the first call.
+    pub fn translate_sources(&self, sources: BTreeMap<Ipv4Addr, Ipv4Addr>) -> Result<(), Error> {
+        let _open = self.require_open()?;
+        let mut balancer = self.balancer.lock();
+        let Balancer { flows, reduced_sources, .. } = &mut *balancer;
+        reduced_sources.extend(self.firewall.lock().translate_sources(&sources)?);
+        if !reduced_sources.is_empty() {
+            conntrack::delete_former_callers(flows, self.factory.versions(), reduced_sources, &sources)?;
+            reduced_sources.clear();
         }
         Ok(())
     }

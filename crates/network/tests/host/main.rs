@@ -27,5 +27,6 @@ mod reach;
 mod resolver;
 mod routing;
 mod shares;
+mod sources;
 mod static_rules;
 mod virtual_addresses;

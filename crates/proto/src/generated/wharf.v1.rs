@@ -12480,6 +12480,9 @@ pub mod directory {
         /// Whether its replicas are known to open a TCP port.
         #[prost(bool, tag = "17")]
         pub listens: bool,
+        /// Whether other replicas see the virtual address as the source of its connections.
+        #[prost(bool, tag = "27")]
+        pub calls_from_virtual_address: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

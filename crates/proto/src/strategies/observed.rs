@@ -390,6 +390,7 @@ pub(crate) fn directory_news() -> impl Strategy<Value = DirectoryUpdate> {
                     networks: aliases.iter().filter_map(|alias: &String| alias.parse().ok()).collect(),
                     aliases,
                     serve_unready,
+                    calls_from_virtual_address: serve_unready != dual_stack,
                     is_restricted: dual_stack != prefer_local,
                     ..routing
                 })

@@ -100,7 +100,8 @@ fn template(options: &[&str]) -> ReplicaTemplate {
     template
 }
 
-/// Parses the options `split=PERCENT`, `local`, `holds` and `serve-unready` of a service that publishes port 8080.
+/// Parses the options `split=PERCENT`, `local`, `holds`, `serve-unready` and `represents` of a service that publishes
+/// port 8080.
 pub(super) fn listed(options: &[&str]) -> ListedService {
     let percent = options.iter().find_map(|option| option.strip_prefix("split=")?.parse().ok());
     ListedService {
@@ -108,6 +109,7 @@ pub(super) fn listed(options: &[&str]) -> ListedService {
         split: percent.map(|percent| Split { new: RevisionNumber(2), old: RevisionNumber(1), percent }),
         prefer_local: options.contains(&"local"),
         holds: options.contains(&"holds"),
+        calls_from_virtual_address: options.contains(&"represents"),
         serve_unready: options.contains(&"serve-unready"),
         ..ListedService::default()
     }

@@ -278,6 +278,9 @@ impl Dialogue {
                 Action::Balance { serial, services, .. } => {
                     self.last_balance = *serial;
                     lines.push(short(&action.to_string()));
+                    for (key, service) in services.iter().filter(|(_, of)| !of.represented.is_empty()) {
+                        lines.push(format!("  {} represents {:?}", key.name, service.represented));
+                    }
                     for (key, service) in services.iter().filter(|(_, service)| service.listed.prefer_local) {
                         lines.push(format!("  {} leads to {:?}", key.name, service.backends(|_| true)));
                         if service.listed.split.is_some() {

@@ -112,14 +112,25 @@ impl Rule {
 
     /// `snat ip to address fully-random`; see [`Rule::masquerade`].
     pub(crate) fn translate_source(self, address: Ipv4Addr) -> Rule {
-        const TO_SOURCE: u32 = 0;
         const FULLY_RANDOM: u32 = 1 << 4;
+        let octets = self.version.octets(address);
+        self.load(&octets).snat(FULLY_RANDOM)
+    }
+
+    /// `snat ip to ip saddr map @map`; the port is kept if it is free.
+    pub(crate) fn map_source(self, map: &str) -> Rule {
+        let (offset, length) = End::Source.position(self.version);
+        self.payload(NETWORK_HEADER, offset, length, reg::REG_1).lookup(map, None, Some(reg::REG_1)).snat(0)
+    }
+
+    fn snat(self, flags: u32) -> Rule {
+        const TO_SOURCE: u32 = 0;
         let version = self.version;
-        self.load(&version.octets(address)).expression("nat", |nat| {
+        self.expression("nat", |nat| {
             nat.be32(attr::NAT_TYPE, TO_SOURCE);
             nat.be32(attr::NAT_FAMILY, version.family().into());
             nat.be32(attr::NAT_REG_ADDR_MIN, reg::REG_1);
-            nat.be32(attr::NAT_FLAGS, FULLY_RANDOM);
+            nat.be32(attr::NAT_FLAGS, flags);
         })
     }
 
