@@ -86,7 +86,10 @@ fn records(endpoints: &ServiceEndpoints) -> ServiceRecords {
     // Without ready replicas, the record stays: some clients resolve a name only when they start.
     let is_served = released.is_empty() || !released.is_disjoint(&endpoints.with_ipv6);
     let virtual_ipv6 = endpoints.listed.virtual_address.filter(|_| endpoints.listed.dual_stack && is_served);
+    // Servers compare the names of their callers with full host names.
+    let full_name = endpoints.listed.aliases.iter().find(|alias| alias.contains('.'));
     ServiceRecords {
+        reverse_alias: full_name.filter(|_| endpoints.listed.calls_from_virtual_address).cloned(),
         virtual_address: endpoints.listed.virtual_address,
         slots: by_number(&endpoints.slots, |address| released.contains(address)),
         starting: by_number(endpoints.starting.iter().chain(&endpoints.slots), |address| {

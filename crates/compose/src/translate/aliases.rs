@@ -12,6 +12,9 @@ use super::draft::Draft;
 use super::field::Field;
 use super::workloads::Workload;
 
+/// Limit of the aliases of a service in manifests.
+const MAX_ALIASES: usize = 64;
+
 /// The callers for which Docker resolves a name.
 #[derive(Clone, PartialEq, Eq)]
 enum Scope<'a> {
@@ -101,5 +104,23 @@ fn names_of<'a>(context: &Context<'a>, workload: &Workload<'a>) -> Vec<(String, 
     if service.get("container_name").is_none() && is_alias(&generated.to_ascii_lowercase()) {
         add(&generated, service, everywhere());
     }
+    let container = service.text_at("container_name").unwrap_or(&generated);
+    let mut full = full_names(context, workload, [container, service.key]);
+    full.retain(|name| is_alias(name) && names.iter().all(|(known, ..)| known != name));
+    full.truncate(MAX_ALIASES.saturating_sub(names.len()));
+    // The first alias with a dot is the answer to reverse lookups.
+    full.into_iter().map(|name| (name, service, everywhere())).chain(names).collect()
+}
+
+/// Returns each of these names with each network of the workload as its domain.
+fn full_names<'a>(context: &Context<'a>, workload: &Workload<'a>, hosts: [&str; 2]) -> Vec<String> {
+    let joined = context.networks.of_workload(workload);
+    let mut names = Vec::new();
+    for network in context.root.map("networks").filter(|network| joined.contains(network.key)) {
+        let given = network.text_at("name").or(network.flag("external").map(|_| network.key));
+        let domain = given.map_or_else(|| format!("{}_{}", context.project.name, network.key), str::to_owned);
+        names.extend(hosts.map(|host| format!("{host}.{domain}").to_ascii_lowercase()));
+    }
+    names.dedup();
     names
 }

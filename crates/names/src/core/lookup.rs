@@ -17,8 +17,8 @@ pub enum Subject<'z> {
     Addresses(BTreeSet<(Ipv4Addr, bool)>),
     /// A named port of a service, or of one of its slots.
     Port(Service<'z>, Option<u32>, &'z ServicePort),
-    /// An address of the zone, as a name in `in-addr.arpa` or `ip6.arpa`.
-    Address(&'z Owner),
+    /// An address of the zone, as a name in `in-addr.arpa` or `ip6.arpa`, and the alias under which the caller knows it.
+    Address(&'z Owner, Option<&'z str>),
     /// An empty non-terminal: a name that has subdomains but no records, such as a namespace.
     Empty,
     /// A name that this resolver is responsible for, and that does not exist.
@@ -34,7 +34,8 @@ pub enum Subject<'z> {
 pub fn find<'z>(zone: &'z Zone, caller: Ipv4Addr, labels: &[&str]) -> Subject<'z> {
     let namespace = zone.namespace_of(caller);
     if let Some(address) = reverse_address(labels) {
-        return zone.owner(address).map_or(Subject::Foreign, Subject::Address);
+        let subject = |owner| Subject::Address(owner, zone.reverse_alias(namespace, owner));
+        return zone.owner(address).map_or(Subject::Foreign, subject);
     }
     let (relative, is_in_domain) = match labels {
         [relative @ .., "wharf", "internal"] => (relative, true),

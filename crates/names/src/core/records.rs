@@ -63,9 +63,9 @@ pub fn answer(subject: &Subject<'_>, question: &Question, random: usize) -> Opti
         Subject::Port(service, slot, port) if asks(TYPE_SRV) => {
             add_srv(&mut answer, &name, service, *slot, port, random);
         }
-        Subject::Address(owner) if asks(TYPE_PTR) => {
+        Subject::Address(owner, alias) if asks(TYPE_PTR) => {
             let ttl = if owner.slot.is_some() { REPLICA_TTL_S } else { VIRTUAL_TTL_S };
-            let target = RData::PTR(PTR(owner_name(owner)));
+            let target = RData::PTR(PTR(alias.map_or_else(|| owner_name(owner), dns_name)));
             answer.answers.push(ResourceRecord::new(name, CLASS::IN, ttl, target));
         }
         Subject::Domain if asks(TYPE_SOA) => answer.answers.push(soa_record(question)),
@@ -73,7 +73,7 @@ pub fn answer(subject: &Subject<'_>, question: &Question, random: usize) -> Opti
         | Subject::Service(..)
         | Subject::Addresses(_)
         | Subject::Port(..)
-        | Subject::Address(_)
+        | Subject::Address(..)
         | Subject::Empty => {}
     }
     if answer.answers.is_empty() {

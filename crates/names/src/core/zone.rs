@@ -47,6 +47,8 @@ pub struct ServiceRecords {
     pub ports: BTreeSet<ServicePort>,
     /// Further names, in lower case.
     pub aliases: Vec<String>,
+    /// The alias that reverse lookups of the virtual address return within the namespace.
+    pub reverse_alias: Option<String>,
     pub networks: Vec<Name>,
 }
 
@@ -173,6 +175,16 @@ impl Zone {
             services.map(move |(name, records)| Service { namespace, name, records })
         });
         from_prefix.take_while(move |service| service.name.as_str().starts_with(prefix))
+    }
+
+    /// Returns the alias by which callers of a namespace know the owner of a virtual address.
+    pub fn reverse_alias(&self, namespace: &str, owner: &Owner) -> Option<&str> {
+        let is_known = owner.slot.is_none() && owner.service.namespace.as_str() == namespace;
+        self.service(namespace, owner.service.name.as_str())
+            .filter(|_| is_known)?
+            .records
+            .reverse_alias
+            .as_deref()
     }
 
     pub fn owner(&self, address: Ipv4Addr) -> Option<&Owner> {

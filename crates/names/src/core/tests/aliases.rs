@@ -65,3 +65,25 @@ fn a_replica_that_is_alone_finds_itself_by_the_name_of_its_service() {
         check_in(&zone, address, &[(name, expected), ("web", "10.8.0.2")]);
     }
 }
+
+#[test]
+fn reverse_lookup_of_a_virtual_address_returns_its_alias_only_within_the_namespace() {
+    let alias = "shop-app-1.shop_default";
+    let records = ServiceRecords {
+        aliases: vec![alias.to_owned()],
+        reverse_alias: Some(alias.to_owned()),
+        ..service(Some([10, 8, 0, 1]), &[(1, &[[10, 1, 0, 1]])], &[])
+    };
+    let zone =
+        Zone::new([(key("shop", "app"), records)].into(), [(SHOP, caller(key("shop", "db"), None))].into());
+    for (caller, address, expected) in [
+        (SHOP, "1.0.8.10", alias),
+        (SHOP, "1.0.1.10", "1.app.shop.wharf.internal"),
+        (UNKNOWN, "1.0.8.10", "app.shop.wharf.internal"),
+    ] {
+        let question = query(&format!("{address}.in-addr.arpa PTR"));
+        let answer = describe(&decide(&zone, caller, &question, Transport::Udp, 0));
+        assert!(answer.contains(&format!("={expected} ")), "{answer}");
+    }
+    check_in(&zone, SHOP, &[(alias, "10.8.0.1")]);
+}
