@@ -99,6 +99,12 @@ impl User {
         resolve(user, passwd, group)
     }
 
+    /// Returns the supplementary groups of the user's processes. They include the primary group, which a setgid program
+    /// could otherwise shed (CVE-2022-36109).
+    pub fn groups(&self) -> Vec<u32> {
+        [self.gid].into_iter().chain(self.additional_gids.iter().copied()).collect()
+    }
+
     /// Adds supplementary groups.
     pub fn with_groups(mut self, gids: &[u32]) -> User {
         self.additional_gids.extend(gids.iter().filter(|gid| **gid != self.gid));

@@ -18,7 +18,7 @@ pub(super) fn mounts(asked_by: &Source<'_>) -> Result<Vec<oci::Mount>, OciSpecEr
     let shm_kib = asked_by.container.shm_size.map_or(DEFAULT_SHM_KIB, |size| size.0.div_ceil(1 << 10));
     let mut mounts = vec![
         filesystem("/proc", "proc", &["nosuid", "noexec", "nodev"])?,
-        filesystem("/dev", "tmpfs", &["nosuid", "noexec", "strictatime", "mode=755", "size=64k"])?,
+        filesystem("/dev", "tmpfs", &["nosuid", "noexec", "strictatime", "mode=755", "size=64m"])?,
         filesystem(
             "/dev/pts",
             "devpts",

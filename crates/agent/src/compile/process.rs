@@ -21,11 +21,7 @@ pub(super) fn process(
     let user = source.user;
     // Without ambient capabilities, other users than root have none after exec. Only the bounding set remains.
     let held = if user.uid == 0 { capabilities.clone() } else { oci::Capabilities::new() };
-    let user = UserBuilder::default()
-        .uid(user.uid)
-        .gid(user.gid)
-        .additional_gids(user.additional_gids.clone())
-        .build()?;
+    let user = UserBuilder::default().uid(user.uid).gid(user.gid).additional_gids(user.groups()).build()?;
     let capabilities = LinuxCapabilitiesBuilder::default()
         .bounding(capabilities)
         .permitted(held.clone())

@@ -16,6 +16,10 @@ use model::{Assignment, HostAddress, ReplicaId};
 use super::{Host, HostError, make_dir, users::UserMapping};
 use crate::compile::EtcFiles;
 
+/// The first lines of `/etc/hosts`, as under Docker.
+const STANDARD_HOSTS: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n\
+    fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
+
 impl Host {
     pub(super) fn write_etc(
         &self,
@@ -84,9 +88,7 @@ fn hosts(address: Ipv4Addr, name: &str, extra: &BTreeMap<String, HostAddress>, g
     let extra: String = extra.iter().map(line).collect();
     // Programs find the full name through the short one, as `hostname -f` does.
     let short = name.split_once('.').map(|(short, _)| format!(" {short}")).unwrap_or_default();
-    format!(
-        "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n{address}\t{name}{short}\n{extra}"
-    )
+    format!("{STANDARD_HOSTS}{address}\t{name}{short}\n{extra}")
 }
 
 /// Returns the file for a replica. Its only resolver is that of the node, which forwards other names to the resolvers

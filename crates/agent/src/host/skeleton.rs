@@ -1,4 +1,4 @@
-//! The lowest layer of every container: the mount points that all containers need.
+//! The lowest layer of every container: the mount points that all containers need, and the files that Docker adds.
 //!
 //! Few images have all of them. Creating them in the container's own layer would copy `/etc` at each start and cost an
 //! inode for each, half as much as the mounts themselves. Files of the image hide those of this layer.
@@ -6,15 +6,16 @@
 use std::{
     fs::{self, File, Permissions},
     io,
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{PermissionsExt, symlink},
     path::Path,
 };
 
 use super::{HostError, make_dir};
 
 const DIRECTORIES: [&str; 4] = ["dev", "etc", "proc", "sys"];
-/// The files of `etc.rs`.
-const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
+/// The files of `etc.rs`, and the one by which programs recognize a container, with their modes.
+const FILES: [(&str, u32); 4] =
+    [("etc/hostname", 0o644), ("etc/hosts", 0o644), ("etc/resolv.conf", 0o644), (".dockerenv", 0o755)];
 
 /// Creates the missing files and directories. Existing ones must not change, because running containers have them
 /// mounted.
@@ -24,14 +25,18 @@ pub(super) fn make(path: &Path) -> Result<(), HostError> {
         make_dir(&directory)?;
         allow(&directory, 0o755)?;
     }
-    for file in FILES {
+    for (file, mode) in FILES {
         let file = path.join(file);
         // Truncating the file would be a change.
         let made = File::options().create(true).append(true).open(&file);
         made.map_err(|source| HostError::Write { path: file.clone(), source })?;
-        allow(&file, 0o644)?;
+        allow(&file, mode)?;
     }
-    Ok(())
+    let mtab = path.join("etc/mtab");
+    match mtab.is_symlink() {
+        true => Ok(()),
+        false => symlink("/proc/mounts", &mtab).map_err(|source| HostError::Write { path: mtab, source }),
+    }
 }
 
 /// Sets the mode that containers see, regardless of the umask.
@@ -60,6 +65,7 @@ mod tests {
         assert_eq!(fs::metadata(&hosts).unwrap().modified().unwrap(), changed);
         let mode = |name: &str| fs::metadata(dir.path().join(name)).unwrap().permissions().mode() & 0o7777;
         assert_eq!(DIRECTORIES.map(mode), [0o755; 4]);
-        assert_eq!(FILES.map(mode), [0o644; 3]);
+        assert_eq!(FILES.map(|(name, _)| (name, mode(name))), FILES);
+        assert_eq!(fs::read_link(dir.path().join("etc/mtab")).unwrap(), Path::new("/proc/mounts"));
     }
 }

@@ -60,7 +60,11 @@ const LINKS: [(&str, &str); 5] = [
 
 /// Creates the contents of a new `/dev`. It must already be attached, as bind mounts in it require.
 pub(super) fn fill_dev(dev: &OwnedFd, plan: &Plan) -> Result<(), Failure> {
-    for (name, target) in LINKS {
+    // A spec may list a standard device itself, for example with another mode.
+    let listed = |name: &str| plan.devices.iter().any(|node| node.name == name);
+    // The container's terminal is the first one of its devpts.
+    let console = (plan.terminal && !listed("console")).then_some(("console", "pts/0"));
+    for (name, target) in LINKS.into_iter().chain(console) {
         rustix::fs::symlinkat(target, dev, name).at(Step::Device, format_args!("/dev/{name}"))?;
     }
     for directory in ["pts", "shm", "mqueue"] {
@@ -77,8 +81,6 @@ pub(super) fn fill_dev(dev: &OwnedFd, plan: &Plan) -> Result<(), Failure> {
         uid: 0,
         gid: 0,
     };
-    // A spec may list a standard device itself, for example with another mode.
-    let listed = |name: &str| plan.devices.iter().any(|node| node.name == name);
     let standard = NODES.into_iter().filter(|(name, ..)| !listed(name)).map(standard);
     for node in standard.chain(plan.devices.iter().cloned()) {
         if let Some((directory, _)) = node.name.rsplit_once('/') {

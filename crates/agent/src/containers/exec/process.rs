@@ -62,8 +62,7 @@ fn resolve(host: &Host, id: &runtime::ContainerId, user: &str) -> Result<User, A
 
 /// Changes the user. The runtime then grants the capabilities that this user may have in the container.
 fn change_user(process: &mut Process, user: &User) -> Result<(), ActionError> {
-    let groups = user.additional_gids.clone();
-    let user = UserBuilder::default().uid(user.uid).gid(user.gid).additional_gids(groups).build();
+    let user = UserBuilder::default().uid(user.uid).gid(user.gid).additional_gids(user.groups()).build();
     process.set_user(user.map_err(|error| ActionError::of_node(chain(&error)))?);
     process.set_capabilities(None);
     Ok(())
