@@ -349,6 +349,11 @@ fn oracle_finds_no_silent_difference_from_docker_compose() {
 }
 
 #[test]
+fn oracle_explains_each_difference_that_a_program_sees() {
+    passes("surroundings", &[]);
+}
+
+#[test]
 #[ignore = "it needs the packages of WordPress and MariaDB: tests/run long"]
 fn wordpress_keeps_a_post_and_an_upload() {
     passes("wordpress", &[]);
