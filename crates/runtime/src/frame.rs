@@ -45,8 +45,16 @@ pub(crate) struct ExecPlan {
     pub(crate) process: ProcessPlan,
     /// Rows and columns of a new terminal; otherwise, the request includes three descriptors for stdio.
     pub(crate) terminal: Option<(u16, u16)>,
-    /// Performed instead of the program of `process`.
-    pub(crate) file_operation: Option<crate::FileOperation>,
+    pub(crate) task: ExecTask,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ExecTask {
+    /// The program of the process. It ends with the caller's handle, and its descendants end with it.
+    Program,
+    /// The program of the process. Only the end of the container kills it and its descendants.
+    IndependentProgram,
+    Files(crate::FileOperation),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

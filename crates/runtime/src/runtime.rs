@@ -25,7 +25,7 @@ use rustix::process::{Pid, WaitOptions};
 
 use crate::cgroup::{Groups, Layout};
 use crate::features;
-use crate::frame::{self, Body, ExecPlan, Refusal, Reply, Request};
+use crate::frame::{self, Body, ExecPlan, ExecTask, Refusal, Reply, Request};
 use crate::id::ContainerId;
 use crate::launcher::{self, Context, Launcher};
 use crate::plan::{Plan, ProcessPlan};
@@ -113,7 +113,12 @@ impl Runtime {
 
     /// Runs an additional process in a running container. Dropping the result kills it.
     pub fn exec(&self, request: &ExecRequest) -> Result<Exec, StartError> {
-        self.add_process(request, None)
+        self.add_process(request, ExecTask::Program)
+    }
+
+    /// Like [`Runtime::exec`], but the process outlives its handle, and its descendants outlive the process.
+    pub fn exec_independent(&self, request: &ExecRequest) -> Result<Exec, StartError> {
+        self.add_process(request, ExecTask::IndependentProgram)
     }
 
     /// Like [`Runtime::exec`], but the process performs an operation instead of executing a program. It needs
@@ -123,14 +128,10 @@ impl Runtime {
         request: &ExecRequest,
         operation: FileOperation,
     ) -> Result<Exec, StartError> {
-        self.add_process(request, Some(operation))
+        self.add_process(request, ExecTask::Files(operation))
     }
 
-    fn add_process(
-        &self,
-        request: &ExecRequest,
-        file_operation: Option<FileOperation>,
-    ) -> Result<Exec, StartError> {
+    fn add_process(&self, request: &ExecRequest, task: ExecTask) -> Result<Exec, StartError> {
         let process = ProcessPlan::of_exec(request)?;
         let (terminal, fds): (_, Vec<BorrowedFd<'_>>) = match &request.stdio {
             ExecStdio::Tty(size) => (Some((size.rows, size.columns)), Vec::new()),
@@ -138,7 +139,7 @@ impl Runtime {
                 (None, vec![stdin.as_fd(), stdout.as_fd(), stderr.as_fd()])
             }
         };
-        let plan = ExecPlan { id: request.id.clone(), process, terminal, file_operation };
+        let plan = ExecPlan { id: request.id.clone(), process, terminal, task };
         let reply = self.send(Request::Exec(Box::new(plan)), Vec::new(), &fds)?;
         match frame::receive_reply(reply.as_fd())? {
             Some((Reply::ExecStarted { pid }, fds)) => Exec::new(pid, reply, fds).ok_or(StartError::Lost),

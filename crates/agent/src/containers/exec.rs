@@ -2,7 +2,7 @@
 
 use agent_core::{ActionError, ContainerId};
 use error_chain::chain;
-use proto::v1::{ExecSettings, file_operation::Operation};
+use proto::v1::{ExecSettings, exec_settings::Lifetime, file_operation::Operation};
 use runtime::{Exec, ExecRequest, ExecStatus, ExecStdio, FileOperation, StartError};
 use tokio::io::Interest;
 
@@ -48,10 +48,7 @@ impl From<StartError> for NotStarted {
 /// Runs a command without input and output. The exit code 0 is a success. Dropping the future kills the command and its
 /// children.
 pub(crate) async fn check(host: &Host, id: &ContainerId, command: &[String]) -> Result<(), ActionError> {
-    let null = || std::fs::OpenOptions::new().read(true).write(true).open("/dev/null");
-    let nulls = (|| Ok::<_, std::io::Error>((null()?, null()?, null()?)))();
-    let (stdin, stdout, stderr) = nulls.map_err(|error| node_error(&error))?;
-    let stdio = ExecStdio::Fds { stdin: stdin.into(), stdout: stdout.into(), stderr: stderr.into() };
+    let stdio = null_stdio()?;
     let command = Command { argv: command.to_vec(), has_values: true, ..Command::default() };
     let mut exec = start(host, id, command, stdio).await.map_err(|error| error.error)?;
     match wait(&mut exec).await.map_err(ActionError::of_node)? {
@@ -59,6 +56,14 @@ pub(crate) async fn check(host: &Host, id: &ContainerId, command: &[String]) -> 
         ExecStatus::Code(code) => Err(ActionError::of_replica(format!("exit code {code}"))),
         ExecStatus::Signal(signal) => Err(ActionError::of_replica(format!("killed by signal {signal}"))),
     }
+}
+
+pub(crate) fn null_stdio() -> Result<ExecStdio, ActionError> {
+    let null = || {
+        let file = std::fs::OpenOptions::new().read(true).write(true).open("/dev/null");
+        file.map(Into::into).map_err(|error| node_error(&error))
+    };
+    Ok(ExecStdio::Fds { stdin: null()?, stdout: null()?, stderr: null()? })
 }
 
 pub(crate) async fn start(
@@ -70,6 +75,7 @@ pub(crate) async fn start(
     let id = id.clone();
     let started = host.blocking(move |host| {
         let operation = file_operation(&command.settings);
+        let lifetime = command.settings.lifetime();
         let sandbox = host.sandbox(id.replica).filter(|_| command.has_values);
         let values =
             sandbox.as_ref().and_then(|sandbox| Some(&sandbox.container(&id.container).ok()?.command_values));
@@ -83,9 +89,10 @@ pub(crate) async fn start(
         }
         let (id, process) = process::compile(host, &id, command)?;
         let request = ExecRequest { id, process, stdio };
-        let started = match operation {
-            Some(operation) => host.runtime.operate_on_files(&request, operation),
-            None => host.runtime.exec(&request),
+        let started = match (operation, lifetime) {
+            (Some(operation), _) => host.runtime.operate_on_files(&request, operation),
+            (None, Lifetime::Call | Lifetime::Staged) => host.runtime.exec(&request),
+            (None, Lifetime::Container | Lifetime::Detached) => host.runtime.exec_independent(&request),
         };
         started.map_err(|mut error| {
             values.inspect(|values| values.hide_program(&mut error, &written));

@@ -26,8 +26,8 @@ impl Attachment {
         Ok(Attachment { replica, events: events.clone(), cause: None })
     }
 
-    /// Ends the attempt with the exit of its command.
-    pub(super) fn end(mut self, cause: ExitCause) {
+    /// Makes the exit of the command the result of the attempt.
+    pub(super) fn record(&mut self, cause: ExitCause) {
         self.cause = Some(cause);
     }
 }

@@ -12,15 +12,16 @@ use proto::v1::{
     self,
     exec_input::Input,
     exec_output::{Exited, Output, Started, exited::How},
+    exec_settings::Lifetime,
     relay_frame::Frame,
 };
 use runtime::{Exec, ExecStatus, ExecStdio, TerminalSize};
 use supervision::contain;
 use tokio::{
     io::{Interest, unix::AsyncFd},
-    sync::mpsc,
+    sync::{mpsc, watch},
     task::JoinSet,
-    time::timeout,
+    time::sleep,
 };
 
 use super::{RelayStream, StreamError, attach::Attachment};
@@ -34,8 +35,10 @@ use crate::{
 
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
 
-/// The time after the command's exit in which remaining output is read. All child processes have ended by then.
+/// The pause in the output that ends it after the command's exit. A descendant can keep the pipe open.
 const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// The output that is read after the command's exit: the largest size of a pipe without privileges, as in pipe(7).
+const OUTPUT_DRAIN_BYTES: usize = 1 << 20;
 
 /// The agent's ends of the command's standard streams.
 struct Pipes {
@@ -54,46 +57,50 @@ pub(super) async fn serve(
     let no_command = || StreamError::Failed("the request has no command".to_owned());
     let (start, settings) = request.into_parts().ok_or_else(no_command)?;
     let container = container_name(&start)?;
-    let attachment = if start.attach { Some(Attachment::claim(replica, events).await?) } else { None };
-    let end_attempt = |cause| {
-        if let Some(attachment) = attachment {
-            attachment.end(cause);
-        }
-    };
+    let mut attachment = if start.attach { Some(Attachment::claim(replica, events).await?) } else { None };
     let id = running(host, replica, container.clone()).await?;
     let started = started(host, replica, &container);
-    // The output of a file operation ends with its process, and that of an attached command with its container. A slow
-    // client must get all of it.
-    let is_finite = settings.file_operation.is_some() || start.attach;
-    let drain_timeout = if is_finite { Duration::MAX } else { OUTPUT_DRAIN_TIMEOUT };
+    let lifetime = settings.lifetime();
+    if lifetime == Lifetime::Staged {
+        stream.send(output(Output::Started(started.clone()))).await?;
+        stream.receive().await?;
+    }
     let (mut command, pipes) = match begin(host, &id, &start, settings).await {
         Ok(started_command) => started_command,
         Err(NotStarted { error, code }) => {
-            end_attempt(ExitCause::NotStarted { reason: error.reason.clone() });
+            if let Some(mut attachment) = attachment {
+                attachment.record(ExitCause::NotStarted { reason: error.reason.clone() });
+            }
             let Some(code) = code else { return Err(StreamError::Failed(error.reason)) };
             stream.send(output(Output::Started(started))).await?;
             return report_failed_start(stream, &error.reason, code, start.tty).await;
         }
     };
     stream.send(output(Output::Started(started))).await?;
+    if lifetime == Lifetime::Detached {
+        return Ok(stream.send(output(Output::Exited(Exited { how: Some(How::Code(0)) }))).await?);
+    }
+    let (exited, has_exited) = watch::channel(false);
     let mut outputs = JoinSet::new();
     for (pipe, is_error) in pipes.outputs {
-        outputs.spawn(contain(pump_out(pipe, is_error, stream.sender())));
+        outputs.spawn(contain(pump_out(pipe, is_error, stream.sender(), has_exited.clone())));
     }
     let (input, waiting) = mpsc::channel(16);
     let feeding = spawn_contained(pump_in(pipes.stdin, waiting));
     let ended = forward_input(&mut command, stream, Some(input)).await;
     feeding.abort();
     let status = ended?;
-    end_attempt(match status {
-        ExecStatus::Code(code) => ExitCause::Code(code as u8),
-        ExecStatus::Signal(signal) => ExitCause::Signal(signal as u8),
-    });
-    let drained = timeout(drain_timeout, async { while outputs.join_next().await.is_some() {} }).await;
-    if drained.is_err() {
-        outputs.abort_all();
+    if let Some(attachment) = &mut attachment {
+        attachment.record(match status {
+            ExecStatus::Code(code) => ExitCause::Code(code as u8),
+            ExecStatus::Signal(signal) => ExitCause::Signal(signal as u8),
+        });
     }
+    let lingering = attachment.filter(|_| lifetime == Lifetime::Staged);
+    exited.send_replace(true);
+    while outputs.join_next().await.is_some() {}
     stream.send(output(Output::Exited(Exited { how: Some(how(status)) }))).await?;
+    while lingering.is_some() && stream.receive().await.is_ok() {}
     Ok(())
 }
 
@@ -130,8 +137,8 @@ pub(super) fn container_name(start: &v1::ExecStart) -> Result<Name, StreamError>
     name.parse().map_err(|error| StreamError::Failed(format!("container {name:?}: {error}")))
 }
 
-/// Forwards input to the command until it exits. If the server closes the stream, the command is dropped and thereby
-/// killed.
+/// Forwards input to the command until it exits. If the server closes the stream, the command is dropped, which
+/// kills it unless its [`Lifetime`] is that of the container.
 async fn forward_input(
     command: &mut Exec,
     stream: &mut RelayStream,
@@ -184,6 +191,10 @@ async fn begin(
         settings,
         term: start.tty.then_some("xterm"),
     };
+    if command.settings.lifetime() == Lifetime::Detached {
+        let command = exec::start(host, id, command, exec::null_stdio()?).await?;
+        return Ok((command, Pipes { stdin: None, outputs: Vec::new() }));
+    }
     if start.tty {
         let size = terminal_size(start.size.as_ref());
         let command = exec::start(host, id, command, ExecStdio::Tty(size)).await?;
@@ -221,12 +232,30 @@ fn pollable(fd: OwnedFd, interest: Interest) -> io::Result<AsyncFd<OwnedFd>> {
     async_fd::owned(fd, interest)
 }
 
-async fn pump_out(pipe: AsyncFd<OwnedFd>, is_error: bool, frames: mpsc::Sender<v1::RelayFrame>) {
+/// Sends output until its end. A slow client gets all that the command has written before its exit.
+async fn pump_out(
+    pipe: AsyncFd<OwnedFd>,
+    is_error: bool,
+    frames: mpsc::Sender<v1::RelayFrame>,
+    mut has_exited: watch::Receiver<bool>,
+) {
     let mut buffer = vec![0; CHUNK_BYTES];
-    // Reading a terminal whose other end is closed returns EIO instead of an end of file.
-    while let Ok(length @ 1..) =
-        pipe.async_io(Interest::READABLE, |fd| Ok(rustix::io::read(fd, &mut buffer[..])?)).await
-    {
+    let mut bytes_since_exit = 0;
+    while bytes_since_exit < OUTPUT_DRAIN_BYTES {
+        let is_draining = *has_exited.borrow();
+        let silence = async {
+            // An error means that the call has ended.
+            let _ = has_exited.wait_for(|has_exited| *has_exited).await;
+            sleep(OUTPUT_DRAIN_TIMEOUT).await;
+        };
+        let read = tokio::select! {
+            biased;
+            read = pipe.async_io(Interest::READABLE, |fd| Ok(rustix::io::read(fd, &mut buffer[..])?)) => read,
+            () = silence => return,
+        };
+        // Reading a terminal whose other end is closed returns EIO instead of an end of file.
+        let Ok(length @ 1..) = read else { return };
+        bytes_since_exit += if is_draining { length } else { 0 };
         let bytes = bytes::Bytes::copy_from_slice(&buffer[..length]);
         let frame = output(if is_error { Output::Stderr(bytes) } else { Output::Stdout(bytes) });
         if frames.send(v1::RelayFrame { frame: Some(frame) }).await.is_err() {

@@ -7172,6 +7172,59 @@ pub struct ExecSettings {
     /// Whether the command is the arguments of the container's entrypoint. An empty one then means those of the container.
     #[prost(bool, tag = "5")]
     pub keep_entrypoint: bool,
+    /// Agents below feature level 23 ignore it.
+    #[prost(enumeration = "exec_settings::Lifetime", tag = "6")]
+    pub lifetime: i32,
+}
+/// Nested message and enum types in `ExecSettings`.
+pub mod exec_settings {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Lifetime {
+        /// The command and its descendants end with the call.
+        Call = 0,
+        /// They run until they or their container end, as under Docker.
+        Container = 1,
+        /// The same, without input and output. The call reports the exit code 0 once the command has started.
+        Detached = 2,
+        /// The command of an attached run starts with the message after `started`, and its container remains until the call
+        /// ends. So files can be copied into the container before the command, and out of it afterwards.
+        Staged = 3,
+    }
+    impl Lifetime {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Call => "LIFETIME_CALL",
+                Self::Container => "LIFETIME_CONTAINER",
+                Self::Detached => "LIFETIME_DETACHED",
+                Self::Staged => "LIFETIME_STAGED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "LIFETIME_CALL" => Some(Self::Call),
+                "LIFETIME_CONTAINER" => Some(Self::Container),
+                "LIFETIME_DETACHED" => Some(Self::Detached),
+                "LIFETIME_STAGED" => Some(Self::Staged),
+                _ => None,
+            }
+        }
+    }
 }
 /// Paths are resolved inside the container. The exit code is 0 for success, and 2 for a failure.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -61,6 +61,11 @@ impl ChildGroup {
         }
     }
 
+    /// Removes the group. Fails if it has processes.
+    pub(crate) fn remove_if_empty(&self) -> io::Result<()> {
+        fs::remove_dir(&self.path)
+    }
+
     /// Kills the remaining processes in the group, and removes it.
     pub(crate) fn end(&self) -> io::Result<()> {
         match fs::remove_dir(&self.path) {

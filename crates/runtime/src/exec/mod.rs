@@ -5,7 +5,7 @@
 //! executed the program.
 //!
 //! The process has its own child cgroup, so all its descendants end with it. They are also killed when the caller drops
-//! its handle, because nothing else would track them.
+//! its handle, because nothing else would track them. Neither holds for [`ExecTask::IndependentProgram`].
 
 mod files;
 
@@ -22,7 +22,7 @@ use rustix::thread::{Gid, Uid};
 
 use crate::cgroup::ChildGroup;
 use crate::failure::{At, Failure, Step};
-use crate::frame::{self, Body, ExecPlan, Refusal, Reply, Request};
+use crate::frame::{self, Body, ExecPlan, ExecTask, Refusal, Reply, Request};
 use crate::launcher::Context;
 use crate::plan::{Plan, ProcessPlan};
 use crate::record::State;
@@ -39,9 +39,12 @@ pub(crate) fn run(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>, reply
             let fds: Vec<_> = [&child.pidfd].into_iter().chain(&terminal).map(AsFd::as_fd).collect();
             let sent = frame::send_reply(reply.as_fd(), &Reply::ExecStarted { pid }, &fds);
             drop(terminal);
-            let status = supervise(&child, group.as_ref(), container.as_ref(), reply, sent.is_ok());
+            let is_independent = matches!(plan.task, ExecTask::IndependentProgram);
+            let lifelines = Vec::from_iter((!is_independent).then_some(reply).into_iter().chain(&container));
+            let status = supervise(&child, group.as_ref(), &lifelines, sent.is_ok());
             // A group that cannot be removed now is removed with the container.
-            let _left = group.map_or(Ok(()), |group| group.end());
+            let _left = group
+                .map_or(Ok(()), |group| if is_independent { group.remove_if_empty() } else { group.end() });
             let _ignored = frame::send_reply(reply.as_fd(), &Reply::ExecEnded { status }, &[]);
         }
         Err(refusal) => {
@@ -52,24 +55,18 @@ pub(crate) fn run(context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>, reply
     sys::exit_now(0)
 }
 
-/// Waits for the process. Kills it with all its descendants as soon as the caller is gone, or `container` has ended.
-fn supervise(
-    child: &Cloned,
-    group: Option<&ChildGroup>,
-    container: Option<&OwnedFd>,
-    reply: &OwnedFd,
-    caller: bool,
-) -> i32 {
-    let mut caller = caller;
+/// Waits for the process. Kills it with all its descendants as soon as one of the `lifelines` is readable: the caller is
+/// gone, or the container has ended.
+fn supervise(child: &Cloned, group: Option<&ChildGroup>, lifelines: &[&OwnedFd], mut is_wanted: bool) -> i32 {
     loop {
-        if !caller {
+        if !is_wanted {
             // The processes may have ended already.
             let _dead = rustix::process::pidfd_send_signal(&child.pidfd, Signal::KILL);
             let _all_dead = group.map_or(Ok(()), ChildGroup::kill);
         }
         let mut wait = vec![PollFd::new(&child.pidfd, PollFlags::IN)];
-        if caller {
-            wait.extend([reply].into_iter().chain(container).map(|fd| PollFd::new(fd, PollFlags::IN)));
+        if is_wanted {
+            wait.extend(lifelines.iter().map(|fd| PollFd::new(*fd, PollFlags::IN)));
         }
         if rustix::event::poll(&mut wait, None).is_err() {
             continue; // Interrupted; every other error would be our bug, and the loop sees the same state again.
@@ -78,7 +75,7 @@ fn supervise(
             let ended = rustix::process::waitpid(Some(child.pid), WaitOptions::empty());
             return ended.ok().flatten().map_or(0, |(_, status)| status.as_raw());
         }
-        caller = caller && wait[1..].iter().all(|fd| fd.revents().is_empty());
+        is_wanted = is_wanted && wait[1..].iter().all(|fd| fd.revents().is_empty());
     }
 }
 
@@ -120,10 +117,13 @@ struct Inside {
 
 impl Inside {
     fn launch(&self, context: &Context, plan: &ExecPlan, stdio: Vec<OwnedFd>) -> Result<Launched, Failure> {
-        let may_outlive = plan.file_operation.is_some() || self.container.namespaces.has_host_pids();
+        let may_outlive =
+            matches!(plan.task, ExecTask::Files(_)) || self.container.namespaces.has_host_pids();
         let container = may_outlive.then(|| self.target.try_clone()).transpose();
         let container = container.at(Step::Namespaces, "descriptor")?;
-        let group = self.state.groups.add(&format!("exec-{}", std::process::id()))?;
+        // The group of an independent program can outlast this fork, whose pid a later one may get.
+        let kind = if matches!(plan.task, ExecTask::IndependentProgram) { "independent" } else { "exec" };
+        let group = self.state.groups.add(&format!("{kind}-{}", std::process::id()))?;
         match self.launch_in(group.as_ref(), context, plan, stdio) {
             Ok((child, terminal)) => Ok(Launched { child, terminal, group, container }),
             Err(failure) => {
@@ -149,7 +149,7 @@ impl Inside {
         let (ours, theirs) = frame::packet_pair().at(Step::Namespaces, "socket pair")?;
         // Joining a PID namespace affects only children. Other namespaces take effect at once, so the child joins them
         // itself.
-        if plan.file_operation.is_none() {
+        if !matches!(plan.task, ExecTask::Files(_)) {
             join(&self.target, libc::CLONE_NEWPID)?;
         }
         let cloned = sys::clone3(0, group.as_ref().map(AsFd::as_fd)).at(Step::Namespaces, "clone")?;
@@ -263,7 +263,7 @@ impl Inside {
         rustix::thread::set_thread_groups(&[]).at(Step::User, "groups")?;
         rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT).at(Step::User, "root")?;
         rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT).at(Step::User, "root")?;
-        if let Some(operation) = &plan.file_operation {
+        if let ExecTask::Files(operation) = &plan.task {
             let process = files::choose_user(process, &self.container.process);
             return files::perform(operation, &process, plain_stdio(&given.stdio)?, &given.channel);
         }

@@ -9,7 +9,7 @@ use rustix::termios::Winsize;
 use crate::frame::{self, Reply};
 use crate::request::TerminalSize;
 
-/// A running process. Dropping the handle kills it.
+/// A running process. Dropping the handle kills it, unless [`crate::Runtime::exec_independent`] has started it.
 #[derive(Debug)]
 pub struct Exec {
     /// The pid in the host's PID namespace.
