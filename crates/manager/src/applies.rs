@@ -70,6 +70,7 @@ impl<C: Codec> Manager<C> {
             registry,
             facts,
             expects,
+            replaces,
             client_level: _,
         } = declaration;
         let state = self.proposed_state();
@@ -93,7 +94,11 @@ impl<C: Codec> Manager<C> {
         platforms::omit_needless_rule(state, &mut spec.placement);
         // The manifest does not contain the nonce of a requested restart; applying it again must neither undo the
         // restart nor repeat one that was rolled back.
-        spec.template.restart_nonce = runs.map_or(0, |runs| runs.template.restart_nonce);
+        spec.template.restart_nonce = match runs {
+            Some(runs) if replaces == Some(runs.number) => next_nonce(state, &service),
+            Some(runs) => runs.template.restart_nonce,
+            None => 0,
+        };
         // Resolved before the log, which always contains a number: servers of all builds apply the same.
         if let (true, Some(existing)) = (keep_replicas, existing) {
             spec.replicas = existing.spec.replicas;

@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::{
-    AllowRule, Digest, FeatureLevel, FolderSurvey, HostName, Name, ServiceKey, ServiceSpec, ValueSetKey,
-    ValueSetKind, Values, Version,
+    AllowRule, Digest, FeatureLevel, FolderSurvey, HostName, Name, RevisionNumber, ServiceKey, ServiceSpec,
+    ValueSetKey, ValueSetKind, Values, Version,
 };
 
 /// Defines [`Kind`] together with the list of its variants, which therefore cannot miss one.
@@ -157,6 +157,8 @@ pub struct ServiceDeclaration {
     pub facts: NodeFacts,
     /// The version that the service must have, for compare-and-set.
     pub expects: Option<Version>,
+    /// A revision that is replaced even if the template is unchanged. Naming it makes the request idempotent.
+    pub replaces: Option<RevisionNumber>,
     /// The feature level of the client. If it has read the service and sends it back, all newer fields are missing.
     pub client_level: FeatureLevel,
 }
@@ -179,6 +181,7 @@ impl ServiceDeclaration {
             facts: NodeFacts::default(),
             client_level,
             commit: None,
+            replaces: None,
         }
     }
 

@@ -5,8 +5,8 @@
 use std::fmt::Display;
 
 use model::{
-    Amendment, Declaration, FeatureLevel, Kind, Name, NamespaceDeclaration, ObjectKey, ServiceDeclaration,
-    ServiceKey, ValueSetDeclaration, Version,
+    Amendment, Declaration, FeatureLevel, Kind, Name, NamespaceDeclaration, ObjectKey, RevisionNumber,
+    ServiceDeclaration, ServiceKey, ValueSetDeclaration, Version,
 };
 
 use crate::{
@@ -57,6 +57,7 @@ impl From<&ServiceDeclaration> for v1::ServiceDeclaration {
             expects_version: service.expects.map(|version| version.0),
             keep_replicas: service.keep_replicas,
             commit: service.commit.clone(),
+            replaces_revision: service.replaces.map(|number| number.0),
             amendment: service.amendment.as_ref().map(amendment),
             client_level: service.is_copy().then_some(service.client_level.0),
         }
@@ -125,6 +126,7 @@ fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
         annotations: wire.annotations,
         keep_replicas: wire.keep_replicas,
         commit: wire.commit,
+        replaces: wire.replaces_revision.map(RevisionNumber),
         amendment: wire
             .amendment
             .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),

@@ -7570,6 +7570,9 @@ pub struct ServiceDeclaration {
     /// The Git commit of the project. It is recorded with the deploy, and is no change by itself.
     #[prost(string, optional, tag = "9")]
     pub commit: ::core::option::Option<::prost::alloc::string::String>,
+    /// If the service has this revision, it gets a new one even for an unchanged template. Needs feature level 23.
+    #[prost(uint64, optional, tag = "20")]
+    pub replaces_revision: ::core::option::Option<u64>,
 }
 /// Nested message and enum types in `ServiceDeclaration`.
 pub mod service_declaration {
