@@ -35,6 +35,8 @@ pub(crate) struct Directory {
     changed_nodes: ChangeLog<NodeId>,
     services: ListedServices,
     changed_services: ChangeLog<ServiceKey>,
+    /// The jobs that run a command for a service, with that service: [`Service::RUN_OF`].
+    runs_of: BTreeMap<ServiceKey, ServiceKey>,
     proxies: Arc<ListedProxies>,
     /// The version in which `proxies` changed last.
     proxies_version: u64,
@@ -160,6 +162,17 @@ impl Directory {
         }
     }
 
+    /// Records the service for which a job runs. The rules of all services can name that one.
+    fn put_run_of(&mut self, job: &ServiceKey, service: Option<ServiceKey>) {
+        let before = match service.clone() {
+            Some(service) => self.runs_of.insert(job.clone(), service),
+            None => self.runs_of.remove(job),
+        };
+        if before != service {
+            self.dirty_services.extend(self.services.keys().cloned());
+        }
+    }
+
     fn put_proxies(&mut self, proxies: ListedProxies) {
         if *self.proxies != proxies {
             self.version += 1;
@@ -249,6 +262,7 @@ impl<C: Codec> Manager<C> {
             }
         }
         while let Some(key) = self.directory.dirty_services.pop_first() {
+            self.directory.put_run_of(&key, self.state.service(&key).and_then(|service| service.run_of()));
             let listed =
                 self.state.service(&key).cloned().map(|service| Arc::new(self.listed(now, &service)));
             if listed.is_none() {
@@ -357,7 +371,20 @@ impl<C: Codec> Manager<C> {
             self.state.networks_of(service).flat_map(|it| self.state.members_of(it)).collect();
         let of_networks =
             members.into_iter().map(|it| ListedRule { from: ListedSource::Service(it.clone()), ports: None });
-        Some(rules.iter().map(listed).chain(of_networks).collect())
+        let mut all: Vec<ListedRule> = rules.iter().map(listed).chain(of_networks).collect();
+        for (job, caller) in &self.directory.runs_of {
+            let naming =
+                all.iter().filter(|rule| matches!(&rule.from, ListedSource::Service(key) if key == caller));
+            // Replicas of one service reach all its ports.
+            let opened: Vec<_> =
+                naming.map(|rule| rule.ports.clone()).chain((caller == key).then_some(None)).collect();
+            all.extend(
+                opened
+                    .into_iter()
+                    .map(|ports| ListedRule { from: ListedSource::Service(job.clone()), ports }),
+            );
+        }
+        Some(all)
     }
 
     fn listing(&mut self, node: &Node) -> DirectoryEntry {

@@ -215,9 +215,9 @@ impl Run {
         match self.cause {
             RunCause::Change | RunCause::Request { .. } => {}
             RunCause::Schedule { at } => variables.push(("WHARF_SCHEDULED_TIME", schedule::utc(at))),
-            RunCause::Attached { .. } => reduce_to_one_command(&mut template),
+            RunCause::Attached { .. } => template.reduce_to_one_command(),
             RunCause::PreDeploy => {
-                reduce_to_one_command(&mut template);
+                template.reduce_to_one_command();
                 let step = pre_deploy.into_iter().nth(slot.get() as usize - 1);
                 (template.main.command, template.main.args) = match step {
                     Some(step) if step.keep_entrypoint => (None, Some(step.command)),
@@ -232,18 +232,20 @@ impl Run {
     }
 }
 
-/// Removes the parts of a template that belong to a serving replica. The command gets only shared volumes, because
-/// the others have one writer. Sidecars without those remain, because programs often reach their database through one.
-fn reduce_to_one_command(template: &mut ReplicaTemplate) {
-    let is_own = |mount: &Mount| matches!(mount, Mount::Volume { shared: false, .. });
-    template.init.clear();
-    template.sidecars.retain(|sidecar| !sidecar.mounts.iter().any(is_own));
-    template.sidecars.retain(|sidecar| sidecar.restart != Some(RestartWhen::Once));
-    template.main.mounts.retain(|mount| !is_own(mount));
-    template.main.health = Health { ignore_image: true, ..Health::default() };
-    // Probes of sidecars can name the ports.
-    for port in &mut template.ports {
-        (port.publish, port.address, port.local) = (None, None, false);
+impl ReplicaTemplate {
+    /// Removes the parts that belong to a serving replica. The command gets only shared volumes, because the others have
+    /// one writer. Sidecars without those remain, because programs often reach their database through one.
+    pub fn reduce_to_one_command(&mut self) {
+        let is_own = |mount: &Mount| matches!(mount, Mount::Volume { shared: false, .. });
+        self.init.clear();
+        self.sidecars.retain(|sidecar| !sidecar.mounts.iter().any(is_own));
+        self.sidecars.retain(|sidecar| sidecar.restart != Some(RestartWhen::Once));
+        self.main.mounts.retain(|mount| !is_own(mount));
+        self.main.health = Health { ignore_image: true, ..Health::default() };
+        // Probes of sidecars can name the ports.
+        for port in &mut self.ports {
+            (port.publish, port.address, port.local) = (None, None, false);
+        }
     }
 }
 

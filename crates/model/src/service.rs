@@ -348,6 +348,16 @@ pub struct Service {
 }
 
 impl Service {
+    /// The annotation of a job that runs one command for a service of its namespace. Its value is the name of that
+    /// service, and rules that admit the service as a caller also admit the job.
+    pub const RUN_OF: &str = "wharf/run-of";
+
+    /// Returns the service that [`Service::RUN_OF`] names.
+    pub fn run_of(&self) -> Option<ServiceKey> {
+        let name = self.annotations.get(Service::RUN_OF).filter(|_| self.spec.is_job())?.parse().ok()?;
+        Some(ServiceKey { namespace: self.key.namespace.clone(), name })
+    }
+
     /// Returns the IPv6 form of the virtual address if the service is dual-stack.
     pub fn virtual_ipv6_address(&self) -> Option<Ipv6Addr> {
         self.virtual_address.filter(|_| self.spec.dual_stack).map(subnet::ipv6_address)
