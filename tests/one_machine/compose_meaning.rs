@@ -91,10 +91,9 @@ fn names_networks_jobs_and_files_work_as_under_docker() {
     let seen = sh("app", script);
     assert_eq!((seen.code, seen.stdout.as_str()), (0, "hunter2\nhunter2\nran\nhunter2"), "{seen:#?}");
 
-    // A moved tag is used only on request.
-    assert_eq!(sh("hooked", "echo $VERSION").stdout, "1\n");
-    cluster.ok(&["up", "-d", "-f", &format!("{path}/compose.yaml"), "--pull", "always"]);
+    // As after `docker load`, the next deploy has taken the new image.
     assert_eq!(sh("hooked", "echo $VERSION").stdout, "2\n");
+    cluster.ok(&["up", "-d", "-f", &format!("{path}/compose.yaml"), "--pull", "always"]);
     assert_eq!(
         sh("app", "/bin/cat /data/migrated").stdout,
         "hunter2\n",

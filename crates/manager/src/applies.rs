@@ -85,10 +85,12 @@ impl<C: Codec> Manager<C> {
         invalid_uses.extend(sets.resolve(state, &service, &mut spec.template, scope));
         let amendment = amended.and(amendment.as_ref());
         let kept = runs.map(|runs| running::kept_images(runs, spec.image_policy, amendment));
+        let kept = kept.unwrap_or_default();
         unresolved.extend(images.resolve(
             &service,
             &mut spec.template,
-            &kept.unwrap_or_default(),
+            spec.image_policy,
+            &kept,
             &registry,
         )?);
         platforms::omit_needless_rule(state, &mut spec.placement);

@@ -15,11 +15,11 @@
 mod error;
 mod requests;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
-    AccessRole, Name, NeededGrant, PushedName, ReplicaTemplate, RevisionNumber, RoleBinding, RolloutPhase,
-    Route, Scope, Service, ServiceKey, ValueSetKey, ValueSetKind, VolumeKey,
+    AccessRole, Name, NeededGrant, PulledImage, PushedName, ReplicaTemplate, RevisionNumber, RoleBinding,
+    RolloutPhase, Route, Scope, Service, ServiceKey, ValueSetKey, ValueSetKind, VolumeKey,
 };
 use reference::Reference;
 use store::{PushedImageLookup, State};
@@ -117,6 +117,22 @@ impl<'a> GrantCheck<'a> {
                 matches!(found, PushedImageLookup::Found(image) if matches(&image.name))
             })
         })
+    }
+
+    /// Returns the services that run the pulled image of a name which has another source in `after`.
+    fn of_pulled_images(&self, namespace: &Name, after: &State) -> Vec<Excess> {
+        let is_diverted = |old: &&Arc<PulledImage>| {
+            let source = |image: &Arc<PulledImage>| PulledImage::normal_name(&image.source);
+            after.pulled_image(namespace, &old.name).map(source) != Some(source(old))
+        };
+        let users = |old: &Arc<PulledImage>| {
+            self.users(&format!("image {}", old.name), self.state.services_in(namespace), |service| {
+                self.in_use(service)
+                    .flat_map(ReplicaTemplate::images)
+                    .any(|image| image.reference == old.source)
+            })
+        };
+        self.state.pulled_in(namespace).filter(is_diverted).flat_map(users).collect()
     }
 
     fn of_login(&self, namespace: &Name, registry: &str) -> Vec<Excess> {

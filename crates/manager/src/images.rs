@@ -5,6 +5,7 @@
 //!   it means that index (`platforms`). If they differ otherwise, the name is ambiguous and refused.
 //! - A name that no node has is refused. The server then has a node look it up in its registry, and repeats the request
 //!   with the digest (`server/src/control/registries.rs`). So images in the cluster take precedence over registries.
+//! - With [`ImagePolicy::Missing`], a name also means the image that the namespace has pulled, or that a service has.
 //!
 //! A new leader has no reports yet, and the first node that reports may have an outdated image. Until every node that
 //! is not down has reported, or a timeout has passed, the leader resolves a name from the replicated state, provided
@@ -19,8 +20,8 @@ pub(crate) mod platforms;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Digest, FeatureLevel, ImageRef, Millis, NodeId, NodeImage, Platforms, ReplicaTemplate, ServiceKey,
-    Timestamp, UnreachableReason,
+    Digest, FeatureLevel, ImagePolicy, ImageRef, Millis, NodeId, NodeImage, Platforms, PulledImage,
+    ReplicaTemplate, ServiceKey, Timestamp, UnreachableReason,
 };
 use reference::{Reference, TaggedName};
 use store::{Command, ImageNames, NodeReport, Observations, PushedImageLookup, State};
@@ -143,12 +144,13 @@ impl ImageResolver<'_> {
         &mut self,
         service: &ServiceKey,
         template: &mut ReplicaTemplate,
+        policy: ImagePolicy,
         kept: &[&ImageRef],
         registry: &BTreeMap<String, Digest>,
     ) -> Result<Vec<ImageError>, RequestError> {
         let declared: Vec<ImageRef> =
             template.containers().map(|container| container.image.clone()).collect();
-        let errors = self.resolve_digests(service, template, kept, registry)?;
+        let errors = self.resolve_digests(service, template, policy, kept, registry)?;
         for (container, declared) in template.containers_mut().zip(&declared) {
             container.image.platforms = self.known_platforms(service, &container.image, declared);
             // Mounted files do not restrict the nodes.
@@ -161,6 +163,7 @@ impl ImageResolver<'_> {
         &mut self,
         service: &ServiceKey,
         template: &mut ReplicaTemplate,
+        policy: ImagePolicy,
         kept: &[&ImageRef],
         registry: &BTreeMap<String, Digest>,
     ) -> Result<Vec<ImageError>, RequestError> {
@@ -170,6 +173,12 @@ impl ImageResolver<'_> {
         for (container, image) in named {
             if let Some(&known) = kept.iter().find(|known| known.reference == image.reference) {
                 *image = known.clone();
+                continue;
+            }
+            if policy == ImagePolicy::Missing
+                && let Some(present) = self.present_image(service, &image.reference)?
+            {
+                *image = present;
                 continue;
             }
             let reference = image.reference.clone();
@@ -211,6 +220,35 @@ impl ImageResolver<'_> {
             *image = ImageRef { reference, digest: Some(digest), from_registry, platforms };
         }
         Ok(errors)
+    }
+
+    /// Returns the image that the namespace has last pulled under a name, or else one that its services have.
+    ///
+    /// `None` if a pushed or loaded image has the name, or if the registry has to be asked. That includes a pulled image
+    /// that no node has any more, because registries delete images without a tag.
+    fn present_image(&mut self, service: &ServiceKey, name: &str) -> Result<Option<ImageRef>, RequestError> {
+        let (state, namespace) = (self.state, &service.namespace);
+        let running = |name: &str| {
+            let own_first = state.service(service).into_iter().chain(state.services_in(namespace));
+            let templates = own_first.filter_map(|service| state.target_template(service));
+            templates.flat_map(ReplicaTemplate::images).find(|image| image.reference == name).cloned()
+        };
+        let pulled = state.pulled_image(namespace, name);
+        if pulled.is_none() && state.pushed_image_for(namespace, name) != PushedImageLookup::Elsewhere {
+            return Ok(None);
+        }
+        let is_loaded = self.no_nodes.is_none() && !matches!(self.resolve_name(name)?, Resolution::Unknown);
+        if is_loaded && !name.contains('@') {
+            return Ok(None);
+        }
+        let Some(pulled) = pulled else { return Ok(running(name)) };
+        let has_own_name = PulledImage::normal_name(&pulled.source) == pulled.name;
+        let reference = if has_own_name { name } else { &pulled.source };
+        let same = running(reference).filter(|image| image.digest.as_ref() == Some(&pulled.digest));
+        let is_on_a_node = ready(self.observed).any(|(_, report)| report.has(&pulled.digest));
+        let digest = Some(pulled.digest.clone());
+        let found = ImageRef { digest, from_registry: true, ..ImageRef::named(reference) };
+        Ok(same.or(is_on_a_node.then_some(found)))
     }
 
     fn resolve_name(&mut self, reference: &str) -> Result<Resolution, RequestError> {

@@ -191,6 +191,8 @@ impl<C: Codec> Manager<C> {
                     if self.proposed_state().level() < FeatureLevel::STORED_SIZES {
                         image.layers.clear();
                     }
+                } else if let PushChange::Pull(image) = &mut change {
+                    image.pulled_at = at;
                 }
                 Command::PushImage(change).into()
             }

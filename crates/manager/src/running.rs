@@ -16,7 +16,9 @@ pub(crate) fn kept_images<'a>(
 ) -> Vec<&'a ImageRef> {
     let is_kept = |image: &&ImageRef| match policy {
         ImagePolicy::Keep => true,
-        ImagePolicy::Always => amendment.is_some_and(|change| !change.new_images.contains(&image.reference)),
+        ImagePolicy::Always | ImagePolicy::Missing => {
+            amendment.is_some_and(|change| !change.new_images.contains(&image.reference))
+        }
     };
     running.template.images().filter(is_kept).collect()
 }

@@ -44,6 +44,7 @@ pub mod platform;
 pub mod probe;
 mod problem;
 pub mod proxy;
+mod pulled_image;
 pub mod pushed_image;
 pub mod quantity;
 pub mod ranges;
@@ -130,6 +131,7 @@ pub use proxy::{
     ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings,
     Responses, RouteSample,
 };
+pub use pulled_image::PulledImage;
 pub use pushed_image::{CLUSTER_REGISTRY, PushedImage, PushedName, PushedNameError, PushedReference};
 pub use quantity::{Bytes, CountOrPercent, MilliCpu, Millis, Timestamp};
 pub use ranges::{RangeError, ReplicaRange};

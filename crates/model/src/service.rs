@@ -186,6 +186,7 @@ impl ServiceSpec {
         let features = [
             (!depends_on.is_empty(), FeatureLevel::DEPENDS_ON),
             (*image_policy != ImagePolicy::Always, FeatureLevel::IMAGE_POLICY),
+            (*image_policy == ImagePolicy::Missing, FeatureLevel::COMPOSE_SEMANTICS),
             (*image_volumes != ImageVolumes::Discard, FeatureLevel::KEPT_FILES),
             (*on_drain != OnDrain::Wait, FeatureLevel::VOLUMES),
             (*session_affinity != SessionAffinity::None, FeatureLevel::SESSION_AFFINITY),
@@ -241,6 +242,8 @@ pub enum ImagePolicy {
     Always,
     /// Only if the reference in the manifest has changed.
     Keep,
+    /// Only if the cluster has no image under the name. So a push, a load or a pull takes effect with the next apply.
+    Missing,
 }
 
 /// How the connections of one client are distributed over the ready replicas, at the virtual address of the service and

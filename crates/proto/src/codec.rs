@@ -108,6 +108,7 @@ fn record_of(object: Stored<'_>) -> Record {
         Stored::Receiver(receiver) => Record::Receiver(receiver.into()),
         Stored::Level(level) => Record::Level(record::LevelInUse { level: level.0 }),
         Stored::ImageName(name, digests) => Record::ImageName((name, digests).into()),
+        Stored::PulledImage(image) => Record::PulledImage(image.into()),
         Stored::PushedImage(image) => Record::PushedImage(image.into()),
         Stored::ValueSet(set) => Record::ValueSet(set.into()),
         Stored::Content(content) => Record::Content(content.into()),
@@ -155,6 +156,7 @@ fn add(objects: &mut Objects, record: Record) -> Result<(), DecodeError> {
             objects.registry_logins.push(login.try_into().within("registry_login")?);
         }
         Record::ImageName(image) => objects.image_names.push(image.try_into().within("image_name")?),
+        Record::PulledImage(image) => objects.pulled_images.push(image.try_into().within("pulled_image")?),
         Record::PushedImage(image) => objects.pushed_images.push(image.try_into().within("pushed_image")?),
         Record::ValueSet(set) => objects.value_sets.push(set.try_into().within("value_set")?),
         Record::Content(content) => objects.contents.push(content.try_into().within("content")?),

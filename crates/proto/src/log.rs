@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::{Digest, Millis, NodeId, PushedImage, PushedName, ReplicaId, RevisionNumber, Timestamp, Version};
+use model::{
+    Digest, Millis, NodeId, PulledImage, PushedImage, PushedName, ReplicaId, RevisionNumber, Timestamp,
+    Version,
+};
 use store::{Apply, Command, PushChange, ReplicaPlacement, Step};
 
 use crate::{
@@ -99,6 +102,7 @@ table::oneofs! {
         } => ChangeRouting(v1::RoutingChange) in "change_routing",
         @encode {
             Command::PushImage(PushChange::Put(image)) => command::Kind::PushImage(image.into()),
+            Command::PushImage(PushChange::Pull(image)) => command::Kind::PullImage(image.into()),
             Command::PushImage(PushChange::Remove { name, digest }) => {
                 let removed = command::RemovePushedImage { name: Some(name.into()), digest: digest.to_string() };
                 command::Kind::RemovePushedImage(removed)
@@ -107,6 +111,9 @@ table::oneofs! {
         @decode {
             command::Kind::PushImage(image) => {
                 Command::PushImage(PushChange::Put(image.try_into().within("push_image")?))
+            }
+            command::Kind::PullImage(image) => {
+                Command::PushImage(PushChange::Pull(image.try_into().within("pull_image")?))
             }
             command::Kind::RemovePushedImage(removed) => Command::PushImage(PushChange::Remove {
                 name: field::required(removed.name, "remove_pushed_image.name")?,
@@ -135,6 +142,14 @@ table::conversions! {
         namespace: parsed,
         repository: same,
         tag: same,
+    }
+
+    PulledImage as v1::PulledImage {
+        namespace: parsed,
+        name: same,
+        source: same,
+        digest: parsed,
+        pulled_at as pulled_at_unix_ms: newtype(Timestamp),
     }
 
     PushedImage as v1::PushedImage {

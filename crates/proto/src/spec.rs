@@ -18,7 +18,7 @@ table::enums! {
 
 table::enums! {
     zero is the default:
-    ImagePolicy { Always, Keep }
+    ImagePolicy { Always, Keep, Missing }
     SessionAffinity { None, ClientAddress }
     OnDrain { Wait, Move }
     OnPartition { Continue, Stop }

@@ -99,6 +99,8 @@ pub enum PushChange {
     Put(PushedImage),
     /// Removes the name if it still points to this digest.
     Remove { name: PushedName, digest: Digest },
+    /// Points a name of a namespace to an image of a registry.
+    Pull(model::PulledImage),
 }
 
 impl Command {
@@ -141,6 +143,7 @@ impl Command {
             Command::PushImage(PushChange::Put(image)) if !image.layers.is_empty() => {
                 FeatureLevel::STORED_SIZES
             }
+            Command::PushImage(PushChange::Pull(_)) => FeatureLevel::COMPOSE_SEMANTICS,
             Command::PushImage(_) => FeatureLevel::PUSHED_IMAGES,
             Command::SetReplicaRange { .. } => FeatureLevel::REPLICA_RANGE,
             Command::PutValueSet(PutValueSet { values: Some(values), .. }) => model::value_set::needs(values),

@@ -25,6 +25,7 @@ pub mod observations;
 mod oidc;
 mod outboxes;
 mod previews;
+mod pulled_images;
 mod pushed_images;
 mod receivers;
 mod refusals;

@@ -34,6 +34,7 @@ pub enum Stored<'a> {
     Level(FeatureLevel),
     ImageName(&'a String, &'a BTreeSet<Digest>),
     PushedImage(&'a PushedImage),
+    PulledImage(&'a model::PulledImage),
     ValueSet(&'a ValueSet),
     Content(&'a Content),
     Namespace(&'a Namespace),
@@ -75,6 +76,7 @@ pub struct Objects {
     pub level: FeatureLevel,
     pub image_names: Vec<(String, BTreeSet<Digest>)>,
     pub pushed_images: Vec<PushedImage>,
+    pub pulled_images: Vec<model::PulledImage>,
     pub value_sets: Vec<ValueSet>,
     pub contents: Vec<Content>,
     pub namespaces: Vec<Namespace>,
@@ -116,6 +118,7 @@ impl State {
             level,
             image_names,
             pushed_images,
+            pulled_images,
             value_sets,
             namespaces,
             restricted,
@@ -156,6 +159,7 @@ impl State {
             .chain((*level != FeatureLevel::FIRST).then_some(Stored::Level(*level)))
             .chain(image_names.iter().map(|(name, digests)| Stored::ImageName(name, digests)))
             .chain(pushed_images.iter().map(|image| Stored::PushedImage(image)))
+            .chain(pulled_images.values().map(|image| Stored::PulledImage(image)))
             .chain(value_sets.iter().map(|set| Stored::ValueSet(set)))
             .chain(value_sets.contents().map(|content| Stored::Content(content)))
             .chain(namespaces.values().map(|namespace| Stored::Namespace(namespace)))
@@ -196,6 +200,7 @@ impl State {
             level,
             image_names,
             pushed_images,
+            pulled_images,
             value_sets,
             contents,
             namespaces,
@@ -232,6 +237,7 @@ impl State {
         state.events = events.into_iter().map(Arc::new).collect();
         state.image_names = image_names.into_iter().collect();
         state.pushed_images = pushed_images.into_iter().collect();
+        pulled_images.into_iter().for_each(|image| state.put_pulled(image));
         contents.into_iter().for_each(|content| state.value_sets.insert_content(content));
         value_sets.into_iter().for_each(|set| state.value_sets.put(set, None));
         state.namespaces =

@@ -35,6 +35,8 @@ pub struct State {
     pub(crate) level: FeatureLevel,
     pub(crate) image_names: ImageNames,
     pub(crate) pushed_images: PushedImages,
+    /// By namespace and name.
+    pub(crate) pulled_images: OrdMap<(Name, String), Arc<model::PulledImage>>,
     pub(crate) value_sets: ValueSets,
     pub(crate) namespaces: OrdMap<Name, Arc<Namespace>>,
     /// The namespaces in which the role `ci` could act.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use model::{AccessRole, HostName, Name, ObjectKey, RoleBinding, Scope, ServiceKey};
-use store::{PushChange, State, TrustChange};
+use store::{PushChange, PushedImageLookup, State, TrustChange};
 
 use super::{Extent, GrantCheck, GrantError, Relation};
 use crate::{Codec, Manager, RequestError, VolumeRequest};
@@ -35,6 +35,9 @@ impl<C: Codec> Manager<C> {
                     };
                     all.extend(after.excess(service, Extent::Startable, Relation::Deploys));
                     all.extend(after.of_service(key, Extent::OfOtherRoles));
+                    all.extend(
+                        service.run_of().iter().flat_map(|other| after.of_service(other, Extent::InUse)),
+                    );
                     after.check_new_hosts(before.state, key)?;
                 }
                 ObjectKey::ValueSet(set) => all.extend(before.of_value_set(set)),
@@ -54,14 +57,23 @@ impl<C: Codec> Manager<C> {
     pub(crate) fn check_grants_of_push(&self, change: &PushChange) -> Result<(), RequestError> {
         let before = self.proposed_state();
         let Some(check) = self.grant_check(before) else { return Ok(()) };
-        let (name, prepared) = match change {
-            PushChange::Remove { name, digest: _ } => (name, Vec::new()),
-            PushChange::Put(image) => {
-                (&image.name, self.prepare(vec![store::Command::PushImage(change.clone())])?)
-            }
+        let prepared = self.prepare(vec![store::Command::PushImage(change.clone())])?;
+        let after = prepared.last().map_or(before, |last| &last.after);
+        let (namespace, pushed, state) = match change {
+            PushChange::Remove { name, digest: _ } => (&name.namespace, Some(name.clone()), before),
+            PushChange::Put(image) => (&image.name.namespace, Some(image.name.clone()), after),
+            PushChange::Pull(image) => match before.pushed_image_for(&image.namespace, &image.name) {
+                PushedImageLookup::Found(pushed) => (&image.namespace, Some(pushed.name.clone()), before),
+                PushedImageLookup::Missing | PushedImageLookup::Elsewhere => (&image.namespace, None, before),
+            },
         };
-        let with_image = GrantCheck { state: prepared.last().map_or(before, |last| &last.after), ..check };
-        Ok(GrantError::of(with_image.of_images(&format!("image {name}"), |used| used == name))?)
+        let mut all = check.of_pulled_images(namespace, after);
+        if let Some(name) = pushed {
+            all.extend(
+                GrantCheck { state, ..check }.of_images(&format!("image {name}"), |used| *used == name),
+            );
+        }
+        Ok(GrantError::of(all)?)
     }
 
     /// Refuses to change a registry login with which a service beyond the grants pulls.

@@ -118,8 +118,9 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
         .field(
             "imagePolicy",
             "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: the tag is \
-             looked up only when `image` changes.",
-            OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep)]),
+             looked up only when `image` changes. `missing`: an apply takes the image that was last pushed, loaded or \
+             pulled under the name, and asks the registry only if there is none.",
+            OneOf(&[("always", ImagePolicy::Always), ("keep", ImagePolicy::Keep), ("missing", ImagePolicy::Missing)]),
             lens!(image_policy),
         )
         .field(

@@ -1066,6 +1066,8 @@ pub enum ImagePolicy {
     Always = 0,
     /// Only if the manifest contains another image name than before.
     Keep = 1,
+    /// Only if the cluster has no pushed, loaded or pulled image under the name.
+    Missing = 2,
 }
 impl ImagePolicy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1076,6 +1078,7 @@ impl ImagePolicy {
         match self {
             Self::Always => "IMAGE_POLICY_ALWAYS",
             Self::Keep => "IMAGE_POLICY_KEEP",
+            Self::Missing => "IMAGE_POLICY_MISSING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1083,6 +1086,7 @@ impl ImagePolicy {
         match value {
             "IMAGE_POLICY_ALWAYS" => Some(Self::Always),
             "IMAGE_POLICY_KEEP" => Some(Self::Keep),
+            "IMAGE_POLICY_MISSING" => Some(Self::Missing),
             _ => None,
         }
     }
@@ -5762,7 +5766,7 @@ impl NoticeEvent {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -6046,6 +6050,9 @@ pub mod command {
         ChangeBackups(super::BackupChange),
         #[prost(message, tag = "61")]
         CheckNode(super::CheckNode),
+        /// Replaces any other record with the same namespace and name.
+        #[prost(message, tag = "72")]
+        PullImage(super::PulledImage),
     }
 }
 /// A normalized image name, and the images that nodes have under this name.
@@ -6066,6 +6073,22 @@ pub struct PushedName {
     pub repository: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub tag: ::prost::alloc::string::String,
+}
+/// The image of a registry that a namespace has last pulled under a name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PulledImage {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The name that services use, with registry and tag.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The name in the registry.
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub pulled_at_unix_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushedImage {
@@ -6380,7 +6403,7 @@ pub mod run_step {
 pub struct SnapshotRecord {
     #[prost(
         oneof = "snapshot_record::Record",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 31, 32, 33, 34, 48, 49, 35, 36, 37, 46, 47, 50, 45, 51, 60, 61, 62, 63, 74"
     )]
     pub record: ::core::option::Option<snapshot_record::Record>,
 }
@@ -6500,6 +6523,8 @@ pub mod snapshot_record {
         AfterRestore(super::AfterRestore),
         #[prost(message, tag = "63")]
         ExpiringCopy(super::volume::KeptCopy),
+        #[prost(message, tag = "74")]
+        PulledImage(super::PulledImage),
     }
 }
 /// The CA of the cluster, and the state of its rotation.
@@ -8619,6 +8644,9 @@ pub struct PullImageRequest {
     /// The image name as in manifests.
     #[prost(string, tag = "2")]
     pub reference: ::prost::alloc::string::String,
+    /// The name under which services with `imagePolicy: missing` find the image. Absent: `reference`.
+    #[prost(string, optional, tag = "3")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PullImageResponse {

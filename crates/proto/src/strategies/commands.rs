@@ -61,6 +61,17 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
             .prop_map(|(settings, at)| Command::SetReplicaRange { range: settings.replica_range, at }),
         level().prop_map(|to| Command::Raise { to }),
         image_names().prop_map(|names| Command::NameImages { names }),
+        (super::name(), super::text(), super::text(), super::digest(), time()).prop_map(
+            |(namespace, name, source, digest, pulled_at)| {
+                Command::PushImage(PushChange::Pull(model::PulledImage {
+                    namespace,
+                    name,
+                    source,
+                    digest,
+                    pulled_at,
+                }))
+            }
+        ),
         pushed_image().prop_map(|image| Command::PushImage(PushChange::Put(image))),
         pushed_image().prop_map(|image| Command::PushImage(PushChange::Remove {
             name: image.name,

@@ -30,7 +30,8 @@ pub(crate) fn key() -> impl Strategy<Value = ServiceKey> {
 }
 
 pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
-    let image_policy = prop_oneof![Just(ImagePolicy::Always), Just(ImagePolicy::Keep)];
+    let image_policy =
+        prop_oneof![Just(ImagePolicy::Always), Just(ImagePolicy::Keep), Just(ImagePolicy::Missing)];
     let rest = (span(), vec(name(), 0..3), image_policy, allow_from());
     (any::<u32>(), update_policy(), placement(), rest, template(), vec(super::route(), 0..2)).prop_map(
         |(

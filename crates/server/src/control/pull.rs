@@ -1,27 +1,38 @@
 //! Pulls images onto nodes before a service needs them.
 
-use model::ImageRef;
+use manager::Request;
+use model::{FeatureLevel, ImageRef, PulledImage, Timestamp};
 use proto::v1::{self, open};
 use reference::Reference;
+use store::PushChange;
 use tonic::Status;
 
 use super::{Control, login_for, pushed::check_namespaces};
 use crate::{access::Authorized, grpc_errors::invalid};
 
 impl Control {
-    /// Makes all ready nodes of its platforms pull an image. They keep it for a day, even if no service uses it.
+    /// Makes all ready nodes of its platforms pull an image. They keep it for a day, even if no service uses it. The
+    /// namespace remembers it for its next applies.
     pub(super) async fn do_pull_image(
         &self,
         asked: Authorized<v1::PullImageRequest>,
     ) -> Result<v1::PullImageResponse, Status> {
         let may_read = asked.visible_namespaces();
-        let v1::PullImageRequest { namespace, reference } = asked.into_inner();
+        let v1::PullImageRequest { namespace, reference, name } = asked.into_inner();
         self.view_with_agents(|_, _| true).await?;
-        let ImageRef { reference, digest, from_registry, platforms } =
-            self.resolve(&namespace, &reference, may_read.as_ref()).await?;
-        let digest = digest.ok_or_else(|| Status::internal("the image has no digest"))?;
+        let image = self.resolve(&namespace, &reference, may_read.as_ref()).await?;
         let state = self.event_loop.local_view().state;
         let namespace = namespace.parse().map_err(invalid)?;
+        let name = name.unwrap_or(reference);
+        let record = PulledImage::of(&namespace, &name, &image, Timestamp::default());
+        let is_own_name = image.has_same_name(&ImageRef::named(&name));
+        if !is_own_name && state.registry_namespace(&name).as_ref() != Some(&namespace) {
+            return Err(invalid(format!(
+                "{name:?} is neither the name of the image nor one in the cluster's registry"
+            )));
+        }
+        let ImageRef { reference, digest, from_registry, platforms } = image;
+        let digest = digest.ok_or_else(|| Status::internal("the image has no digest"))?;
         let login = login_for(&state, &namespace, &reference);
         let wanted = open::PullImage {
             reference,
@@ -39,6 +50,9 @@ impl Control {
         }
         let mut images = self.ask(&nodes, open::Request::PullImage(wanted)).await?;
         images.sort_by(|a, b| a.node_name.cmp(&b.node_name));
+        if let Some(record) = record.filter(|_| state.level() >= FeatureLevel::COMPOSE_SEMANTICS) {
+            self.request(Request::PushImage(PushChange::Pull(record))).await?;
+        }
         Ok(v1::PullImageResponse { images })
     }
 

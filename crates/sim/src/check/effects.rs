@@ -131,6 +131,8 @@ effects! {
         Request::PushImage(PushChange::Put(image)) =>
             state.pushed_images().get(&image.name).is_some_and(|it| it.digest == image.digest),
         Request::PushImage(PushChange::Remove { name, .. }) => state.pushed_images().get(name).is_none(),
+        Request::PushImage(PushChange::Pull(image)) =>
+            state.pulled_image(&image.namespace, &image.name).is_some_and(|pulled| pulled.digest == image.digest),
 
         Request::Routing(RoutingChange::Configure(settings)) => **state.routing().settings() == *settings,
         Request::Routing(RoutingChange::PutAccount(account)) => is(state.routing().account(&account.issuer), account),

@@ -242,9 +242,15 @@ impl State {
                 Ok((Outcome::Done, Changes::default()))
             }
             Command::PushImage(PushChange::Put(image)) => {
+                let name = image.name.clone();
                 if !self.pushed_images.put(image) {
                     return Err(Rejected::TooManyPushedImages);
                 }
+                self.forget_pulled_under(&name);
+                Ok((Outcome::Done, Changes::default()))
+            }
+            Command::PushImage(PushChange::Pull(image)) => {
+                self.put_pulled(image);
                 Ok((Outcome::Done, Changes::default()))
             }
             Command::PushImage(PushChange::Remove { name, digest }) => {

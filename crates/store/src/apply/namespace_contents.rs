@@ -93,6 +93,7 @@ impl State {
         if is_expired && expiry.is_none_or(|expiry| expiry > at) {
             return Err(Rejected::NotExpired(name));
         }
+        self.forget_pulled(&name, |_, _| true);
         let mut changes = Changes::default();
         if self.is_clearing(&name) || self.is_empty(&name) {
             return Ok((Outcome::Deleted, changes));
@@ -134,6 +135,7 @@ impl State {
         }
         if self.preview(name).is_some() && self.is_empty(name) {
             self.previews.remove(name);
+            self.forget_pulled(name, |_, _| true);
         }
         changes
     }
