@@ -194,6 +194,7 @@ fn running(replica: u64) -> v1::Observed {
         message: None,
         longest_ready_ms: Some(0),
         closed_ports: Vec::new(),
+        instruction: Default::default(),
         listens: false,
     }
 }

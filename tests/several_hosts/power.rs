@@ -72,7 +72,7 @@ fn logs_of_the_previous_run_are_found_after_a_reboot() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));
     shop.write(
-        "\n  web: {<<: *idle, command: sh -c 'echo begins; until cat /last 2>/dev/null; do sleep 0.1; done; exit 1'}",
+        "\n  web: {<<: *idle, command: sh -c 'echo begins; until cat /last 2>/dev/null; do sleep 0.1; done; rm /last; exit 1'}",
     );
     shop.ok("wharf up -d; sync -f /");
     hosts.host(1).lose_power();

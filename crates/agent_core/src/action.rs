@@ -46,12 +46,17 @@ pub enum Action {
     Restrict { replica: ReplicaId, restriction: Option<Arc<model::Restriction>> },
     /// Send the stop signal.
     Signal { id: ContainerId, signal: StopSignal },
+    /// Send a signal to the program, which does not have to end.
+    Notify { id: ContainerId, signal: u8 },
+    /// Freeze or thaw all processes of these containers. Idempotent. Answered by `Frozen`.
+    Freeze { replica: ReplicaId, containers: Vec<ContainerId>, is_frozen: bool },
     /// Kill all processes of the container.
     Kill { id: ContainerId },
     /// Run a probe once. Always answered by `Probed`, at the latest after the timeout.
     Probe { id: ContainerId, kind: ProbeKind, target: ProbeTarget, timeout: Millis },
-    /// Delete the runtime's exit record and the writable layer of an attempt whose exit is saved.
-    Discard { id: ContainerId },
+    /// Delete the runtime's exit record of an attempt whose exit is saved. Its writable layer is deleted too, or passes
+    /// to the next attempt.
+    Discard { id: ContainerId, keeps_files: bool },
     /// Delete the containers, snapshots, sandbox and directories of a replica. Answered by `Cleaned`. The logs of
     /// an attempt that `has_failed` are kept longer.
     Clean { replica: ReplicaId, service: Option<ServiceKey>, volumes: Volumes, has_failed: bool },
@@ -107,6 +112,8 @@ impl Action {
             | Action::Restrict { .. }
             | Action::Await { .. }
             | Action::Signal { .. }
+            | Action::Notify { .. }
+            | Action::Freeze { .. }
             | Action::Kill { .. }
             | Action::Discard { .. }
             | Action::Clean { .. }
@@ -187,7 +194,11 @@ impl fmt::Display for Action {
             Action::Restrict { replica, restriction: Some(_) } => write!(f, "restrict {replica}"),
             Action::Await { id, condition } => write!(f, "await {condition:?} of {id}"),
             Action::Restrict { replica, restriction: None } => write!(f, "lift the restriction of {replica}"),
-            Action::Discard { id } => write!(f, "discard {id}"),
+            Action::Notify { id, signal } => write!(f, "notify {id} {signal}"),
+            Action::Freeze { replica, is_frozen: true, .. } => write!(f, "freeze {replica}"),
+            Action::Freeze { replica, is_frozen: false, .. } => write!(f, "thaw {replica}"),
+            Action::Discard { id, keeps_files: false } => write!(f, "discard {id}"),
+            Action::Discard { id, keeps_files: true } => write!(f, "discard {id} except files"),
             Action::Clean { replica, volumes: Volumes::Removed, .. } => write!(f, "clean {replica}"),
             Action::Clean { replica, volumes: Volumes::HandedOver(_), .. } => {
                 write!(f, "clean {replica}, and hand over its volumes")

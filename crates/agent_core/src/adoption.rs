@@ -102,7 +102,7 @@ impl Replica {
                 }
                 (None, ContainerStatus::Exited(_)) => {
                     self.skip_attempts_to(&id);
-                    out.actions.push(Action::Discard { id });
+                    out.actions.push(Action::Discard { id, keeps_files: self.keeps_files() });
                 }
             }
         }
@@ -154,7 +154,8 @@ impl Replica {
             Stage::Starting => {
                 // The attempt number is not reused: the container may have run until the host restarted, and left files
                 // behind.
-                out.actions.push(Action::Discard { id: self.container_id(index) });
+                out.actions
+                    .push(Action::Discard { id: self.container_id(index), keeps_files: self.keeps_files() });
                 self.record.containers[index].stage = Stage::Waiting;
             }
             Stage::Running { since, .. } => {

@@ -24,7 +24,8 @@ impl Replica {
         // In the network of the host, the sockets are also those of other programs.
         let is_exempt = self.is_attempt()
             || self.record.assignment.template.host_network
-            || self.permission.kill_at().is_some();
+            || self.permission.kill_at().is_some()
+            || self.is_being_killed();
         if is_exempt || !self.live[main].ports.is_any_open || !self.has_processes() {
             return true;
         }

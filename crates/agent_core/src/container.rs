@@ -14,6 +14,9 @@ use crate::{
 /// The pause before SIGKILL is sent again. The runtime may have been failing at the first attempt.
 pub(super) const KILL_RETRY_INTERVAL: Millis = Millis(5_000);
 
+/// The time for which a replica has to be ready before its failure is no longer that of a start.
+const WORKED: Millis = Millis::from_secs(2);
+
 /// The consequence of a container's exit for its replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExitOutcome {
@@ -42,6 +45,9 @@ impl Replica {
     /// Starts the containers that are due, and supervises the running ones.
     pub(super) fn run(&mut self, now: Timestamp, out: &mut Effects) {
         let can_start = self.sandbox_is_ready(now, out) && self.other_writer.is_none();
+        if self.is_halted() {
+            return;
+        }
         for index in 0..self.record.containers.len() {
             match self.record.containers[index].stage {
                 Stage::Waiting if self.is_spent_script(index) => {
@@ -93,6 +99,7 @@ impl Replica {
         let container = &mut self.record.containers[index];
         container.attempt += 1;
         container.stage = Stage::Starting;
+        self.is_frozen = Some(false);
         let starting = std::mem::take(&mut self.live[index].starting);
         self.live[index] = Live { starting, ..Live::default() };
         let (id, assignment) = (self.container_id(index), self.record.assignment.clone());
@@ -116,7 +123,8 @@ impl Replica {
             }
             Err(ActionError { reason, fault: Fault::Node }) => {
                 // The attempt number is not reused, because the start may have left files behind.
-                out.actions.push(Action::Discard { id: self.container_id(index) });
+                out.actions
+                    .push(Action::Discard { id: self.container_id(index), keeps_files: self.keeps_files() });
                 self.record.containers[index].stage = Stage::Waiting;
                 self.live[index].starting.failed(now, reason);
             }
@@ -149,7 +157,7 @@ impl Replica {
             None => StopSignal::OfImage(spec.image.clone()),
         };
         out.actions.push(Action::Signal { id: self.container_id(index), signal });
-        let kill_at = now + self.record.assignment.template.stop_grace;
+        let kill_at = now + self.stop_grace();
         self.live[index].ending = Some(Ending { kill_at, killed: false, reason });
     }
 
@@ -171,12 +179,14 @@ impl Replica {
             Stage::Waiting | Stage::BackingOff { .. } | Stage::Ended => return,
         }
         let exit = self.explain(index, exit);
+        self.stop_if_signalled(now, index);
         let ending = std::mem::take(&mut self.live[index]).ending;
         let has_command_exit = self.is_idle(index) && self.record.containers[index].last_exit.is_some();
         if !has_command_exit {
             self.record.containers[index].last_exit = Some(exit.clone());
         }
-        out.actions.push(Action::Discard { id: self.container_id(index) });
+        let keeps_files = self.keeps_files() && !matches!(exit.cause, ExitCause::StorageExceeded { .. });
+        out.actions.push(Action::Discard { id: self.container_id(index), keeps_files });
         if self.record.phase != Phase::Running {
             let stage = std::mem::replace(&mut self.record.containers[index].stage, Stage::Ended);
             if let (Stage::Running { .. }, Some(since)) = (stage, self.record.ending_since) {
@@ -190,15 +200,26 @@ impl Replica {
         let outcome = match self.is_attempt() {
             true => self.attempt_outcome(index, exit.cause.is_success()),
             false if self.is_script(index) => ExitOutcome::ContainerCompleted,
-            false => {
-                let when = self.spec(index).restart.unwrap_or(self.record.assignment.template.restart.when);
-                exit_outcome(role, when, exit.cause.is_success())
-            }
+            false => exit_outcome(role, self.restart_policy(index, now), exit.cause.is_success()),
         };
         if (role, outcome) != (Role::Init, ExitOutcome::ContainerCompleted) {
             out.exits.push(self.exit_report(index, exit.clone(), None));
         }
         self.apply_outcome(now, index, outcome, &exit);
+    }
+
+    /// Whether the next attempt of a container gets the files of the present one.
+    pub(super) fn keeps_files(&self) -> bool {
+        self.record.assignment.keeps_files || self.stops_in_place()
+    }
+
+    fn restart_policy(&self, index: usize, now: Timestamp) -> RestartWhen {
+        let has_worked = self.record.longest_ready(now).is_some_and(|longest| longest >= WORKED);
+        match self.spec(index).restart.unwrap_or(self.record.assignment.template.restart.when) {
+            // The control plane would replace the failed replica, and lose its files.
+            RestartWhen::Never if self.record.assignment.keeps_files && has_worked => RestartWhen::OnFailure,
+            when => when,
+        }
     }
 
     fn apply_outcome(&mut self, now: Timestamp, index: usize, outcome: ExitOutcome, exit: &Exit) {
@@ -265,6 +286,7 @@ impl Replica {
         let live = &self.live[index];
         let runs = self.record.phase == Phase::Running;
         match (self.record.containers[index].stage, &live.ending) {
+            _ if runs && self.is_halted() => None,
             (Stage::Starting | Stage::Ended, _) => None,
             (Stage::Waiting | Stage::BackingOff { .. }, _) if self.other_writer.is_some() => None,
             (Stage::Waiting, _) => {

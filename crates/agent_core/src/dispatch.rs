@@ -71,6 +71,8 @@ impl Core {
                     replica.record.assignment.is_stop_first = assignment.is_stop_first;
                     replica.record.assignment.volumes.extend(assignment.volumes);
                     replica.record.assignment.skips_scripts = assignment.skips_scripts;
+                    replica.record.assignment.keeps_files = assignment.keeps_files;
+                    replica.record.assignment.instruction = assignment.instruction;
                     replica.record.assignment.restriction = assignment.restriction;
                 }
                 None => {

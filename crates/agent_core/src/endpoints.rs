@@ -120,7 +120,9 @@ pub(super) fn services<'a>(
         (key.clone(), ServiceEndpoints { listed: Arc::clone(listed), ..ServiceEndpoints::default() })
     };
     let mut services: Services = directory.services().iter().map(listed).collect();
-    for replica in replicas.filter(|replica| replica.record.phase < Phase::Stopping) {
+    for replica in replicas
+        .filter(|replica| replica.record.phase < Phase::Stopping && !replica.record.carried_out.stops())
+    {
         if let Some(address) = replica.address {
             let assignment = &replica.record.assignment;
             let listed = ListedReplica {

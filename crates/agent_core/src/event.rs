@@ -48,6 +48,8 @@ pub enum Event {
     Awaited { id: ContainerId },
     /// The result of `Probe`.
     Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
+    /// The result of `Freeze`: whether the containers are frozen now, or the reason of a failure.
+    Frozen { replica: ReplicaId, result: Result<bool, String> },
     /// A client supplies the command of an attached attempt, as [`super::Core::check_attach`] has allowed.
     Attached { replica: ReplicaId },
     /// The command of an attached attempt has ended. `cause` is `None` if its connection ended first.
@@ -122,6 +124,7 @@ impl Event {
             | Event::PortsObserved { .. }
             | Event::Awaited { .. }
             | Event::Probed { .. }
+            | Event::Frozen { .. }
             | Event::Attached { .. }
             | Event::Detached { .. }
             | Event::Cleaned { .. }
@@ -150,6 +153,7 @@ impl Event {
             Event::PortsObserved { .. } => "ports observed",
             Event::Awaited { .. } => "awaited",
             Event::Probed { .. } => "probed",
+            Event::Frozen { .. } => "frozen",
             Event::Attached { .. } => "attached",
             Event::Detached { .. } => "detached",
             Event::Balanced { .. } => "balanced",

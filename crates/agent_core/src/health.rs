@@ -111,10 +111,13 @@ impl Replica {
         }
     }
 
-    /// Whether probe results still matter. They do not once the container or its replica is being stopped.
+    /// Whether probe results still matter. They do not once the container or its replica is being stopped or paused.
     fn is_supervised(&self, index: usize) -> bool {
         let live = &self.live[index];
-        self.record.phase == Phase::Running && live.pending_end.is_none() && live.ending.is_none()
+        self.record.phase == Phase::Running
+            && live.pending_end.is_none()
+            && live.ending.is_none()
+            && !self.is_halted()
     }
 
     fn end_after_drain(&mut self, index: usize, reason: EndingReason, now: Timestamp) {

@@ -18,7 +18,7 @@
 //!
 //! Start reading at `next_step` in [`replica`], the table of transitions. Continue with [`container`] (starts and
 //! exits), [`health`] (probes), [`stopping`], [`adoption`] (after a restart of the agent) and [`dispatch`]
-//! (assignments).
+//! (assignments). [`instructions`] stops and starts containers in place.
 
 mod adoption;
 mod attempts;
@@ -28,6 +28,7 @@ mod container;
 mod dispatch;
 mod endpoints;
 mod health;
+mod instructions;
 mod lease;
 mod observe;
 mod once;
@@ -322,6 +323,7 @@ impl Core {
             Event::Probed { id, kind, result } => {
                 self.with_container(&id, out, |r, index, _| r.probed(now, index, kind, result))
             }
+            Event::Frozen { replica, result } => self.with_replica(replica, |r| r.frozen(now, result)),
             Event::Attached { replica } => self.with_replica(replica, |r| r.attached_at = Some(now)),
             Event::Detached { replica, cause } => self.with_replica(replica, |r| r.detached(now, cause)),
             Event::Balanced { serial } => {

@@ -51,6 +51,7 @@ impl Replica {
             ipv6: self.ipv6(),
             containers: containers.collect(),
             message: self.message(),
+            instruction: record.carried_out,
             // The main container is the last one.
             closed_ports: self.live.last().map(|main| main.ports.closed.clone()).unwrap_or_default(),
             listens: self.live.last().is_some_and(|main| main.ports.is_any_open),
@@ -109,6 +110,9 @@ impl Replica {
             && let Some(reason) = attempts.last_error()
         {
             return Some(format!("cannot be prepared yet: {reason}"));
+        }
+        if let Some(reason) = self.freezing.last_error() {
+            return Some(format!("cannot be paused or resumed: {reason}"));
         }
         if let Some(writer) = &self.other_writer {
             return Some(writer.to_string());

@@ -53,7 +53,7 @@ impl Orphans {
     pub(super) fn exited(&mut self, id: &ContainerId, out: &mut Effects) -> bool {
         let was_one = self.containers.remove(id).is_some();
         if was_one {
-            out.actions.push(Action::Discard { id: id.clone() });
+            out.actions.push(Action::Discard { id: id.clone(), keeps_files: false });
         }
         was_one
     }

@@ -5,7 +5,8 @@
 use std::net::Ipv4Addr;
 
 use model::{
-    Assignment, Desired, Exit, Millis, Phase, Probe, ReplicaId, RevisionNumber, Timeline, Timestamp,
+    Assignment, Desired, Exit, Instruction, Millis, Phase, Probe, ReplicaId, RevisionNumber, Timeline,
+    Timestamp,
 };
 
 /// The durable state of one replica.
@@ -28,6 +29,8 @@ pub struct Record {
     pub dropped: bool,
     /// The reason of the phase `Failed`, and of the stop of an attempt that had started.
     pub failure: Option<String>,
+    /// See [`model::Observed::instruction`].
+    pub carried_out: Instruction,
     /// In the order of [`model::ReplicaTemplate::containers`].
     pub containers: Vec<ContainerRecord>,
 }
@@ -73,6 +76,7 @@ impl Record {
         let containers = assignment.template.containers().map(|_| ContainerRecord::default()).collect();
         Record {
             listed_revision: assignment.revision,
+            carried_out: assignment.instruction,
             assignment,
             phase: Phase::Assigned,
             address: None,

@@ -37,6 +37,9 @@ pub(super) struct Replica {
     /// Whether the proxy of this node has removed the replica, and still has requests to it.
     pub(super) has_proxy_requests: bool,
     pub(super) cleaning: Attempts,
+    pub(super) freezing: Attempts,
+    /// Whether an instruction has frozen the containers. `None` if that is unknown.
+    pub(super) is_frozen: Option<bool>,
     /// The run permission at the last step.
     pub(super) permission: RunPermission,
     /// The next time at which the permission can change without an event.
@@ -85,6 +88,8 @@ pub(super) struct Live {
     pub(super) awaited: Option<Condition>,
     /// Whether [`Condition::Answered`] was awaited.
     pub(super) was_drained: bool,
+    /// The time of the last signal of a user.
+    pub(super) signalled_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -248,6 +253,8 @@ impl Replica {
             drain: Drain::NotRequested,
             has_proxy_requests: false,
             cleaning: Attempts::Idle,
+            freezing: Attempts::Idle,
+            is_frozen: None,
             permission: RunPermission::Allowed,
             permission_changes_at: None,
             other_writer: None,
@@ -341,6 +348,7 @@ impl Replica {
         self.interrupt_attempt(now);
         self.order_restriction(out);
         loop {
+            self.follow_instruction(now, out);
             let phase = self.record.phase;
             let step = match self.permission.requires_stop() {
                 true => next_step_while_ending(phase),
@@ -351,7 +359,7 @@ impl Replica {
                 Step::Hold => {
                     self.sandbox_is_ready(now, out);
                 }
-                Step::Launch if self.other_writer.is_some() => {
+                Step::Launch if self.other_writer.is_some() || self.is_halted() => {
                     self.sandbox_is_ready(now, out);
                 }
                 Step::Launch => self.record.phase = Phase::Running,
@@ -460,14 +468,25 @@ impl Replica {
         // Running containers without a pending end do not wait for the drain.
         let is_awaited = |live: &Live| live.pending_end.is_some();
         let drain = match self.drain {
-            _ if self.record.phase == Phase::Running && !self.live.iter().any(is_awaited) => None,
+            _ if self.record.phase == Phase::Running
+                && (self.is_halted() || !self.live.iter().any(is_awaited)) =>
+            {
+                None
+            }
             Drain::Ordered { deadline, .. } => Some(deadline),
             Drain::Settling { until } => Some(until),
             Drain::NotRequested | Drain::Requested | Drain::AwaitsProxy | Drain::Complete => None,
         };
         let containers = (0..self.live.len()).filter_map(|index| self.container_wake(index));
-        let others =
-            [self.cleaning.wake(), self.permission_changes_at, self.attempt_wake()].into_iter().flatten();
+        let freezes = self.record.phase == Phase::Running && self.pending_instruction().is_some();
+        let others = [
+            self.cleaning.wake(),
+            self.freezing.wake().filter(|_| freezes),
+            self.permission_changes_at,
+            self.attempt_wake(),
+        ]
+        .into_iter()
+        .flatten();
         containers.chain(sandbox).chain(drain).chain(others).min()
     }
 }

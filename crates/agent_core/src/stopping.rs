@@ -77,6 +77,7 @@ impl Replica {
         match self.drain {
             // The lease has expired: the replica is killed now, and its connections are lost in any case.
             _ if self.permission.kill_at().is_some_and(|at| at <= now) => {}
+            _ if self.is_being_killed() => {}
             Drain::NotRequested => return true,
             Drain::Requested => return false,
             Drain::Ordered { deadline: until, .. } | Drain::Settling { until } if now < until => {
@@ -104,6 +105,12 @@ impl Replica {
         {
             return; // The sandbox that is being created must exist before it can be cleaned.
         }
+        if self.stops_in_place()
+            && !self.permission.requires_stop()
+            && matches!(self.cleaning, Attempts::Idle)
+        {
+            return self.begin_again();
+        }
         let ended_by_itself = matches!(self.record.phase, Phase::Completed | Phase::Failed);
         if self.permission.requires_stop() && ended_by_itself && self.is_clean() {
             return; // Keep the exit status for users.
@@ -116,12 +123,13 @@ impl Replica {
     }
 
     /// Returns whether to keep the volumes. Their data is deleted with the replica, and if the agent must leave nothing
-    /// behind.
+    /// behind, unless the replica keeps its files.
     fn volumes(&self) -> Volumes {
         let assignment = &self.record.assignment;
         match (assignment.desired, self.permission) {
             _ if assignment.heirs().next().is_some() => Volumes::HandedOver(Box::new(assignment.clone())),
-            (Desired::Stopped, _) | (_, RunPermission::ShuttingDown(ShutdownReason::Agent)) => {
+            (Desired::Stopped, _) => Volumes::Removed,
+            (_, RunPermission::ShuttingDown(ShutdownReason::Agent)) if !self.keeps_files() => {
                 Volumes::Removed
             }
             (Desired::Prepared | Desired::Running, _) => Volumes::Kept,
@@ -139,11 +147,11 @@ impl Replica {
         let is_left = |index: &usize| self.record.containers[*index].stage != Stage::Ended;
         let Some(last) = (0..self.record.containers.len()).rev().find(is_left) else { return true };
         let since = *self.record.ending_since.get_or_insert(now);
-        let grace_ends = since + self.record.assignment.template.stop_grace;
+        let grace_ends = since + self.stop_grace();
         let deadline = self.permission.kill_at().map_or(grace_ends, |at| at.min(grace_ends));
         let runs = |index: usize| matches!(self.record.containers[index].stage, Stage::Running { .. });
         // A container that is still starting gets the signal when it runs.
-        if runs(last) && self.live[last].ending.is_none() {
+        if runs(last) && self.live[last].ending.is_none() && !self.is_being_killed() {
             self.end(last, now, EndingReason::Stop, out);
         }
         for index in 0..=last {

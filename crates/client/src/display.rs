@@ -129,6 +129,8 @@ pub fn state(replica: &Replica, observed: Option<&Observed>) -> &'static str {
     let is_backing_off = |c: &ContainerObserved| matches!(c.state, ContainerState::BackingOff { .. });
     match observed.phase {
         Phase::Running if desired == Desired::Stopped => "stopping",
+        Phase::Prepared if observed.is_stopped() => "stopped",
+        Phase::Prepared | Phase::Running if observed.instruction.halts() => "paused",
         Phase::Running if observed.containers.iter().any(is_backing_off) => "backing-off",
         Phase::Assigned
         | Phase::Preparing

@@ -30,6 +30,7 @@ const METHODS: &[(&str, Method)] = &[
     ("/wharf.v1.Control/Scale", Unary(Idempotent)),
     ("/wharf.v1.Control/Undo", Unary(NotIdempotent)),
     ("/wharf.v1.Control/Restart", Unary(NotIdempotent)),
+    ("/wharf.v1.Control/Instruct", Unary(NotIdempotent)),
     ("/wharf.v1.Control/Pause", Unary(NotIdempotent)),
     ("/wharf.v1.Control/Promote", Unary(NotIdempotent)),
     ("/wharf.v1.Control/Abort", Unary(NotIdempotent)),

@@ -218,6 +218,12 @@ impl Waiting {
 }
 
 impl ReplicaView {
+    /// Returns how the main program has ended. `None` if it runs, has never run, or is unknown.
+    pub fn exit(&self) -> Option<&model::Exit> {
+        let main = self.observed.as_ref()?.containers.last()?;
+        main.last_exit.as_ref().filter(|_| main.pid().is_none())
+    }
+
     pub fn is_ready(&self) -> bool {
         self.observed.as_ref().is_some_and(|seen| seen.ready_since.is_some())
     }

@@ -1,8 +1,8 @@
 //! Snapshots: the writable layers of containers, with the directories `upper` and `work` for overlayfs on one file
 //! system.
 //!
-//! A snapshot is created by a rename, so it is always complete. It is not flushed, because no container survives a
-//! power failure. `volumes.rs` handles the directories that outlive a container.
+//! A snapshot is created by a rename, so it is always complete. It is not flushed: a program that syncs a file
+//! also commits the directories above it. `volumes.rs` handles the files that outlive a container.
 
 use std::fs;
 use std::path::PathBuf;
@@ -73,7 +73,7 @@ impl Store {
         Ok(ids)
     }
 
-    fn snapshot_path(&self, id: &str) -> Result<PathBuf, SnapshotIdError> {
+    pub(crate) fn snapshot_path(&self, id: &str) -> Result<PathBuf, SnapshotIdError> {
         // Colons and commas are separators in the mount options of overlayfs.
         let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-');
         let good = (1..=200).contains(&id.len()) && !id.starts_with('.') && id.bytes().all(allowed);

@@ -1,4 +1,4 @@
-//! Keeps the volumes that an image declares when a container is replaced.
+//! Keeps the volumes that an image declares, or all files of a container, when the container is started again.
 //!
 //! A container writes to the `upper` directory of its snapshot. When it has ended, its volumes are moved out of that
 //! directory, and later into the snapshot of the next container. Both are renames, independent of the amount of data.
@@ -7,6 +7,8 @@
 //!
 //! A volume is located by its literal path. One below a symbolic link of the image is not found, and does not outlive
 //! its container.
+//!
+//! A snapshot that is marked as whole passes to the next container as it is, with its volumes.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -30,24 +32,51 @@ use crate::store::Store;
 
 /// The file of a snapshot that lists the paths of its volumes, each terminated by a NUL.
 const LIST: &str = "volumes";
+/// The empty file that marks a snapshot as whole.
+const WHOLE: &str = "whole";
+/// The directory in `work` that the kernel creates for a volatile overlay, which ignores all syncs. It refuses to mount
+/// the snapshot again. Source: overlayfs.rst of the kernel's documentation.
+const VOLATILE: &str = "work/incompat";
 /// Overlayfs marks directories with this attribute whose entries came from a lower layer, and then reads their inode
 /// numbers from there.
 const IMPURE_XATTR: &str = "trusted.overlay.impure";
 
 impl Store {
-    /// Declares the volumes of a new snapshot, and moves those into it that [`Store::keep_volumes`] stored in `kept`.
-    pub fn bring_volumes(&self, id: &str, volumes: &[String], kept: &str) -> Result<(), Error> {
-        let Some(to) = self.snapshot(id)? else { return Ok(()) };
-        let list = to.upper.with_file_name(LIST);
-        let text: String = volumes.iter().map(|path| format!("{path}\0")).collect();
-        // Without a durable list, the volumes could not be found after a power failure.
-        let written =
-            File::create(&list).and_then(|mut file| file.write_all(text.as_bytes()).and(file.sync_all()));
-        written.at("write", &list)?;
-        match self.snapshot(kept)? {
-            Some(from) => move_all(&from, &to, volumes),
-            None => Ok(()),
+    /// Creates the snapshot of a container with these volumes, from the files that [`Store::keep_files`] stored in `kept`.
+    pub fn continue_snapshot(&self, id: &str, volumes: &[String], kept: &str) -> Result<Snapshot, Error> {
+        let (from, path) = (self.snapshot_path(kept)?, self.snapshot_path(id)?);
+        // Written first, so that a crash cannot leave the volumes in a snapshot that does not list them.
+        if let Some(snapshot) = self.snapshot(kept)? {
+            declare(&snapshot, volumes)?;
+            fs::rename(&from, &path).at("rename", &from)?;
+            return Ok(Snapshot { upper: path.join("upper"), work: path.join("work") });
         }
+        let snapshot = self.create_snapshot(id)?;
+        declare(&snapshot, volumes)?;
+        Ok(snapshot)
+    }
+
+    /// Decides whether all files of a snapshot outlive its container, or only its volumes. A volatile snapshot is
+    /// synced before it becomes whole, so its container must have ended.
+    pub fn set_whole(&self, id: &str, is_whole: bool) -> Result<(), Error> {
+        let Some(snapshot) = self.snapshot(id)? else { return Ok(()) };
+        if is_whole && self.is_volatile(id)? {
+            let (upper, volatile) = (&snapshot.upper, snapshot.work.join(VOLATILE));
+            rustix::fs::syncfs(File::open(upper).at("open", upper)?).at("sync", upper)?;
+            fs::remove_dir_all(&volatile).at("remove", &volatile)?;
+        }
+        let mark = snapshot.upper.with_file_name(WHOLE);
+        match (is_whole, mark.exists()) {
+            (true, false) => drop(File::create(&mark).at("create", &mark)?),
+            (false, true) => fs::remove_file(&mark).at("remove", &mark)?,
+            (true, true) | (false, false) => {}
+        }
+        Ok(())
+    }
+
+    /// Whether the overlay of a snapshot has ignored syncs, so that its files may be damaged after a crash of the host.
+    pub fn is_volatile(&self, id: &str) -> Result<bool, Error> {
+        Ok(self.snapshot(id)?.is_some_and(|snapshot| snapshot.work.join(VOLATILE).exists()))
     }
 
     /// Creates the volume directories in a new snapshot that the image does not contain, as Docker does.
@@ -61,16 +90,27 @@ impl Store {
         Ok(())
     }
 
-    /// Whether a snapshot may contain volumes.
-    pub fn has_volumes(&self, id: &str) -> Result<bool, Error> {
-        Ok(self.snapshot(id)?.is_some_and(|snapshot| snapshot.upper.with_file_name(LIST).exists()))
+    /// Whether a snapshot may contain files that outlive its container.
+    pub fn has_files_to_keep(&self, id: &str) -> Result<bool, Error> {
+        let has = |snapshot: Snapshot| {
+            [LIST, WHOLE].iter().any(|name| snapshot.upper.with_file_name(name).exists())
+        };
+        Ok(self.snapshot(id)?.is_some_and(has))
     }
 
-    /// Moves the volumes of an ended container to `kept`, a snapshot without a container. After an error, the next call
-    /// moves the rest.
-    pub fn keep_volumes(&self, id: &str, kept: &str) -> Result<(), Error> {
+    /// Moves the files that outlive an ended container to `kept`, a snapshot without a container. After an error, the
+    /// next call moves the rest.
+    pub fn keep_files(&self, id: &str, kept: &str) -> Result<(), Error> {
         let Some(from) = self.snapshot(id)? else { return Ok(()) };
         let volumes = listed(&from)?;
+        if from.upper.with_file_name(WHOLE).exists() {
+            if let Some(earlier) = self.snapshot(kept)? {
+                move_all(&earlier, &from, &volumes)?;
+                self.remove_snapshot(kept)?;
+            }
+            let path = self.snapshot_path(id)?;
+            return Ok(fs::rename(&path, self.snapshot_path(kept)?).at("rename", &path)?);
+        }
         if volumes.is_empty() {
             return Ok(());
         }
@@ -80,6 +120,18 @@ impl Store {
         };
         move_all(&from, &to, &volumes)
     }
+}
+
+/// Lists the volumes of a snapshot durably, because they could not be found after a power failure otherwise.
+fn declare(snapshot: &Snapshot, volumes: &[String]) -> Result<(), IoError> {
+    if volumes.is_empty() || listed(snapshot)? == volumes {
+        return Ok(());
+    }
+    let list = snapshot.upper.with_file_name(LIST);
+    let text: String = volumes.iter().map(|path| format!("{path}\0")).collect();
+    File::create(&list)
+        .and_then(|mut file| file.write_all(text.as_bytes()).and(file.sync_all()))
+        .at("write", &list)
 }
 
 /// Returns the volumes that were declared for a snapshot.
@@ -214,27 +266,47 @@ mod tests {
         let outside = dir.path().join("outside");
         fs::create_dir_all(outside.join("db")).unwrap();
 
-        let first = store.create_snapshot("first").unwrap().upper;
-        store.bring_volumes("first", &volumes, "kept").unwrap();
+        let first = store.continue_snapshot("first", &volumes, "kept").unwrap().upper;
         fs::create_dir_all(first.join("var/lib/db")).unwrap();
         fs::set_permissions(first.join("var/lib"), fs::Permissions::from_mode(0o1711)).unwrap();
         fs::write(first.join("var/lib/db/table"), "rows").unwrap();
         fs::write(first.join("var/lib/other"), "gone").unwrap();
         symlink(&outside, first.join("link")).unwrap();
-        store.keep_volumes("first", "kept").unwrap();
-        store.keep_volumes("first", "kept").unwrap();
+        store.keep_files("first", "kept").unwrap();
+        store.keep_files("first", "kept").unwrap();
         store.remove_snapshot("first").unwrap();
 
-        let second = store.create_snapshot("second").unwrap().upper;
-        store.bring_volumes("second", &volumes, "kept").unwrap();
+        let second = store.continue_snapshot("second", &volumes, "kept").unwrap().upper;
         assert_eq!(fs::read_to_string(second.join("var/lib/db/table")).unwrap(), "rows");
         assert_eq!(fs::metadata(second.join("var/lib")).unwrap().mode() & 0o7777, 0o1711);
         assert!(!second.join("var/lib/other").exists() && !second.join("link").exists());
         assert!(outside.join("db").exists(), "a link of the container was followed");
         // A container without volumes leaves nothing.
         store.create_snapshot("plain").unwrap();
-        store.keep_volumes("plain", "other").unwrap();
-        assert_eq!(store.snapshots().unwrap(), ["kept", "plain", "second"]);
+        store.keep_files("plain", "other").unwrap();
+        assert_eq!(store.snapshots().unwrap(), ["plain", "second"]);
+    }
+
+    #[test]
+    fn a_whole_snapshot_passes_on_all_files_until_it_is_unmarked() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let volumes = ["/db".to_owned()];
+        let first = store.continue_snapshot("first", &volumes, "kept").unwrap();
+        fs::create_dir(first.upper.join("db")).unwrap();
+        fs::write(first.upper.join("own"), "rows").unwrap();
+        fs::create_dir_all(first.work.join("work/incompat/volatile")).unwrap();
+        store.set_whole("first", true).unwrap();
+        store.keep_files("first", "kept").unwrap();
+
+        let second = store.continue_snapshot("second", &volumes, "kept").unwrap().upper;
+        assert_eq!(fs::read_to_string(second.join("own")).unwrap(), "rows");
+        assert!(!store.is_volatile("second").unwrap());
+        store.set_whole("second", false).unwrap();
+        store.keep_files("second", "kept").unwrap();
+
+        let third = store.continue_snapshot("third", &volumes, "kept").unwrap().upper;
+        assert!(third.join("db").exists() && !third.join("own").exists());
     }
 
     #[test]

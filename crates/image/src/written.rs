@@ -104,8 +104,8 @@ mod tests {
     fn counts_only_files_outside_volumes() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
-        let upper = store.create_snapshot("a").unwrap().upper;
-        store.bring_volumes("a", &["/var/lib/db".to_owned(), "/none".to_owned()], "kept").unwrap();
+        let volumes = ["/var/lib/db".to_owned(), "/none".to_owned()];
+        let upper = store.continue_snapshot("a", &volumes, "kept").unwrap().upper;
         assert_eq!(store.written("a").unwrap(), Some(0));
 
         let mib = vec![7; 1 << 20];

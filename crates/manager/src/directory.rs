@@ -466,10 +466,14 @@ impl<C: Codec> Manager<C> {
     }
 
     /// Returns the entry of a replica that has an address. A replica that is to stop has no entry, even before its node is
-    /// told to stop it. Nor has an attempt of a run.
+    /// told to stop it. Nor has an attempt of a run, or a replica that an instruction stops or is about to restart.
     fn listed_replica(&self, node: &Node, replica: &Replica) -> Option<ListedReplica> {
         let is_listed = replica.desired == Desired::Running && replica.run.is_none();
         let seen = self.observed.replica(replica.id).filter(|_| is_listed)?;
+        let instruction = self.state.service(&replica.service)?.instruction;
+        if seen.instruction.stops() || instruction != seen.instruction && instruction.ends(replica.slot) {
+            return None;
+        }
         let address = self.routed_address(node, replica)?;
         let (service, slot, is_ready) = (replica.service.clone(), replica.slot, seen.ready_since.is_some());
         Some(ListedReplica {

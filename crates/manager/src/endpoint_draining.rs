@@ -11,7 +11,7 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use model::{Desired, Millis, NodeId, Phase, Replica, ReplicaId, Timestamp};
+use model::{Desired, Instruction, Millis, NodeId, Operation, Phase, Replica, ReplicaId, Timestamp};
 
 use crate::{Codec, Manager};
 
@@ -66,10 +66,39 @@ impl<C: Codec> Manager<C> {
         replica: &Replica,
         sent: Option<Desired>,
     ) -> Desired {
-        let (id, Some(node)) = (replica.id, replica.node) else { return replica.desired };
-        let is_drained = sent == Some(Desired::Stopped) || self.directory.draining.drained.contains_key(&id);
-        if replica.desired != Desired::Stopped || is_drained || !self.may_have_endpoints(replica) {
-            return replica.desired;
+        let is_new_stop = replica.desired == Desired::Stopped && sent != Some(Desired::Stopped);
+        match is_new_stop && !self.drain_endpoints(now, replica) {
+            true => sent.unwrap_or(Desired::Running),
+            false => replica.desired,
+        }
+    }
+
+    /// Returns the instruction that the node of a replica receives now, like [`Manager::desired_on_node`]. A new session
+    /// gets it at once, because the node may have begun to carry it out.
+    pub(crate) fn instruction_on_node(
+        &mut self,
+        now: Timestamp,
+        replica: &Replica,
+        sent: Option<Instruction>,
+    ) -> Instruction {
+        let service = self.state.service(&replica.service).filter(|_| replica.run.is_none());
+        let last = service.map(|service| service.instruction).unwrap_or_default();
+        let drains = last.ends(replica.slot) && last.operation != Operation::Kill;
+        if let Some(sent) = sent.filter(|sent| *sent != last && drains && !self.drain_endpoints(now, replica))
+        {
+            return sent;
+        }
+        if replica.desired != Desired::Stopped {
+            self.directory.draining.forget(replica.id);
+        }
+        last
+    }
+
+    /// Begins or continues to drain the endpoints of a replica. Returns whether none is left.
+    fn drain_endpoints(&mut self, now: Timestamp, replica: &Replica) -> bool {
+        let (id, Some(node)) = (replica.id, replica.node) else { return true };
+        if self.directory.draining.drained.contains_key(&id) || !self.may_have_endpoints(replica) {
+            return true;
         }
         let version = self.directory.last_change(node);
         let routes = self.state.service(&replica.service).map_or(&[][..], |service| &service.spec.routes);
@@ -80,11 +109,11 @@ impl<C: Codec> Manager<C> {
         let address = self.observed.replica(id).and_then(|seen| seen.address);
         let draining = Draining { node, version, until, address, has_routes: !routes.is_empty() };
         let draining = *self.directory.draining.draining.entry(id).or_insert(draining);
-        if self.is_drained(now, draining) {
+        let is_drained = self.is_drained(now, draining);
+        if is_drained {
             self.directory.draining.set_drained(id, node);
-            return Desired::Stopped;
         }
-        sent.unwrap_or(Desired::Running)
+        is_drained
     }
 
     /// Marks the nodes as dirty whose replicas have been drained since the last step.

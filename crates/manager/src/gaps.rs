@@ -101,6 +101,7 @@ fn expects_replicas(state: &State, service: &Service) -> bool {
     is_wanted
         && (!service.spec.serve_unready || was_stable())
         && service.deleting_since.is_none()
+        && service.halt().is_none()
         && !matches!(service.rollout.phase, RolloutPhase::Paused { .. })
 }
 

@@ -26,6 +26,7 @@ pub mod drain;
 mod forecast;
 mod grants;
 mod images;
+mod instructions;
 pub mod limits;
 mod namespaces;
 mod releases;
@@ -82,6 +83,7 @@ pub use event::{
 use versioned::Versioned;
 
 pub use grants::{GrantCheck, GrantError};
+pub use instructions::InstructionError;
 pub use membership::{MemberError, MemberRequest, MemberWaiting, PeerMembership, StateTooNew};
 pub use rebalance::{RebalanceRequest, ReplicaMove};
 pub use runs::{RunError, RunRequest};

@@ -1,7 +1,8 @@
 //! Events about lost data: files that a container wrote outside its mounts, and that were deleted when its process
 //! ended.
 
-use model::{Bytes, ContainerObserved, Event, Observed, Replica, Timestamp};
+use model::{Bytes, ContainerFiles, ContainerObserved, Event, ExitCause, Observed, Replica, Timestamp};
+use store::State;
 
 use crate::container_limits::{event, same_container};
 
@@ -9,12 +10,28 @@ use crate::container_limits::{event, same_container};
 const MIN_REPORTED: Bytes = Bytes(1 << 20);
 
 /// Returns an event for each container that ended since the last report and had written at least [`MIN_REPORTED`].
-pub(crate) fn events(replica: &Replica, before: &Observed, seen: &Observed, at: Timestamp) -> Vec<Event> {
+pub(crate) fn events(
+    state: &State,
+    replica: &Replica,
+    before: &Observed,
+    seen: &Observed,
+    at: Timestamp,
+) -> Vec<Event> {
+    let keeps_files =
+        state.service(&replica.service).filter(|_| replica.fills_slot()).is_some_and(|service| {
+            let is_instructed =
+                service.instruction != before.instruction && service.instruction.ends(replica.slot);
+            is_instructed || service.spec.container_files == ContainerFiles::Keep
+        });
     let lost = |container: &ContainerObserved| {
         let known = same_container(before, container)?;
         let written = known.written.filter(|written| *written >= MIN_REPORTED)?;
         let has_ended = known.pid().is_some() && known.pid() != container.pid();
-        has_ended.then(|| {
+        let was_full = container
+            .last_exit
+            .as_ref()
+            .is_some_and(|exit| matches!(exit.cause, ExitCause::StorageExceeded { .. }));
+        (has_ended && (was_full || !keeps_files)).then(|| {
             format!(
                 "slot {}: container {} of replica {} ended, and {} that it had written outside mounts and volumes are lost",
                 replica.slot, container.name, replica.id, written.roughly()

@@ -172,6 +172,9 @@ impl<C: Codec> Manager<C> {
                 let command = progress(self.kept_service(&service)?, vec![Step::Maintenance(text)], at);
                 of(service, command)
             }
+            Request::Instruct { service, instruction } => {
+                of(service.clone(), self.instruct_command(at, service, instruction)?)
+            }
             Request::Run { service, request } => of(service.clone(), self.run_command(at, service, request)?),
             Request::Node { node, request } => Command::Node { node, change: request.change(at), at }.into(),
             Request::Configure { node_lost_after } => Command::Configure { node_lost_after, at }.into(),

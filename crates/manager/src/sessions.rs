@@ -16,8 +16,8 @@ use std::{
 };
 
 use model::{
-    Desired, FeatureLevel, HostFacts, Millis, Node, NodeId, NodeInfo, Phase, ReplicaId, ServiceKey,
-    Timestamp, UnreachableReason, VolumeOrders,
+    FeatureLevel, HostFacts, Millis, Node, NodeId, NodeInfo, Phase, ReplicaId, ServiceKey, Timestamp,
+    UnreachableReason, VolumeOrders,
 };
 use store::{Command, NodeStatus};
 
@@ -50,7 +50,7 @@ struct Session {
     /// Whether a quorum has confirmed, after the session was opened, that this server leads.
     is_confirmed: bool,
     /// The assignments as last sent, to send only changes; `None` before the full set.
-    sent: Option<BTreeMap<ReplicaId, Desired>>,
+    sent: Option<BTreeMap<ReplicaId, dispatch::Wanted>>,
     /// The restrictions in these assignments.
     sent_restrictions: dispatch::Restrictions,
     /// The orders for volumes as last sent; `None` before the first, which replaces those of an earlier session.

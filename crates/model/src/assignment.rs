@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    AttemptRules, CopyId, Desired, Name, ReplicaId, ReplicaTemplate, RevisionNumber, ServiceKey, Slot,
+    AttemptRules, CopyId, Desired, Instruction, Name, ReplicaId, ReplicaTemplate, RevisionNumber, ServiceKey,
+    Slot,
 };
 
 /// A replica that is assigned to a node, with everything that the agent needs to run it on its own.
@@ -23,6 +24,9 @@ pub struct Assignment {
     pub is_stop_first: bool,
     /// Whether the deploy of the revision is over, so that sidecars with [`crate::RestartWhen::Once`] do not start.
     pub skips_scripts: bool,
+    /// Whether the service has [`crate::ContainerFiles::Keep`].
+    pub keeps_files: bool,
+    pub instruction: Instruction,
     /// Set if the namespace is restricted.
     pub restriction: Option<Arc<crate::Restriction>>,
 }

@@ -25,6 +25,7 @@ mod host_folder;
 mod host_name;
 pub mod id;
 pub mod image_volumes;
+mod instruction;
 pub mod job;
 mod limits;
 pub mod listing;
@@ -102,6 +103,7 @@ pub use id::{
     RevisionNumber, ServiceKey, Slot, TokenId, Version,
 };
 pub use image_volumes::ImageVolumes;
+pub use instruction::{Instruction, Operation};
 pub use job::{JobSpec, Mode, Overlap, PreDeploy, Trigger};
 pub use limits::LimitHits;
 pub use member::{Member, MemberPart};
@@ -145,7 +147,9 @@ pub use route::{BackendProtocol, ForwardAuth, Route, RouteTimeouts, Tls};
 pub use run::{Attempt, AttemptRules, Ending, Halt, Run, RunCause, RunNumber, RunResult, Runs};
 pub use schedule::{Schedule, ScheduleError, Timetable};
 pub use script::{ScriptRuns, ScriptState};
-pub use service::{ImagePolicy, OnFailure, Service, ServiceSpec, SessionAffinity, UpdateOrder, UpdatePolicy};
+pub use service::{
+    ContainerFiles, ImagePolicy, OnFailure, Service, ServiceSpec, SessionAffinity, UpdateOrder, UpdatePolicy,
+};
 pub use settings::{HeartbeatReply, Settings};
 pub use severity::Severity;
 pub use stage::{BlueGreen, CanaryStep, Split, Stage, StageProgress, Strategy};

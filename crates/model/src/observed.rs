@@ -7,7 +7,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
-use crate::{Bytes, LimitHits, Millis, Name, Probe, Protocol, ReplicaId, Timestamp};
+use crate::{Bytes, Instruction, LimitHits, Millis, Name, Probe, Protocol, ReplicaId, Timestamp};
 
 /// The state of a replica as its node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct Observed {
     pub closed_ports: Vec<u16>,
     /// Whether it has opened any TCP port for them, declared or not.
     pub listens: bool,
+    /// The last instruction that the node has carried out. A signal that has ended the program is reported as a stop.
+    pub instruction: Instruction,
 }
 
 /// The IPv6 address of a replica, and the ports that are reachable there.
@@ -80,6 +82,11 @@ impl Observed {
         self.phase == Phase::Failed && is_untried
     }
 
+    /// Returns whether an instruction has ended the containers, or keeps them from starting.
+    pub fn is_stopped(&self) -> bool {
+        self.instruction.stops() && self.phase != Phase::Stopping && !self.failed_to_prepare()
+    }
+
     /// Returns whether all containers have ended for good. A replica that has failed or completed may still be stopping
     /// its other containers.
     pub fn has_ended(&self) -> bool {
@@ -92,7 +99,8 @@ impl Observed {
     }
 }
 
-/// The phase of a replica on its node. It only moves forward in this order; `Failed` can follow any earlier phase.
+/// The phase of a replica on its node. It moves forward in this order; `Failed` can follow any earlier phase. After a
+/// shutdown or an [`Instruction`], it begins again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
     /// The node has received the assignment.

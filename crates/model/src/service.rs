@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::{
-    AllowRule, AwaitedRun, BackupPolicy, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Millis,
-    Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release, ReplicaTemplate, RevisionNumber,
+    AllowRule, AwaitedRun, BackupPolicy, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Instruction,
+    Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release, ReplicaTemplate, RevisionNumber,
     Rollout, Route, RunCause, RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp,
     Trigger, Version,
 };
@@ -26,6 +26,7 @@ pub struct ServiceSpec {
     pub depends_on_start: Vec<Name>,
     pub image_policy: ImagePolicy,
     pub image_volumes: ImageVolumes,
+    pub container_files: ContainerFiles,
     /// Who may connect to the replicas. `None`: the rules of the namespace apply.
     pub allow_from: Option<Vec<AllowRule>>,
     pub on_drain: OnDrain,
@@ -62,6 +63,7 @@ impl ServiceSpec {
             depends_on_start: Vec::new(),
             image_policy: ImagePolicy::default(),
             image_volumes: ImageVolumes::default(),
+            container_files: ContainerFiles::default(),
             allow_from: None,
             on_drain: OnDrain::default(),
             session_affinity: SessionAffinity::default(),
@@ -116,6 +118,7 @@ impl ServiceSpec {
             depends_on_start,
             image_policy,
             image_volumes,
+            container_files,
             allow_from,
             on_drain,
             session_affinity,
@@ -146,6 +149,7 @@ impl ServiceSpec {
             (*image_volumes != new.image_volumes, "`imageVolumes`"),
             (*networks != new.networks, "networks"),
             (*backup != new.backup, "backups"),
+            (*container_files != new.container_files, "`containerFiles`"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -163,6 +167,7 @@ impl ServiceSpec {
             depends_on_start,
             image_policy,
             image_volumes,
+            container_files,
             allow_from,
             on_drain,
             session_affinity,
@@ -188,6 +193,7 @@ impl ServiceSpec {
             (*image_policy != ImagePolicy::Always, FeatureLevel::IMAGE_POLICY),
             (*image_policy == ImagePolicy::Missing, FeatureLevel::COMPOSE_SEMANTICS),
             (*image_volumes != ImageVolumes::Discard, FeatureLevel::KEPT_FILES),
+            (*container_files != ContainerFiles::Discard, FeatureLevel::COMPOSE_SEMANTICS),
             (*on_drain != OnDrain::Wait, FeatureLevel::VOLUMES),
             (*session_affinity != SessionAffinity::None, FeatureLevel::SESSION_AFFINITY),
             (*dual_stack, FeatureLevel::DUAL_STACK),
@@ -244,6 +250,15 @@ pub enum ImagePolicy {
     Keep,
     /// Only if the cluster has no image under the name. So a push, a load or a pull takes effect with the next apply.
     Missing,
+}
+
+/// The fate of the files that a container has written outside its mounts, when its program ends and starts again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ContainerFiles {
+    #[default]
+    Discard,
+    /// The files last as long as their replica.
+    Keep,
 }
 
 /// How the connections of one client are distributed over the ready replicas, at the virtual address of the service and
@@ -346,6 +361,9 @@ pub struct Service {
     /// Set while the routes answer with a maintenance page: its text, which may be empty. It is not part of the spec, so
     /// that a deploy during the maintenance does not end it.
     pub maintenance: Option<String>,
+    pub instruction: Instruction,
+    /// Whether a deploy has followed a stop or a pause, which then ends as soon as the dependencies allow it.
+    pub resumes: bool,
     /// `None` below [`FeatureLevel::RELEASES`].
     pub last_release: Option<Release>,
 }

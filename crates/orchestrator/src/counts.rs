@@ -17,7 +17,7 @@ pub struct Counts {
     pub available: u32,
     /// Slots with a replica of the target revision that is not stopping.
     pub up_to_date: u32,
-    /// Slots whose script has succeeded, and so needs no ready replica.
+    /// Slots that need no ready replica: their script has succeeded, or a user has halted the service.
     pub finished: u32,
 }
 
@@ -33,9 +33,12 @@ pub fn counts(state: &State, observed: &Observations, service: &ServiceKey, now:
     for slot in draft.wanted_slots().chain(lagging.map(|(slot, _)| *slot)) {
         let replicas = draft.slot(slot);
         counts.wanted += 1;
-        counts.finished += u32::from(draft.spent.get(&slot) == Some(&ScriptState::Succeeded));
+        counts.finished +=
+            u32::from(service.halt().is_some() || draft.spent.get(&slot) == Some(&ScriptState::Succeeded));
         counts.ready += u32::from(replicas.iter().any(|replica| replica.is_ready() && !replica.has_ended()));
-        counts.available += u32::from(replicas.iter().any(|replica| draft.is_available(replica)));
+        counts.available += u32::from(replicas.iter().any(|replica| {
+            draft.is_available(replica) && !replica.observed.is_some_and(|seen| seen.instruction.halts())
+        }));
         let is_current = replicas.iter().any(|replica| draft.is_kept_at_target(replica));
         counts.up_to_date += u32::from(is_current && draft.wanted.contains(slot));
     }

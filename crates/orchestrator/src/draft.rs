@@ -8,8 +8,9 @@ mod tracks;
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Mode, OnFailure, Phase, RevisionNumber, RevisionStatus, Rollout, RolloutPhase,
-    ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp, Transfer, UpdateOrder, VolumeCopy,
+    Desired, IdSource, Instruction, Mode, OnFailure, Phase, RevisionNumber, RevisionStatus, Rollout,
+    RolloutPhase, ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp, Transfer, UpdateOrder,
+    VolumeCopy,
 };
 use store::{Observations, State, Step};
 pub(crate) use tracks::Track;
@@ -68,6 +69,10 @@ impl<'a> Draft<'a> {
                 Eviction::of(state, observations, service, replica, now).or_by_rules(replica, &misplaced);
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
             slot_replica.ended_early = ended_early(state, service, &slot_replica, now);
+            slot_replica.is_halted = service.halt().is_some()
+                && slot_replica
+                    .observed
+                    .is_some_and(|seen| seen.instruction.halts() && !seen.failed_to_prepare());
             if is_unproven && replica.revision == service.revision {
                 slot_replica.closed_port = observations.closed_port(state, replica, &service.spec.routes);
             }
@@ -262,6 +267,10 @@ impl<'a> Draft<'a> {
             let (generation, revision) = (self.service.generation, self.target);
             self.steps.push(Step::Scripts(ScriptRuns { generation, revision, slots }));
         }
+    }
+
+    pub(crate) fn instruct(&mut self, instruction: Instruction) {
+        self.steps.push(Step::Instruct(instruction.after(self.service.instruction, self.now)));
     }
 
     /// Creates a replica, unless the script of the slot has run.

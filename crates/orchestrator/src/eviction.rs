@@ -77,7 +77,14 @@ impl Eviction {
         }
         let Some(node) = replica.node.and_then(|node| state.node(node)) else { return Eviction::NotNeeded };
         let id = node.info.id;
+        // The replacement of a halted replica would only lose its files. Volumes may be restored to another node.
+        let may_wait = service.halt().is_some()
+            && replica.fills_slot()
+            && replica.revision == service.revision
+            && replica.volumes.is_empty()
+            && service.rollout.phase.is_over();
         if let (Some(down_since), Some(silent_since)) = (node.down_since, observations.unreachable_since(id))
+            && !may_wait
         {
             let replace_at = down_since + service.spec.node_loss.replace_after;
             let revision = state.revision(&service.key, replica.revision);

@@ -25,7 +25,7 @@
 //! and `wharf run`; their replicas are in no slot of the service. `wanted` lists the slots to fill, `global` handles
 //! the nodes that a global service leaves out, and `moves` the replicas that rebalancing sends to other nodes.
 //! `stages` plans canary and blue-green rollouts, and `error_rates` fails revisions that answer with errors.
-//! `scripts` keeps programs that have done their work from running again.
+//! `scripts` keeps programs that have done their work from running again, and `halts` plans stopped services.
 
 mod clearing;
 mod counts;
@@ -36,6 +36,7 @@ mod error_rates;
 mod eviction;
 mod failure;
 mod global;
+mod halts;
 mod holding;
 mod limits;
 mod moves;
@@ -96,6 +97,7 @@ pub fn reconcile(
     } else {
         scale::stop_surplus(&mut draft);
         scripts::plan(&mut draft);
+        halts::plan(&mut draft);
         global::stop_unplaced(&mut draft);
         moves::cancel_failed(&mut draft);
         eviction::stop_overdue(&mut draft);

@@ -37,7 +37,8 @@ fn state_of(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<ScriptState>
 
 /// A drain waits for a script that runs, as for the run of a job.
 fn must_leave(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
-    let is_over = |state: &ScriptState| *state == ScriptState::Succeeded || replica.has_ended();
+    let is_over =
+        |state: &ScriptState| *state == ScriptState::Succeeded || replica.has_ended() || replica.is_halted;
     let is_due = |state| is_over(state) || replica.eviction == Eviction::VolumesCopied;
     draft.is_kept_at_target(replica) && draft.spent.get(&replica.slot).is_some_and(is_due)
 }

@@ -28,6 +28,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) observed: Option<&'a Observed>,
     /// The replica is meant to answer requests, but ended by itself and was never available.
     pub(crate) ended_early: bool,
+    /// A user has stopped or paused the service, and the node keeps the replica in that state.
+    pub(crate) is_halted: bool,
     /// The port of a route at which a replica of an unproven revision does not listen. It is not available then.
     pub(crate) closed_port: Option<u16>,
     /// The replica has a copy of a volume that is being deleted: it was prepared for a transfer that has failed.
@@ -62,6 +64,7 @@ impl<'a> SlotReplica<'a> {
             exhausted: observations.refusals().exhausted(replica.id),
             has_discarded_copy: false,
             ended_early: false,
+            is_halted: false,
             closed_port: None,
         }
     }
@@ -90,6 +93,7 @@ impl<'a> SlotReplica<'a> {
             exhausted: None,
             has_discarded_copy: false,
             ended_early: false,
+            is_halted: false,
             closed_port: None,
         }
     }
@@ -119,7 +123,7 @@ impl<'a> SlotReplica<'a> {
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        self.ended_early || self.observed.is_some_and(|seen| seen.phase == Phase::Failed)
+        !self.is_halted && (self.ended_early || self.observed.is_some_and(|seen| seen.phase == Phase::Failed))
     }
 
     /// Whether the replica has not started yet, as far as known.
@@ -168,8 +172,11 @@ impl<'a> SlotReplica<'a> {
     }
 
     /// Returns the time at which the replica will have been, or had been, ready for `min_ready`. `None` while it is
-    /// not ready.
+    /// not ready. A halted replica only has to be prepared.
     pub(crate) fn available_from(&self, min_ready: Millis) -> Option<Timestamp> {
+        if self.is_halted && self.desired == Desired::Running && !self.is_node_silent {
+            return self.observed.filter(|seen| seen.phase >= Phase::Prepared).map(|_| Timestamp::default());
+        }
         let since = self.ready_since().filter(|_| self.closed_port.is_none())?;
         let has_completed = self.observed.is_some_and(|seen| seen.phase == Phase::Completed);
         Some(if has_completed { since } else { since + min_ready })

@@ -30,9 +30,8 @@ pub(super) fn add(view: &View, problems: &mut Vec<Problem>, now: Timestamp) {
                 .or_else(|| failing(view, service, route, now))
                 .or_else(|| stopped(service, route))
         };
-        for problem in
-            service.spec.routes.iter().filter_map(of_route).chain(published(service, &failing_ports))
-        {
+        let of_ports = published(service, &failing_ports).filter(|_| service.halt().is_none());
+        for problem in service.spec.routes.iter().filter_map(of_route).chain(of_ports) {
             let explains = |it: &&mut Problem| match &it.subject {
                 _ if it.severity < Severity::Critical => false,
                 Subject::Route { .. } => it.subject == problem.subject,
@@ -82,13 +81,25 @@ fn closed(view: &View, service: &Service, route: &Route, now: Timestamp) -> Opti
         .then(|| problem(service, route, ProblemKind::RouteFailed, reason))
 }
 
-/// Returns a warning for the route of a service without replicas. A quiet site has too few requests to show that.
+/// Returns a warning for the route of a service that does not run. A quiet site has too few requests to show that.
 fn stopped(service: &Service, route: &Route) -> Option<Problem> {
     let Service { key, spec, .. } = service;
-    (spec.mode == Mode::Replicated && spec.replicas == 0 && route.redirect.is_none()).then(|| {
-        let reason = format!("{key} is scaled to 0, so requests get status 503");
-        let (severity, command) = (Severity::Warning, format!("wharf scale {key} 1"));
-        Problem { severity, command, ..problem(service, route, ProblemKind::RouteFailed, reason) }
+    let compose = |verb| format!("wharf compose -n {} {verb} {}", key.namespace, key.name);
+    let (reason, command) = match service.halt() {
+        _ if route.redirect.is_some() => return None,
+        _ if spec.mode == Mode::Replicated && spec.replicas == 0 => {
+            (format!("{key} is scaled to 0, so requests get status 503"), format!("wharf scale {key} 1"))
+        }
+        Some(_) if service.instruction.stops() => {
+            (format!("{key} is stopped, so requests get status 503"), compose("start"))
+        }
+        Some(_) => (format!("{key} is paused, so requests get no answer"), compose("unpause")),
+        None => return None,
+    };
+    Some(Problem {
+        severity: Severity::Warning,
+        command,
+        ..problem(service, route, ProblemKind::RouteFailed, reason)
     })
 }
 

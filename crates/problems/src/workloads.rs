@@ -33,7 +33,7 @@ pub(super) fn problems(
 ) -> Vec<Problem> {
     let replaced = replicas::recently_replaced(view, now);
     let (mut problems, mut failed) = (Vec::new(), BTreeMap::new());
-    for service in view.state.services().filter(|service| is_lasting(service)) {
+    for service in view.state.services().filter(|service| is_lasting(service) && service.halt().is_none()) {
         let (workload, key) = (Workload { view, service, now }, &service.key);
         let lacks_node = workload.add_to_lost_nodes(lost);
         let lacks_data = of_volumes.iter().any(|it| it.kind == ProblemKind::VolumeData && it.is_about(key));

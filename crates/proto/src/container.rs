@@ -145,6 +145,7 @@ table::enums! {
     zero is the default:
     CapabilityBase { Wharf, Docker }
     ImageVolumes { Discard, Keep }
+    ContainerFiles { Discard, Keep }
 }
 
 table::conversions! {

@@ -215,6 +215,7 @@ impl From<&Step> for v1::Step {
             }
             Step::Run(step) => Kind::Run(step.into()),
             Step::Stage(progress) => Kind::Stage(wire::Stage { progress: progress.as_ref().map(Into::into) }),
+            Step::Instruct(instruction) => Kind::Instruct(instruction.into()),
             Step::Maintenance(text) => Kind::Maintenance(wire::Maintenance { text: text.clone() }),
         };
         v1::Step { kind: Some(kind) }
@@ -252,6 +253,7 @@ impl TryFrom<v1::Step> for Step {
             Kind::Target(target) => Step::Target { id: ReplicaId(target.id), node: target.node.map(NodeId) },
             Kind::Run(step) => Step::Run(step.try_into().within("run")?),
             Kind::Stage(stage) => Step::Stage(field::optional(stage.progress, "stage.progress")?),
+            Kind::Instruct(instruction) => Step::Instruct(instruction.try_into().within("instruct")?),
             Kind::Maintenance(maintenance) => Step::Maintenance(maintenance.text),
         })
     }

@@ -27,6 +27,7 @@ table::conversions! {
         containers: list,
         message: same,
         listens: same,
+        instruction: unless_default,
         closed_ports: with(
             |ports| ports.iter().copied().map(u32::from).collect(),
             |wire| wire.into_iter().take(u16::MAX.into()).filter_map(|port| port.try_into().ok()).collect(),

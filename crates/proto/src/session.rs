@@ -57,6 +57,8 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                 attempt: assignment.attempt.as_ref().map(Into::into),
                 stop_first: assignment.is_stop_first,
                 skips_scripts: assignment.skips_scripts,
+                keeps_files: assignment.keeps_files,
+                instruction: Some(&assignment.instruction).filter(|given| given.number > 0).map(Into::into),
                 restriction: assignment.restriction.as_deref().map(Into::into),
             });
         }
@@ -96,6 +98,8 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         attempt: field::optional(wire.attempt, "attempt")?,
         is_stop_first: wire.stop_first,
         skips_scripts: wire.skips_scripts,
+        keeps_files: wire.keeps_files,
+        instruction: field::optional(wire.instruction, "instruction")?.unwrap_or_default(),
         restriction: field::optional(wire.restriction, "restriction")?.map(Arc::new),
     })
 }

@@ -55,6 +55,7 @@ table::conversions! {
         routes: list,
         aliases: same,
         image_volumes: value(v1::ImageVolumes),
+        container_files: value(v1::ContainerFiles),
         networks: each(parsed),
         template: required,
     }

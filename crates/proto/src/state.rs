@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use model::{
-    AwaitedRun, Generation, NodeId, Release, ReplacedSettings, Replica, ReplicaId, Revision, RevisionNumber,
-    RevisionStatus, Rollout, RolloutPhase, RunNumber, ScriptRuns, ScriptState, Service, StopReason,
-    Timestamp, Version,
+    AwaitedRun, Generation, Instruction, NodeId, Operation, Release, ReplacedSettings, Replica, ReplicaId,
+    Revision, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, RunNumber, ScriptRuns, ScriptState,
+    Service, StopReason, Timestamp, Version,
 };
 
 use crate::{
@@ -40,7 +40,16 @@ table::conversions! {
         runs: unless_default,
         scripts: optional,
         maintenance: same,
+        instruction: unless_default,
+        resumes: same,
         last_release: optional,
+    }
+
+    Instruction as v1::Instruction {
+        number: same,
+        operation: oneof,
+        grace as grace_ms: optional_newtype(model::Millis),
+        slot: optional(slot),
     }
 
     Release as v1::Release {
@@ -177,5 +186,17 @@ table::oneofs! {
         Misplaced { node: newtype(NodeId) } => Misplaced(stop_reason::Misplaced),
         Surplus => Surplus(stop_reason::Surplus),
         VolumesCopied => VolumesCopied(stop_reason::VolumesCopied),
+    }
+}
+
+table::oneofs! {
+    Operation as v1::instruction::Operation {
+        Resume => Resume(v1::instruction::Plain),
+        Start => Start(v1::instruction::Plain),
+        Restart => Restart(v1::instruction::Plain),
+        Stop => Stop(v1::instruction::Plain),
+        Kill => Kill(v1::instruction::Plain),
+        Pause => Pause(v1::instruction::Plain),
+        Signal(signal: ranged(1..=64)) => Signal in "signal",
     }
 }

@@ -27,6 +27,8 @@ const THAW_TIMEOUT_MS: u64 = 1_000;
 #[derive(Debug)]
 pub struct Freeze {
     groups: Vec<(ContainerId, Freezer)>,
+    /// The containers that were frozen before, and are not thawed.
+    paused: Vec<(ContainerId, Freezer)>,
     /// The socket of the freezer process; `None` without containers.
     process: Option<OwnedFd>,
     limit: Duration,
@@ -64,17 +66,18 @@ impl Freeze {
     /// Waits until the freezer process behind this socket has stopped all processes of the groups.
     pub(crate) fn begin(
         groups: Vec<(ContainerId, Freezer)>,
+        paused: Vec<(ContainerId, Freezer)>,
         process: Option<OwnedFd>,
         limit: Duration,
     ) -> Result<Freeze, FreezeError> {
-        let freeze = Freeze { groups, process, limit, begun: Instant::now() };
+        let freeze = Freeze { groups, paused, process, limit, begun: Instant::now() };
         if let Some(process) = &freeze.process {
             let (answer, _) = frame::receive(process.as_fd(), 2).map_err(StartError::Io)?;
             if answer != b"1" {
                 return Err(StartError::Lost.into());
             }
         }
-        for (id, freezer) in &freeze.groups {
+        for (id, freezer) in freeze.groups.iter().chain(&freeze.paused) {
             while !freezer.is_complete().map_err(|source| Error::of(id, source))? {
                 freeze.check()?;
                 thread::sleep(POLL_INTERVAL);
@@ -85,7 +88,11 @@ impl Freeze {
 
     /// Fails unless all containers have been frozen until now.
     pub fn check(&self) -> Result<(), FreezeError> {
-        let thawed = self.groups.iter().find(|(_, freezer)| !freezer.is_requested().unwrap_or(false));
+        let thawed = self
+            .groups
+            .iter()
+            .chain(&self.paused)
+            .find(|(_, freezer)| !freezer.is_requested().unwrap_or(false));
         match thawed {
             _ if self.begun.elapsed() >= self.limit => Err(FreezeError::Expired(self.limit)),
             Some((id, _)) => Err(FreezeError::Thawed(id.clone())),

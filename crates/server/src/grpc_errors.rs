@@ -90,7 +90,10 @@ fn reason_of(error: &RequestError) -> Reason {
         RequestError::NoNodes | RequestError::NoReadyNodes { .. } | RequestError::NodeNotReported { .. } => {
             Reason::NodeSilent
         }
-        RequestError::NothingToPause { .. } | RequestError::Stage(_) => Reason::Conflict,
+        RequestError::Instruction(manager::InstructionError::OldAgent { .. }) => Reason::NodesTooOld,
+        RequestError::NothingToPause { .. } | RequestError::Stage(_) | RequestError::Instruction(_) => {
+            Reason::Conflict
+        }
         RequestError::Route(conflict) => route_conflict(conflict),
         RequestError::NothingToUndo { .. } => Reason::NoRevision,
         RequestError::OwnPort { .. } => Reason::PortTaken,

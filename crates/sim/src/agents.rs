@@ -282,6 +282,8 @@ impl World {
             | Action::StartContainer { .. }
             | Action::Signal { .. }
             | Action::Kill { .. }
+            | Action::Notify { .. }
+            | Action::Freeze { .. }
             | Action::Probe { .. }
             | Action::Discard { .. }
             | Action::Restrict { .. }

@@ -414,6 +414,8 @@ pub enum Step {
     Stage(Option<StageProgress>),
     /// Sets [`model::Service::maintenance`], at the request of a user.
     Maintenance(Option<String>),
+    /// Sets [`model::Service::instruction`].
+    Instruct(model::Instruction),
 }
 
 impl Step {
@@ -421,6 +423,7 @@ impl Step {
         match self {
             Step::Stop { reason: StopReason::VolumesCopied, .. } => FeatureLevel::VOLUMES,
             Step::Scripts(_) => FeatureLevel::SCRIPTS,
+            Step::Instruct(_) => FeatureLevel::COMPOSE_SEMANTICS,
             Step::PauseByUser => FeatureLevel::PAUSES_BY_USERS,
             Step::Target { .. } => FeatureLevel::SLOT_TARGETS,
             Step::Run(_) => FeatureLevel::RUNS,
@@ -444,9 +447,12 @@ impl Step {
             Step::Progressed { .. } | Step::Complete | Step::RolledBack => true,
             Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => false,
             Step::RollBack { .. } | Step::Pause { .. } | Step::PauseByUser | Step::Remove => false,
-            Step::Target { .. } | Step::Run(_) | Step::Stage(_) | Step::Scripts(_) | Step::Maintenance(_) => {
-                false
-            }
+            Step::Target { .. }
+            | Step::Run(_)
+            | Step::Stage(_)
+            | Step::Scripts(_)
+            | Step::Maintenance(_)
+            | Step::Instruct(_) => false,
         }
     }
 }

@@ -36,10 +36,11 @@ impl Agent {
             | Action::Kill { ref id }
             | Action::Probe { ref id, .. }
             | Action::Await { ref id, .. }
-            | Action::Discard { ref id } => self.workers.send(id.replica, action),
-            Action::Clean { replica, .. } | Action::Restrict { replica, .. } => {
-                self.workers.send(replica, action)
-            }
+            | Action::Notify { ref id, .. }
+            | Action::Discard { ref id, .. } => self.workers.send(id.replica, action),
+            Action::Clean { replica, .. }
+            | Action::Restrict { replica, .. }
+            | Action::Freeze { replica, .. } => self.workers.send(replica, action),
             Action::Balance { serial, ports, services, directory, policies } => {
                 self.directory = Arc::clone(&directory);
                 let config = LoadBalancerConfig { serial, ports, services, directory, policies };

@@ -168,9 +168,13 @@ impl WorkerContext {
                     let _ = events.send(LoopEvent::Core(Event::Probed { id, kind, result }));
                 });
             }
-            Action::Discard { id } => {
-                // After a failure, the next start tries again to keep the volumes.
-                if !self.keep_volumes(id.clone()).await {
+            Action::Notify { id, signal } => self.notify(id, signal).await,
+            Action::Freeze { replica, containers, is_frozen } => {
+                self.freeze(replica, containers, is_frozen).await
+            }
+            Action::Discard { id, keeps_files } => {
+                // After a failure, the next start tries again to keep the files.
+                if !self.keep_files(id.clone(), keeps_files).await {
                     return;
                 }
                 let worker = self.clone();
@@ -278,15 +282,33 @@ impl WorkerContext {
         tried.map_err(|panic| node_error(&panic))?
     }
 
-    async fn keep_volumes(&self, id: ContainerId) -> bool {
+    async fn keep_files(&self, id: ContainerId, keeps_all: bool) -> bool {
         let of = id.clone();
-        let result = self.host.blocking(move |host| host.keep_volumes(&of)).await;
+        let result = self
+            .host
+            .blocking(move |host| host.choose_files(&of, keeps_all).and_then(|()| host.keep_files(&of)))
+            .await;
         let result = result.map_err(Into::into).flatten();
         if let Err(error) = &result {
             let error = chain(&**error);
-            tracing::warn!(%id, error, "cannot keep the volumes of an ended container yet");
+            tracing::warn!(%id, error, "cannot keep the files of an ended container yet");
         }
         result.is_ok()
+    }
+
+    async fn notify(&self, id: ContainerId, signal: u8) {
+        let target = id.clone();
+        let sent = self.host.blocking(move |host| host.notify(&target, signal)).await;
+        if let Err(error) = sent.map_err(Into::into).flatten() {
+            tracing::warn!(%id, error = chain(&*error), "cannot send a signal to a container");
+        }
+    }
+
+    async fn freeze(&self, replica: ReplicaId, containers: Vec<ContainerId>, is_frozen: bool) {
+        let freeze =
+            move |host: &Host| host.set_paused(&containers, is_frozen).map_err(|error| chain(&error));
+        let result = self.host.blocking(freeze).await.unwrap_or_else(|panic| Err(chain(&panic)));
+        self.report(Event::Frozen { replica, result: result.map(|()| is_frozen) });
     }
 
     /// Kills a container. The core sees the result as an exit, or repeats the action.

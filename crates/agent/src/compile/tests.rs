@@ -38,6 +38,8 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         restriction: None,
         attempt: None,
         skips_scripts: false,
+        keeps_files: false,
+        instruction: Default::default(),
     }
 }
 

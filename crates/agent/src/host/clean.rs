@@ -7,7 +7,7 @@ use model::ReplicaId;
 
 use super::{
     Host, HostError,
-    run::{has_kept_volumes, kept_volumes},
+    run::{has_kept_files, kept_files},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -28,18 +28,18 @@ impl Host {
             }
         }
         if volumes != Volumes::Removed {
-            self.keep_all_volumes(|of| of.replica == replica)?;
+            self.keep_all_files(|of| of.replica == replica)?;
         }
         if let Volumes::HandedOver(assignment) = &volumes {
             for container in assignment.template.containers() {
                 let id = ContainerId { replica, container: container.name.clone(), attempt: 0 };
-                if let Some(kept) = self.images.snapshot(&kept_volumes(&id))? {
+                if let Some(kept) = self.images.snapshot(&kept_files(&id))? {
                     self.hand_over(assignment, container, kept.upper)?;
                 }
             }
         }
         for snapshot in self.images.snapshots()? {
-            if is_of(&snapshot, replica) && !(volumes == Volumes::Kept && has_kept_volumes(&snapshot)) {
+            if is_of(&snapshot, replica) && !(volumes == Volumes::Kept && has_kept_files(&snapshot)) {
                 self.images.remove_snapshot(&snapshot)?;
             }
         }

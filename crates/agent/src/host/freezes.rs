@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use runtime::{Freeze, FreezeError};
 use tokio::{sync::watch, time::timeout};
 
-use super::Host;
+use super::{Host, runtime_id};
 
 /// The longest time for which a replica is frozen.
 pub(crate) const MAX_FREEZE: Duration = Duration::from_secs(60);
@@ -44,6 +44,15 @@ pub(crate) struct Frozen<'a> {
 }
 
 impl Host {
+    /// Pauses containers or lets them continue, after the freeze of a backup has ended.
+    pub(crate) fn set_paused(&self, containers: &[ContainerId], is_paused: bool) -> Result<(), FreezeError> {
+        let _turn = self.freezes.turn.lock();
+        containers
+            .iter()
+            .filter_map(|id| runtime_id(id).ok())
+            .try_for_each(|id| self.runtime.set_paused(&id, is_paused))
+    }
+
     /// Freezes all running containers with these copies, after other freezes have ended. The caller holds
     /// [`Host::lock_exclusively`].
     pub(crate) fn freeze_users(&self, ids: &[CopyId]) -> Result<Frozen<'_>, FreezeError> {

@@ -78,7 +78,9 @@ fn record(
     };
     let containers = attempts.iter().enumerate().map(container).collect();
     let blank = Record::new(assignment.clone(), now);
-    Some(Record { phase: Phase::Running, address: Some(address), containers, ..blank })
+    // A stop or a pause may still be due.
+    let carried_out = Some(blank.carried_out).filter(|given| !given.halts()).unwrap_or_default();
+    Some(Record { phase: Phase::Running, address: Some(address), containers, carried_out, ..blank })
 }
 
 #[cfg(test)]

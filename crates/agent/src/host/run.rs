@@ -18,7 +18,7 @@ use crate::{
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The attempt number of snapshots that hold volumes between two attempts. Real attempts count from 1.
+/// The attempt number of snapshots that hold files between two attempts. Real attempts count from 1.
 const KEPT_ATTEMPT: u32 = 0;
 
 /// The size of a log file. Large enough to look back, and small enough that a container cannot fill the disk.
@@ -57,30 +57,26 @@ impl Host {
         make_dir(&log_dir).map_err(|error| node_error(&error))?;
         let name = rid.as_str();
         let volumes = &startable.image.config.volumes;
-        if !volumes.is_empty() {
-            // The volumes are still part of an earlier attempt if keeping them failed, for example on a full disk.
-            self.keep_all_volumes(|of| (of.replica, &of.container) == (id.replica, &id.container))
+        let is_kept = assignment.keeps_files || !volumes.is_empty();
+        if is_kept {
+            // The files are still part of an earlier attempt if keeping them failed, for example on a full disk.
+            self.keep_all_files(|of| (of.replica, &of.container) == (id.replica, &id.container))
                 .map_err(|error| node_error(&*error))?;
         }
         // An incomplete start of this attempt may have left a snapshot.
         self.images.remove_snapshot(name).map_err(|error| node_error(&error))?;
-        let snapshot = self.images.create_snapshot(name).map_err(|error| node_error(&error))?;
+        let snapshot = self.images.continue_snapshot(name, volumes, &kept_files(id));
+        let snapshot = snapshot.map_err(|error| node_error(&error))?;
+        self.images.set_whole(name, assignment.keeps_files).map_err(|error| node_error(&error))?;
         if !volumes.is_empty() {
-            let brought = self.images.bring_volumes(name, volumes, &kept_volumes(id));
-            let made = brought.and_then(|()| self.images.make_volumes(name, &startable.image));
-            made.map_err(|error| node_error(&error))?;
+            self.images.make_volumes(name, &startable.image).map_err(|error| node_error(&error))?;
         }
         let mut lowers = startable.image.layers.clone();
         lowers.push(self.config.skeleton_dir());
         let request = StartRequest {
             id: rid.clone(),
             spec,
-            rootfs: Rootfs::Overlay {
-                lowers,
-                upper: snapshot.upper,
-                work: snapshot.work,
-                is_kept: !volumes.is_empty(),
-            },
+            rootfs: Rootfs::Overlay { lowers, upper: snapshot.upper, work: snapshot.work, is_kept },
             log: LogTarget {
                 path: log_dir.join(format!("{}.log", id.container)),
                 max_bytes: LOG_BYTES,
@@ -109,7 +105,7 @@ impl Host {
                 }
                 let explained = container.and_then(|container| mount_errors::explain(&error, container));
                 let error = explained.map_or_else(|| classify_start(&error), ActionError::of_replica);
-                let removed = self.keep_volumes(id).and_then(|()| Ok(self.images.remove_snapshot(name)?));
+                let removed = self.keep_files(id).and_then(|()| Ok(self.images.remove_snapshot(name)?));
                 if let Err(error) = removed {
                     tracing::warn!(%id, error = chain(&*error), "cannot remove the snapshot of a failed start");
                 }
@@ -192,30 +188,48 @@ impl Host {
         }
     }
 
-    /// Moves the volumes of an ended container aside for its next attempt. Must happen before the next start, and
-    /// before this attempt is discarded.
-    pub(crate) fn keep_volumes(&self, id: &ContainerId) -> Result<(), BoxError> {
+    pub(crate) fn notify(&self, id: &ContainerId, signal: u8) -> Result<(), BoxError> {
+        Ok(self.runtime.signal(&runtime_id(id)?, i32::from(signal))?)
+    }
+
+    /// Decides whether the next attempt of an ended container gets all its files, or only its volumes.
+    pub(crate) fn choose_files(&self, id: &ContainerId, keeps_all: bool) -> Result<(), BoxError> {
         let name = id.to_string();
-        if !self.images.has_volumes(&name)? {
+        // A container that has started without `keeps_files` has ignored syncs. Only its exit record shows that the
+        // host has not crashed meanwhile.
+        let is_damaged = keeps_all
+            && self.images.is_volatile(&name)?
+            && !self
+                .runtime
+                .find(&runtime_id(id)?)?
+                .is_some_and(|found| matches!(found.status, Status::Exited(_)));
+        Ok(self.images.set_whole(&name, keeps_all && !is_damaged)?)
+    }
+
+    /// Moves the files that outlive an ended container aside for its next attempt. Must happen before the next start,
+    /// and before this attempt is discarded.
+    pub(crate) fn keep_files(&self, id: &ContainerId) -> Result<(), BoxError> {
+        let name = id.to_string();
+        if !self.images.has_files_to_keep(&name)? {
             return Ok(());
         }
         let found = self.runtime.find(&runtime_id(id)?)?;
         if found.is_some_and(|found| matches!(found.status, Status::Running { .. })) {
             return Err("it still runs".into());
         }
-        Ok(self.images.keep_volumes(&name, &kept_volumes(id))?)
+        Ok(self.images.keep_files(&name, &kept_files(id))?)
     }
 
-    /// Moves the volumes of all attempts of the selected containers aside.
-    pub(super) fn keep_all_volumes(&self, is_meant: impl Fn(&ContainerId) -> bool) -> Result<(), BoxError> {
+    /// Moves the files of all attempts of the selected containers aside.
+    pub(super) fn keep_all_files(&self, is_meant: impl Fn(&ContainerId) -> bool) -> Result<(), BoxError> {
         let attempts =
             self.images.snapshots()?.into_iter().filter_map(|name| name.parse::<ContainerId>().ok());
         attempts
             .filter(|of| is_meant(of) && of.attempt != KEPT_ATTEMPT)
-            .try_for_each(|of| self.keep_volumes(&of))
+            .try_for_each(|of| self.keep_files(&of))
     }
 
-    /// Removes an ended attempt, except its log and its volumes.
+    /// Removes an ended attempt, except its log and the files that were moved aside.
     pub(crate) fn discard(&self, id: &ContainerId) -> Result<(), BoxError> {
         let rid = runtime_id(id)?;
         self.runtime.delete(&rid)?;
@@ -239,8 +253,8 @@ impl Startable {
     }
 }
 
-/// Returns the name of the snapshot that holds a container's volumes between two attempts.
-pub(super) fn kept_volumes(id: &ContainerId) -> String {
+/// Returns the name of the snapshot that holds a container's files between two attempts.
+pub(super) fn kept_files(id: &ContainerId) -> String {
     ContainerId { attempt: KEPT_ATTEMPT, ..id.clone() }.to_string()
 }
 
@@ -287,7 +301,7 @@ impl Sandbox {
     }
 }
 
-/// Whether a snapshot holds only volumes for the next attempt.
-pub(super) fn has_kept_volumes(snapshot: &str) -> bool {
+/// Whether a snapshot holds files for the next attempt.
+pub(super) fn has_kept_files(snapshot: &str) -> bool {
     snapshot.parse::<ContainerId>().is_ok_and(|id| id.attempt == KEPT_ATTEMPT)
 }

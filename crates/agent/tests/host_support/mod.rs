@@ -324,6 +324,8 @@ impl TestHost {
             restriction: None,
             attempt: None,
             skips_scripts: false,
+            keeps_files: false,
+            instruction: Default::default(),
         }
     }
 

@@ -68,6 +68,8 @@ pub fn service(manifest: &ServiceDeclaration) -> Service {
         virtual_address: Some([10, 114, 52, 105].into()),
         runs: Default::default(),
         maintenance: None,
+        instruction: Default::default(),
+        resumes: false,
         scripts: None,
         last_release: None,
     }
@@ -138,6 +140,7 @@ fn observed(replica: &Replica, state: ContainerState, last_exit: Option<ExitCaus
             written: is_ready.then_some(Bytes(1_300_000)),
         }],
         closed_ports: Vec::new(),
+        instruction: Default::default(),
         listens: false,
     }
 }

@@ -67,7 +67,8 @@ fn rollout(service: &Service) -> String {
     let phase = if awaits { "awaits-promotion" } else { display::rollout(service) };
     let share = service.stage().map(|(_, progress)| format!(",{}%", progress.traffic)).unwrap_or_default();
     let maintenance = if service.maintenance.is_some() { ",maintenance" } else { "" };
-    format!("{phase}{share}{maintenance}")
+    let halt = service.halt().map(|halt| format!(",{halt}")).unwrap_or_default();
+    format!("{phase}{share}{maintenance}{halt}")
 }
 
 /// The published ports, the first route and the number of further routes: `8080->80,example.com,+2`.

@@ -71,6 +71,8 @@ fn store(known: &mut Inventory, declaration: Declaration) {
                 virtual_address: None,
                 runs: Default::default(),
                 maintenance: None,
+                instruction: Default::default(),
+                resumes: false,
                 scripts: None,
                 last_release: None,
             };

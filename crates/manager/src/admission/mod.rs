@@ -67,6 +67,7 @@ impl<C: Codec> Manager<C> {
             | Request::Promote { .. }
             | Request::Abort { .. }
             | Request::Maintenance { .. }
+            | Request::Instruct { .. }
             | Request::Routing(_)
             | Request::PutOutbox(_)
             | Request::Run { .. }

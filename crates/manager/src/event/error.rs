@@ -63,6 +63,8 @@ pub enum RequestError {
     Route(#[from] RouteConflict),
     #[error(transparent)]
     Stage(#[from] StageError),
+    #[error(transparent)]
+    Instruction(#[from] crate::InstructionError),
     #[error("there is nothing to pause: the last rollout of service {service} is {phase}")]
     NothingToPause { service: ServiceKey, phase: &'static str },
     #[error(
@@ -158,6 +160,7 @@ impl RequestError {
             | RequestError::NoNodes
             | RequestError::OwnPort { .. }
             | RequestError::ClientTooOld { .. }
+            | RequestError::Instruction(_)
             | RequestError::NothingToPause { .. }
             | RequestError::NothingToUndo { .. } => true,
             RequestError::NotLeader { .. }

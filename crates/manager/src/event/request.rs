@@ -73,6 +73,11 @@ pub enum Request {
         service: ServiceKey,
         text: Option<String>,
     },
+    /// Sets [`Service::instruction`]. The leader chooses its number.
+    Instruct {
+        service: ServiceKey,
+        instruction: model::Instruction,
+    },
     Routing(RoutingChange),
     PutOutbox(model::Outbox),
     Run {

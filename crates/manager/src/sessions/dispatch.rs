@@ -13,8 +13,8 @@ use std::{
 
 use consensus::Index;
 use model::{
-    Assignment, Desired, Dispatch, NodeId, Replica, ReplicaId, RestartWhen, Restriction, RolloutPhase,
-    Service, Timestamp, UpdateOrder,
+    Assignment, ContainerFiles, Desired, Dispatch, Instruction, NodeId, Replica, ReplicaId, RestartWhen,
+    Restriction, RolloutPhase, Service, Timestamp, UpdateOrder,
 };
 use store::State;
 
@@ -22,6 +22,14 @@ use super::Session;
 use crate::{Codec, Effect, Manager, volumes::volume_orders};
 
 pub(super) type Restrictions = BTreeMap<ReplicaId, Arc<Restriction>>;
+
+/// The parts of an assignment whose changes are sent. They can lag behind the state while endpoints are drained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Wanted {
+    desired: Desired,
+    instruction: Instruction,
+    keeps_files: bool,
+}
 
 impl<C: Codec> Manager<C> {
     /// Marks nodes as dirty whose committed state has changed.
@@ -60,9 +68,9 @@ impl<C: Codec> Manager<C> {
                 .replicas_on(node)
                 .map(|replica| (Arc::clone(replica), sent(&replica.id)))
                 .collect();
-            let wanted: BTreeMap<ReplicaId, Desired> = replicas
+            let wanted: BTreeMap<ReplicaId, Wanted> = replicas
                 .into_iter()
-                .map(|(replica, sent)| (replica.id, self.desired_on_node(now, &replica, sent)))
+                .map(|(replica, sent)| (replica.id, self.wanted_on_node(now, &replica, sent)))
                 .collect();
             let orders = volume_orders(self.reported_copies(), node);
             let Some(session) = self.sessions.open.get_mut(&id) else { continue };
@@ -76,6 +84,15 @@ impl<C: Codec> Manager<C> {
             }
         }
         self.answer_heartbeats();
+    }
+
+    fn wanted_on_node(&mut self, now: Timestamp, replica: &Replica, sent: Option<Wanted>) -> Wanted {
+        let service = self.state.service(&replica.service).filter(|_| replica.run.is_none());
+        Wanted {
+            keeps_files: service.is_some_and(|service| service.spec.container_files == ContainerFiles::Keep),
+            desired: self.desired_on_node(now, replica, sent.map(|sent| sent.desired)),
+            instruction: self.instruction_on_node(now, replica, sent.map(|sent| sent.instruction)),
+        }
     }
 
     /// Returns the log index that must be applied until no proposed command stops a replica on the node; 0 if none
@@ -92,20 +109,19 @@ impl<C: Codec> Manager<C> {
 
 impl Session {
     /// Returns the difference between the assignments as last sent and `wanted`; `None` if there is none.
-    fn next_dispatch(&mut self, state: &State, wanted: BTreeMap<ReplicaId, Desired>) -> Option<Dispatch> {
+    fn next_dispatch(&mut self, state: &State, wanted: BTreeMap<ReplicaId, Wanted>) -> Option<Dispatch> {
         let restriction = |id: &ReplicaId| {
             let replica = state.replica(*id)?;
             Some((*id, Arc::new(state.restriction(&replica.service, replica.revision)?)))
         };
         let restrictions: Restrictions = wanted.keys().filter_map(restriction).collect();
-        let assignment =
-            |(id, desired): (&ReplicaId, &Desired)| assignment(state, *id, *desired, &restrictions);
+        let assignment = |(id, wanted): (&ReplicaId, &Wanted)| assignment(state, *id, *wanted, &restrictions);
         let sequence = self.sequence + 1;
         let dispatch = match &self.sent {
             None => Dispatch::Full { sequence, assignments: wanted.iter().filter_map(assignment).collect() },
             Some(sent) => {
-                let differs = |(id, desired): &(&ReplicaId, &Desired)| {
-                    sent.get(id) != Some(desired) || restrictions.get(id) != self.sent_restrictions.get(id)
+                let differs = |(id, wanted): &(&ReplicaId, &Wanted)| {
+                    sent.get(id) != Some(wanted) || restrictions.get(id) != self.sent_restrictions.get(id)
                 };
                 let changed: Vec<Assignment> = wanted.iter().filter(differs).filter_map(assignment).collect();
                 let removed: Vec<ReplicaId> =
@@ -123,11 +139,10 @@ impl Session {
     }
 }
 
-/// `desired` is what the node receives now, which can lag behind the state while endpoints are drained.
 fn assignment(
     state: &State,
     id: ReplicaId,
-    desired: Desired,
+    Wanted { desired, instruction, keeps_files }: Wanted,
     restrictions: &Restrictions,
 ) -> Option<Assignment> {
     let replica = state.replica(id)?;
@@ -142,6 +157,8 @@ fn assignment(
         slot: replica.slot,
         revision: replica.revision,
         desired,
+        instruction,
+        keeps_files,
         template: state.with_common_sizes(&replica.service, template),
         volumes,
         attempt: state.attempt_rules(replica),

@@ -84,11 +84,13 @@ impl<C: Codec> Manager<C> {
                 let now = self.clock.now();
                 container_limits::keep_counts(before, &mut one);
                 events.extend(container_limits::events(replica, before, &one, now));
-                events.extend(lost_data::events(replica, before, &one, now));
+                events.extend(lost_data::events(&self.state, replica, before, &one, now));
             }
             let has_oom_kill = seen.is_some_and(|before| container_limits::has_new_oom_kill(before, &one));
             let (is_first, had_ended) = (seen.is_none(), seen.is_some_and(|seen| seen.has_ended()));
-            let progress = |seen: &Observed| (seen.timeline.started.is_some(), seen.ready_since.is_some());
+            let progress = |seen: &Observed| {
+                (seen.timeline.started.is_some(), seen.ready_since.is_some(), seen.instruction)
+            };
             if seen.map(|seen| progress(seen)) != Some(progress(&one)) {
                 self.mark_dependents_dirty(&service);
             }

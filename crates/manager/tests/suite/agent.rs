@@ -267,6 +267,7 @@ fn unseen(replica: ReplicaId) -> Observed {
         containers: vec![main],
         message: None,
         closed_ports: Vec::new(),
+        instruction: Default::default(),
         listens: false,
     }
 }

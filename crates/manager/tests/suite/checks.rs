@@ -124,6 +124,7 @@ impl Checks {
             | Request::Promote { .. }
             | Request::Abort { .. }
             | Request::Maintenance { .. }
+            | Request::Instruct { .. }
             | Request::Routing(_)
             | Request::Run { .. }
             | Request::Rebalance(_)

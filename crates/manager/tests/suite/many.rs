@@ -245,6 +245,7 @@ fn seen(replica: ReplicaId, now: Timestamp) -> Observed {
         }],
         message: None,
         closed_ports: Vec::new(),
+        instruction: Default::default(),
         listens: false,
     }
 }

@@ -190,6 +190,7 @@ impl Printer {
             Step::Stage(Some(stage)) => format!("stage {} with {}%", stage.index + 1, stage.traffic),
             Step::Stage(None) => "end of stages".to_owned(),
             Step::Scripts(runs) => format!("scripts {:?}", runs.slots.values()),
+            Step::Instruct(instruction) => instruction.operation.to_string(),
             Step::Maintenance(text) => format!("maintenance {}", if text.is_some() { "on" } else { "off" }),
             Step::Create { id, slot, revision, desired } => {
                 self.name(*id, format!("{service}.{slot}@{revision}"));
@@ -246,7 +247,10 @@ impl Printer {
     }
 
     fn dispatch(&self, dispatch: &Dispatch) -> String {
-        let one = |a: &Assignment| format!("{}={}", self.label(a.replica), a.desired.as_str());
+        let one = |a: &Assignment| {
+            let instruction = (a.instruction.number > 0).then(|| format!("+{}", a.instruction.operation));
+            format!("{}={}{}", self.label(a.replica), a.desired.as_str(), instruction.unwrap_or_default())
+        };
         // Sorted by label, because ids are random.
         let sorted = |assignments: &[Assignment]| {
             let mut words: Vec<String> = assignments.iter().map(one).collect();

@@ -1,7 +1,9 @@
 //! The words of scripts that concern routes.
 
 use manager::Request;
-use model::{CountOrPercent, Port, ProxySettings, Route, ServiceSpec, Tls, UpdateOrder};
+use model::{
+    CountOrPercent, Instruction, Operation, Port, ProxySettings, Route, ServiceSpec, Tls, UpdateOrder,
+};
 use store::RoutingChange;
 
 use crate::spec::key;
@@ -33,6 +35,13 @@ pub(crate) fn request(verb: &str, words: &[&str]) -> Option<Request> {
     match (verb, words) {
         ("maintenance", [service, state]) => {
             Some(Request::Maintenance { service: key(service), text: (*state == "on").then(String::new) })
+        }
+        ("instruct", [service, operation]) => {
+            let known =
+                [Operation::Start, Operation::Restart, Operation::Stop, Operation::Kill, Operation::Pause];
+            let operation =
+                known.into_iter().find(|known| format!("{known:?}").eq_ignore_ascii_case(operation))?;
+            Some(Request::Instruct { service: key(service), instruction: Instruction::of(operation) })
         }
         ("proxy", [port, labels @ ..]) => {
             let labels = labels.iter().filter_map(|label| label.split_once('='));

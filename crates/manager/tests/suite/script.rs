@@ -30,6 +30,7 @@
 //! apply #1 backup job=change | job=request | job=minutely | apply #1 web pre-deploy=migrate
 //! apply #1 web listen=80 route=a.test/api auth=staff | apply #1 namespace:default domain=a.test | apply #1 web in=shop
 //! proxy #1 8080 [role=edge] sets the HTTP port of the proxies, and the label of their nodes
+//! instruct #1 web stop      also start, restart, kill and pause
 //! maintenance #1 web on     begins or ends the maintenance mode
 //! n1 drains [10.1.0.2]      an agent reports the replicas to which its proxy still has requests
 //! run #1 backup | rebalance #1 [dry] [volumes]

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use model::{ImagePolicy, ImageVolumes, Mode, PlacementRules, ServiceSpec, SessionAffinity};
+use model::{ContainerFiles, ImagePolicy, ImageVolumes, Mode, PlacementRules, ServiceSpec, SessionAffinity};
 
 use super::{allow_from, backup, job, placement, route, template};
 use crate::leaf::system::ALIAS;
@@ -189,5 +189,12 @@ fn settings() -> Fields<ServiceSpec> {
              ready replicas only. A change replaces no replica.",
             BOOLEAN,
             lens!(serve_unready),
+        )
+        .field(
+            "containerFiles",
+            "The files that a container writes outside its mounts. `discard`: they are lost when its program ends. `keep`: \
+             they outlast crashes and reboots, until the replica is replaced. A change replaces no replica.",
+            OneOf(&[("discard", ContainerFiles::Discard), ("keep", ContainerFiles::Keep)]),
+            lens!(container_files),
         )
 }

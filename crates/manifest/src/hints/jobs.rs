@@ -26,6 +26,7 @@ pub(super) const HINTS: &[(&str, &str, &str)] = &[
     ("Job", "preferLocal", NO_CALLERS),
     ("Job", "serveUnready", NO_CALLERS),
     ("Job", "dualStack", NO_CALLERS),
+    ("Job", "containerFiles", "remove it: each attempt gets new containers"),
     ("Job", "preDeploy", "only services have it; use `initContainers`, or `dependsOn` with another job"),
     ("JobPlacement", "rebalance", "remove it: an attempt stays on its node until it ends"),
     ("JobRestart", "policy", RETRIES),

@@ -157,6 +157,11 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 dual_stack: replicas % 3 == 0,
                 prefer_local: replicas % 2 == 0,
                 serve_unready: replicas % 5 == 0,
+                container_files: if replicas % 4 == 0 {
+                    model::ContainerFiles::Keep
+                } else {
+                    Default::default()
+                },
                 routes: Vec::new(),
                 template: template.clone(),
                 aliases: ["my_db", "db.internal"].map(str::to_owned)[..replicas as usize % 3].to_vec(),

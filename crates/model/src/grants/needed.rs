@@ -62,6 +62,7 @@ impl ServiceSpec {
             depends_on_start: _,
             image_policy: _,
             image_volumes: _,
+            container_files: _,
             allow_from,
             on_drain: _, // The deadline of a drain overrides it.
             session_affinity: _,

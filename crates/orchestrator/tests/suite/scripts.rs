@@ -12,6 +12,7 @@
 //! scale web 5 | undo web 1 | delete web
 //! clear                   deletes the namespace with everything in it
 //! promote web | abort web | pause web
+//! stop web | start web    instructions, like `signal web`; the event `stopped` says that a node has carried out a stop
 //! respond 1=0/90 2=5/10   a proxy reports the failed and all responses of revisions
 //! respond for 4s 2=5/10   the same after each second
 //! observe web.1@2 EVENT   EVENT: preparing, prepared, started, ready, unready, crashed CODE, restarted, failed CODE,
@@ -36,8 +37,8 @@ use std::{fmt::Write, fs, path::Path};
 
 use crate::support::{Cluster, NODES, key};
 use model::{
-    ContainerState, Desired, Millis, NodeId, Observed, Phase, ReplicaId, RevisionNumber, ServiceKey,
-    ServiceSpec, Timestamp,
+    ContainerState, Desired, Instruction, Millis, NodeId, Observed, Operation, Phase, ReplicaId,
+    RevisionNumber, ServiceKey, ServiceSpec, Timestamp,
 };
 use orchestrator::Plan;
 use store::{Command, NodeChange, NodeStatus, Observations, Step};
@@ -131,6 +132,16 @@ impl Script {
             ["promote", service] => self.cluster.promote(&key(service)),
             ["abort", service] => self.cluster.abort(&key(service)),
             ["pause", service] => self.cluster.steps(&key(service), vec![Step::PauseByUser]),
+            [verb @ ("stop" | "start" | "signal"), service] => {
+                let operation = match *verb {
+                    "stop" => Operation::Stop,
+                    "start" => Operation::Start,
+                    _ => Operation::Signal(1),
+                };
+                let last = self.cluster.state.service(&key(service)).unwrap().instruction;
+                let instruction = Instruction::of(operation).after(last, self.cluster.now);
+                self.cluster.steps(&key(service), vec![Step::Instruct(instruction)]);
+            }
             ["respond", "for", span, counts @ ..] => {
                 for _ in 0..read::millis(span).0 / 1_000 {
                     self.cluster.now = self.cluster.now + Millis::from_secs(1);
@@ -200,11 +211,18 @@ impl Script {
         let ids = self.select(which);
         assert!(!ids.is_empty(), "{place}: there is no {which}");
         for id in ids {
+            let state = &self.cluster.state;
+            let last =
+                state.replica(id).and_then(|replica| state.service(&replica.service)).unwrap().instruction;
             self.cluster.observe(id, |seen, now| match what {
                 ["preparing"] => seen.phase = Phase::Preparing,
                 ["prepared"] => crate::support::prepared(seen, now),
                 ["started"] => crate::support::started(seen, now),
                 ["ready"] => crate::support::ready(seen, now),
+                ["stopped"] => {
+                    crate::support::stopped(seen, now);
+                    seen.instruction.number = last.number;
+                }
                 ["unready"] => crate::support::unready(seen, now),
                 ["crashed", code] => crate::support::crashed(seen, now, code.parse().unwrap()),
                 ["restarted"] => crate::support::restarted(seen, now),

@@ -59,6 +59,8 @@ pub struct ServiceSpec {
     /// Absent for the default.
     #[prost(message, optional, tag = "22")]
     pub backup: ::core::option::Option<BackupPolicy>,
+    #[prost(enumeration = "ContainerFiles", tag = "23")]
+    pub container_files: i32,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -1303,6 +1305,33 @@ impl ImageVolumes {
         }
     }
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ContainerFiles {
+    Discard = 0,
+    /// The writable layer of a container lasts as long as its replica.
+    Keep = 1,
+}
+impl ContainerFiles {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Discard => "CONTAINER_FILES_DISCARD",
+            Self::Keep => "CONTAINER_FILES_KEEP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONTAINER_FILES_DISCARD" => Some(Self::Discard),
+            "CONTAINER_FILES_KEEP" => Some(Self::Keep),
+            _ => None,
+        }
+    }
+}
 /// The set of capabilities that `add` and `drop` change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -1408,6 +1437,52 @@ pub struct Service {
     /// The last apply that changed the service.
     #[prost(message, optional, tag = "15")]
     pub last_release: ::core::option::Option<Release>,
+    /// Absent if the service has never had one.
+    #[prost(message, optional, tag = "16")]
+    pub instruction: ::core::option::Option<Instruction>,
+    /// Whether a deploy has followed a stop or a pause, which then ends as soon as the dependencies allow it.
+    #[prost(bool, tag = "17")]
+    pub resumes: bool,
+}
+/// A request to stop, start, pause or signal the containers of a service in place. Since feature level 23.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Instruction {
+    /// Grows with each instruction of the service. The server chooses it.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Replaces the grace period of the template for this stop or restart.
+    #[prost(uint64, optional, tag = "9")]
+    pub grace_ms: ::core::option::Option<u64>,
+    /// Limits a restart to one slot.
+    #[prost(uint32, optional, tag = "10")]
+    pub slot: ::core::option::Option<u32>,
+    #[prost(oneof = "instruction::Operation", tags = "2, 3, 4, 5, 6, 7, 8")]
+    pub operation: ::core::option::Option<instruction::Operation>,
+}
+/// Nested message and enum types in `Instruction`.
+pub mod instruction {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Plain {}
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Operation {
+        /// Ends a stop or a pause.
+        #[prost(message, tag = "2")]
+        Resume(Plain),
+        /// The same, and runs programs again that have ended.
+        #[prost(message, tag = "3")]
+        Start(Plain),
+        #[prost(message, tag = "4")]
+        Restart(Plain),
+        #[prost(message, tag = "5")]
+        Stop(Plain),
+        #[prost(message, tag = "6")]
+        Kill(Plain),
+        #[prost(message, tag = "7")]
+        Pause(Plain),
+        /// Ends a pause, and sends this signal to the main program. If the program ends because of it, the service stops.
+        #[prost(uint32, tag = "8")]
+        Signal(u32),
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Runs {
@@ -2322,6 +2397,9 @@ pub struct Observed {
     /// Whether it has opened any TCP port for them, declared or not.
     #[prost(bool, tag = "11")]
     pub listens: bool,
+    /// The last instruction that the node has carried out.
+    #[prost(message, optional, tag = "12")]
+    pub instruction: ::core::option::Option<Instruction>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObservedIpv6 {
@@ -6195,7 +6273,7 @@ pub struct Placement {
 pub struct Step {
     #[prost(
         oneof = "step::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub kind: ::core::option::Option<step::Kind>,
 }
@@ -6309,6 +6387,8 @@ pub mod step {
         Maintenance(Maintenance),
         #[prost(message, tag = "16")]
         Scripts(super::ScriptRuns),
+        #[prost(message, tag = "17")]
+        Instruct(super::Instruction),
     }
 }
 /// A change of the runs of a job or service.
@@ -6864,6 +6944,12 @@ pub struct Assignment {
     /// Sidecars with the restart policy `once` do not start.
     #[prost(bool, tag = "21")]
     pub skips_scripts: bool,
+    /// The writable layers of the containers last as long as the replica.
+    #[prost(bool, tag = "22")]
+    pub keeps_files: bool,
+    /// The last instruction of the service.
+    #[prost(message, optional, tag = "23")]
+    pub instruction: ::core::option::Option<Instruction>,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8037,6 +8123,19 @@ pub struct RestartResponse {
     pub paused_revision: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstructRequest {
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<ServiceKey>,
+    #[prost(message, optional, tag = "2")]
+    pub instruction: ::core::option::Option<Instruction>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstructResponse {
+    /// The number that replicas report once they have carried out the instruction.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseRequest {
     #[prost(message, optional, tag = "1")]
     pub service: ::core::option::Option<ServiceKey>,
@@ -9011,6 +9110,30 @@ pub mod control_client {
             req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Control", "Restart"));
             self.inner.unary(req, path, codec).await
         }
+        /// Stops, starts, restarts, pauses or signals the containers of a service in place.
+        pub async fn instruct(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InstructRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InstructResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/wharf.v1.Control/Instruct",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("wharf.v1.Control", "Instruct"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Pauses a rollout. Applying the same declaration again continues it.
         pub async fn pause(
             &mut self,
@@ -9910,6 +10033,14 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::RestartRequest>,
         ) -> std::result::Result<tonic::Response<super::RestartResponse>, tonic::Status>;
+        /// Stops, starts, restarts, pauses or signals the containers of a service in place.
+        async fn instruct(
+            &self,
+            request: tonic::Request<super::InstructRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::InstructResponse>,
+            tonic::Status,
+        >;
         /// Pauses a rollout. Applying the same declaration again continues it.
         async fn pause(
             &self,
@@ -10505,6 +10636,49 @@ pub mod control_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestartSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/wharf.v1.Control/Instruct" => {
+                    #[allow(non_camel_case_types)]
+                    struct InstructSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::InstructRequest>
+                    for InstructSvc<T> {
+                        type Response = super::InstructResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InstructRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::instruct(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InstructSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -179,6 +179,7 @@ fn step() -> impl Strategy<Value = Step> {
         run_step().prop_map(Step::Run),
         super::stage().prop_map(Step::Stage),
         option::of(text()).prop_map(Step::Maintenance),
+        super::state::instruction().prop_map(Step::Instruct),
         super::state::scripts().prop_map(Step::Scripts),
     ]
 }

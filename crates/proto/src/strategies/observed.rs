@@ -43,6 +43,7 @@ pub(crate) fn observed() -> impl Strategy<Value = Observed> {
                 containers,
                 message,
                 closed_ports: Vec::new(),
+                instruction: Default::default(),
                 listens: false,
             }
         },
@@ -174,6 +175,12 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
                 })
             }),
             skips_scripts: pick % 5 == 0,
+            keeps_files: pick % 7 == 0,
+            instruction: if pick % 2 == 0 {
+                Default::default()
+            } else {
+                model::Instruction { number: 3, ..model::Instruction::of(model::Operation::Stop) }
+            },
         };
         replicas.into_iter().map(assignment).collect()
     })

@@ -64,6 +64,11 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                     ..Default::default()
                 },
                 serve_unready: replicas % 5 == 0,
+                container_files: if replicas % 4 == 0 {
+                    model::ContainerFiles::Keep
+                } else {
+                    Default::default()
+                },
                 routes,
                 ..ServiceSpec::new(template)
             }

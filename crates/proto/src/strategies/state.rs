@@ -35,7 +35,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
         rollout(),
         option::of(time()),
         option::of(address()),
-        (runs(), option::of(text()), option::of(scripts())),
+        (runs(), option::of(text()), option::of(scripts()), instruction()),
     )
         .prop_map(
             |(
@@ -48,7 +48,7 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 rollout,
                 deleting_since,
                 virtual_address,
-                (runs, maintenance, scripts),
+                (runs, maintenance, scripts, instruction),
             )| Service {
                 key,
                 labels,
@@ -63,10 +63,20 @@ pub(crate) fn service() -> impl Strategy<Value = Service> {
                 virtual_address,
                 runs,
                 maintenance,
+                instruction,
+                resumes: instruction.halts(),
                 scripts,
                 last_release: None,
             },
         )
+}
+
+pub(super) fn instruction() -> impl Strategy<Value = model::Instruction> {
+    use model::Operation::{Kill, Pause, Restart, Resume, Signal, Start, Stop};
+    let operation =
+        proptest::sample::select(vec![Resume, Start, Restart, Stop, Kill, Pause, Signal(1), Signal(64)]);
+    (any::<u64>(), operation, option::of(super::span()), option::of(super::slot()))
+        .prop_map(|(number, operation, grace, slot)| model::Instruction { number, operation, grace, slot })
 }
 
 pub(super) fn scripts() -> impl Strategy<Value = ScriptRuns> {

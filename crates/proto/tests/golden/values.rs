@@ -304,6 +304,8 @@ fn service(service: &str, phase: RolloutPhase) -> Service {
         virtual_address: None,
         runs: Default::default(),
         maintenance: None,
+        instruction: Default::default(),
+        resumes: false,
         scripts: None,
         last_release: None,
     }
@@ -523,6 +525,8 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         restriction: None,
         attempt: None,
         skips_scripts: false,
+        keeps_files: false,
+        instruction: Default::default(),
     };
     let second = Assignment { replica: ReplicaId(2), slot: slot(2), ..first.clone() };
     let other =

@@ -13,6 +13,9 @@ use crate::id::ContainerId;
 use crate::plan::{MountKind, MountPlan};
 use crate::stop;
 
+/// The longest wait for the processes of a paused container to finish their system calls.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
+
 impl Runtime {
     /// Returns the running containers that mount certain paths of the host, including containers that an earlier agent
     /// process started.
@@ -31,15 +34,31 @@ impl Runtime {
         Ok(found)
     }
 
+    /// Freezes a container without a limit, or thaws it. Stops and kills thaw it too.
+    pub fn set_paused(&self, id: &ContainerId, is_paused: bool) -> Result<(), FreezeError> {
+        let (groups, failed) = (self.known(id)?.groups, |source| Error::of(id, source));
+        if !is_paused {
+            return Ok(groups.thaw().map_err(failed)?);
+        }
+        let freezer = groups.freezer().ok_or_else(|| FreezeError::Unsupported(id.clone()))?;
+        let [frozen, _] = freezer.texts();
+        fs::write(freezer.control_file(), frozen).map_err(failed)?;
+        Freeze::begin(Vec::new(), vec![(id.clone(), freezer)], None, PAUSE_TIMEOUT).map(drop)
+    }
+
     /// Freezes containers with all their processes, for at most `limit`. Returns when none of them runs any more.
     ///
     /// A container can be part of one freeze at a time. One that is being stopped is refused, because the freeze would
-    /// use up its grace period.
+    /// use up its grace period. Paused containers stay paused afterwards.
     pub fn freeze(&self, ids: &[ContainerId], limit: Duration) -> Result<Freeze, FreezeError> {
-        let (mut groups, mut files) = (Vec::new(), Vec::new());
+        let (mut groups, mut paused, mut files) = (Vec::new(), Vec::new(), Vec::new());
         for id in ids {
             let freezer = self.known(id)?.groups.freezer();
             let freezer = freezer.ok_or_else(|| FreezeError::Unsupported(id.clone()))?;
+            if freezer.is_requested().map_err(|source| Error::of(id, source))? {
+                paused.push((id.clone(), freezer));
+                continue;
+            }
             let file = fs::OpenOptions::new().write(true).open(freezer.control_file());
             files.push(file.map_err(|source| Error::of(id, source))?);
             groups.push((id.clone(), freezer));
@@ -49,7 +68,7 @@ impl Runtime {
             self.send(Request::Freeze(plan), Vec::new(), &files.iter().map(AsFd::as_fd).collect::<Vec<_>>())
         };
         let process = groups.first().map(|(_, freezer)| start(freezer.texts())).transpose()?;
-        let freeze = Freeze::begin(groups, process, limit)?;
+        let freeze = Freeze::begin(groups, paused, process, limit)?;
         // A stop that begins after this check thaws the container itself.
         match ids.iter().find(|id| stop::has_begun(&self.run_dir(id))) {
             Some(id) => Err(FreezeError::Stopping(id.clone())),

@@ -172,7 +172,7 @@ fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
 
 /// Removes the kernel's marker for a volatile overlay that was used before. The kernel refuses to mount it again,
 /// because its upper directory may be incomplete after a crash of the host. That does not apply here: the caller
-/// recreates upper directories after a reboot.
+/// reuses no such directory after a crash.
 fn remove_volatile_marker(work: &Path) -> io::Result<()> {
     let mark = work.join(OsStr::new("work/incompat/volatile"));
     match rustix::fs::unlinkat(rustix::fs::CWD, &mark, AtFlags::REMOVEDIR) {

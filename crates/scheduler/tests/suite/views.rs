@@ -141,6 +141,7 @@ impl Cluster {
             containers,
             message: None,
             closed_ports: Vec::new(),
+            instruction: Default::default(),
             listens: false,
         });
     }

@@ -242,6 +242,7 @@ mod tests {
             containers: vec![container],
             message: Some("m".repeat(100_000)),
             closed_ports: Vec::new(),
+            instruction: Default::default(),
             listens: false,
         }];
         limit_observed(&mut observed);

@@ -11,7 +11,7 @@ use tonic::Status;
 /// A service, one of its slots, or one of its replicas.
 #[derive(Clone, Debug)]
 pub(super) struct Chosen {
-    service: ServiceKey,
+    pub(super) service: ServiceKey,
     only: Option<Only>,
 }
 

@@ -98,7 +98,10 @@ impl Control {
     /// The running replica on a connected node that comes first: ready replicas before others, then by slot.
     fn select_replica(&self, chosen: &Chosen, view: &View) -> Result<(ReplicaId, NodeId), Status> {
         let running = |replica: &Arc<Replica>| {
-            let seen = view.observed.replica(replica.id).filter(|seen| seen.phase == Phase::Running)?;
+            let seen = view
+                .observed
+                .replica(replica.id)
+                .filter(|seen| seen.phase == Phase::Running && !seen.instruction.halts())?;
             Some((seen.ready_since.is_none(), replica.id, replica.node?))
         };
         let mut running: Vec<_> = chosen.existing(view).into_iter().filter_map(running).collect();
@@ -112,7 +115,9 @@ impl Control {
                 Err(refuse(v1::Reason::NodeSilent, message))
             }
             (None, None) => {
-                let message = format!("{chosen} is not running anywhere; see `wharf describe`");
+                let halt = view.state.service(&chosen.service).and_then(|service| service.halt());
+                let message =
+                    format!("{chosen} is {}; see `wharf describe`", halt.unwrap_or("not running anywhere"));
                 Err(refuse(v1::Reason::NotRunning, message))
             }
         }

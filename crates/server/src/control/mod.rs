@@ -104,6 +104,7 @@ authorized_calls! {
         pause(v1::PauseRequest) -> v1::PauseResponse = do_pause;
         promote(v1::PromoteRequest) -> v1::PromoteResponse = do_promote;
         abort(v1::AbortRequest) -> v1::AbortResponse = do_abort;
+        instruct(v1::InstructRequest) -> v1::InstructResponse = do_instruct;
         set_maintenance(v1::SetMaintenanceRequest) -> v1::SetMaintenanceResponse = do_set_maintenance;
         start_run(v1::StartRunRequest) -> v1::StartRunResponse = do_start_run;
         cancel_run(v1::CancelRunRequest) -> v1::CancelRunResponse = do_cancel_run;

@@ -1,4 +1,5 @@
-//! Decisions of users about the traffic of a service: they promote or abort its rollout, and set maintenance mode.
+//! Decisions of users about the traffic of a service: they promote or abort its rollout, set maintenance mode, and stop
+//! or start it.
 
 use std::sync::Arc;
 
@@ -60,6 +61,18 @@ impl Control {
         }
         self.request(Request::Maintenance { service, text }).await?;
         Ok(v1::SetMaintenanceResponse {})
+    }
+
+    pub(super) async fn do_instruct(
+        &self,
+        asked: Authorized<v1::InstructRequest>,
+    ) -> Result<v1::InstructResponse, Status> {
+        let v1::InstructRequest { service, instruction } = asked.into_inner();
+        let instruction =
+            instruction.ok_or_else(|| invalid("the instruction is missing"))?.try_into().map_err(invalid)?;
+        let service =
+            self.service_after(Request::Instruct { service: read_key(service)?, instruction }).await?;
+        Ok(v1::InstructResponse { number: service.instruction.number })
     }
 
     /// Sends a request about one service, and returns the changed service.

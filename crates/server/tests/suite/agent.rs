@@ -316,6 +316,7 @@ pub(crate) fn ready(replica: ReplicaId) -> Observed {
         containers: vec![main],
         message: None,
         closed_ports: Vec::new(),
+        instruction: Default::default(),
         listens: false,
     }
 }

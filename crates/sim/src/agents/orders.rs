@@ -27,7 +27,9 @@ impl World {
             | Action::Signal { id, .. }
             | Action::Kill { id }
             | Action::Probe { id, .. }
-            | Action::Discard { id } => id.replica,
+            | Action::Notify { id, .. }
+            | Action::Discard { id, .. } => id.replica,
+            Action::Freeze { replica, .. } => *replica,
             Action::Clean { replica, .. } | Action::Restrict { replica, .. } => *replica,
             Action::Save(_)
             | Action::Balance { .. }
@@ -98,7 +100,17 @@ impl World {
                 self.cx.after_between(1, 10, event);
                 None
             }
-            Action::Discard { id } => {
+            Action::Freeze { replica, is_frozen, .. } => {
+                Some(Event::Frozen { replica, result: Ok(is_frozen) })
+            }
+            // SIGTERM ends the simulated programs, and they ignore other signals.
+            Action::Notify { id, signal } => {
+                if signal == agent_core::SIGTERM {
+                    self.signal(node, &id);
+                }
+                None
+            }
+            Action::Discard { id, .. } => {
                 if self.nodes[node].host.processes.get(&id).is_some_and(|process| process.runs()) {
                     self.cx.violate("running containers are not discarded", id.to_string());
                 }

@@ -211,6 +211,17 @@ impl World {
             .map(|(of, _)| of.container.as_str())
             .collect();
         running.sort_unstable();
+        let instruction = view.state.service(&replica.service)?.instruction;
+        if replica.fills_slot() {
+            let record = node.ledger.get(id)?;
+            if record.carried_out != instruction {
+                return Some(format!("{id} has not carried out {instruction:?}"));
+            }
+            if instruction.halts() {
+                return (instruction.stops() && !running.is_empty())
+                    .then(|| format!("{id} is stopped, but runs {running:?}"));
+            }
+        }
         match replica.desired {
             Desired::Stopped => Some(format!("{id} is still stopping")),
             Desired::Prepared => {

@@ -82,6 +82,8 @@ effects! {
             state.service(service).is_some_and(|it| matches!(it.rollout.phase, RolloutPhase::Paused { .. })),
         Request::Abort { service } => state.service(service).is_some_and(|it| it.revision != it.rollout.to),
         Request::Maintenance { service, text } => state.service(service).is_some_and(|it| it.maintenance == *text),
+        Request::Instruct { service, instruction } =>
+            state.service(service).is_some_and(|it| it.instruction.operation == instruction.operation && !it.resumes),
         Request::Run { service, request: RunRequest::Start { cause } } =>
             state.service(service).is_some_and(|it| it.runs.iter().any(|run| run.cause == *cause)),
         Request::Run { service, request: RunRequest::Cancel { .. } } =>

@@ -119,7 +119,7 @@ impl World {
                 }
                 Step::Pause { reason, .. } => self.check_deadline(before, service, reason),
                 Step::Create { .. } | Step::Start { .. } | Step::Stop { .. } | Step::Forget { .. } => {}
-                Step::Stage(_) | Step::Maintenance(_) | Step::Scripts(_) => {}
+                Step::Stage(_) | Step::Instruct(_) | Step::Maintenance(_) | Step::Scripts(_) => {}
                 Step::RolledBack | Step::PauseByUser | Step::Remove | Step::Target { .. } | Step::Run(_) => {}
             }
         }
@@ -139,6 +139,8 @@ impl World {
             runs.is_some_and(|runs| runs.was_ready_for(min_ready, now))
                 || self.timing.completed.contains(&id)
                 || self.may_be_unreported(before, id, min_ready)
+                // The rollout of a halted service needs only replicas, and does not make its revision stable.
+                || service.halt().is_some()
         };
         let at_target =
             before.replicas_of(&service.key).filter(|one| one.revision == target && one.run.is_none());

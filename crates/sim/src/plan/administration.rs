@@ -1,15 +1,18 @@
 //! The parts of a plan for the requests of administrators and of the servers' own loops. Keys, certificates and
 //! addresses are arbitrary texts, because the manager only stores them.
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use manager::Request;
 use model::{
     AccessRole, AccessToken, Allowance, Certificate, ClusterTrust, Declaration, HostName, HostRole,
-    HostTrust, Issuer, IssuerAccount, JobIdentity, JoinToken, Millis, NodeId, ObjectKey, OidcIssuer,
-    OidcKeys, OidcRule, Outbox, Platforms, Previews, ProxySettings, PushedImage, PushedName, Reach, Receiver,
-    ReceiverFormat, ReceiverKey, RegistryLogin, RemainingUses, ReplicaRange, RoleBinding, Scope, SecretHash,
-    SecretText, Severity, Subnet, TokenId,
+    HostTrust, Instruction, Issuer, IssuerAccount, JobIdentity, JoinToken, Millis, NodeId, ObjectKey,
+    OidcIssuer, OidcKeys, OidcRule, Operation, Outbox, Platforms, Previews, ProxySettings, PushedImage,
+    PushedName, Reach, Receiver, ReceiverFormat, ReceiverKey, RegistryLogin, RemainingUses, ReplicaRange,
+    RoleBinding, Scope, SecretHash, SecretText, Severity, Subnet, TokenId,
 };
 use store::{OidcChange, PushChange, RoutingChange, TrustChange};
 
@@ -61,6 +64,29 @@ impl Plan {
             added.push(((*at + random.millis(0, 3_000)).min(self.calm_at), request));
         }
         self.requests.extend(added);
+        self.add_instructions(random);
+    }
+
+    /// Stops, starts, pauses and signals some services. Scripts are left out, because these requests run them again.
+    fn add_instructions(&mut self, random: &mut Random) {
+        use Operation::{Kill, Pause, Restart, Resume, Signal, Start, Stop};
+        const OPERATIONS: [Operation; 8] = [Stop, Start, Restart, Kill, Pause, Resume, Signal(1), Signal(15)];
+        let declared = self.requests.iter().flat_map(|(_, request)| request.drafts());
+        let services =
+            BTreeSet::from_iter(declared.map(|(key, _)| key.clone()).filter(|key| *key != super::script()));
+        // Gentle plans promise that only the cluster ends programs.
+        if self.gentle {
+            return;
+        }
+        for service in services {
+            let count = random.between(0, 4);
+            let request = |_| {
+                let instruction = Instruction::of(OPERATIONS[random.between(0, 7) as usize]);
+                UserRequest::Plain(Request::Instruct { service: service.clone(), instruction })
+            };
+            let requests = (0..count).map(request).collect();
+            self.add_in_order(requests, random);
+        }
     }
 
     /// Spreads requests over the whole plan, in their order.

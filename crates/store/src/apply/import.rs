@@ -25,6 +25,7 @@ impl State {
                     it.rollout.awaited_run,
                     &it.scripts,
                     &it.maintenance,
+                    it.instruction,
                 )
             });
             let volumes = state.volumes.iter().map(|it| (&it.key, it.created_at, it.current));

@@ -172,6 +172,7 @@ impl State {
                 }
             }
             Step::Stage(stage) => self.set_stage(key, stage, at),
+            Step::Instruct(instruction) => self.instruct(key, instruction, at, changes),
             Step::Maintenance(text) => self.set_maintenance(key, text, at),
             Step::Progressed { .. }
             | Step::Complete
@@ -239,13 +240,13 @@ impl State {
                 next.rollout.progressed_at = at;
             }
             Step::Complete => {
-                // A rollout without replicas does not prove that the revision works.
+                // A rollout without running replicas does not prove that the revision works.
                 let has_run = match service.spec.mode {
                     Mode::Replicated => service.spec.replicas > 0,
                     Mode::Global => self.replicas_of(key).any(|one| one.revision == to && one.run.is_none()),
                     Mode::Job(_) => true,
                 };
-                if has_run {
+                if has_run && service.halt().is_none() {
                     self.set_revision_status(key, to, RevisionStatus::Stable);
                 }
                 if service.rollout.from != Some(to) {
@@ -293,6 +294,7 @@ impl State {
             | Step::Run(_)
             | Step::Stage(_)
             | Step::Maintenance(_)
+            | Step::Instruct(_)
             | Step::Scripts(_)
             | Step::Remove => {
                 unreachable!("only steps of a rollout are handed here")

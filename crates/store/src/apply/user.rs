@@ -1,4 +1,4 @@
-//! Commands of users: apply, scale, undo and delete.
+//! Commands of users: apply, scale, undo, delete, and instructions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,9 +6,9 @@ use std::{
 };
 
 use model::{
-    Author, AwaitedRun, Deploy, EventKind, FeatureLevel, Generation, Mode, Release, ReplacedSettings,
-    ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus, Rollout, RolloutPhase, Runs,
-    Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
+    Author, AwaitedRun, Deploy, EventKind, FeatureLevel, Generation, Instruction, Mode, NodeId, Operation,
+    Release, ReplacedSettings, ReplicaTemplate, Revision, RevisionHash, RevisionNumber, RevisionStatus,
+    Rollout, RolloutPhase, Runs, Service, ServiceKey, ServiceSpec, Timestamp, ValueRef,
 };
 
 use super::{
@@ -44,6 +44,10 @@ impl State {
         let runs = self.revision(&service.key, service.revision).map(|revision| revision.hash);
         let same_template = runs == Some(apply.hash);
         let same_spec = same_template && self.is_same_spec(&service.spec, &apply.spec);
+        // New values of a config or secret alone start no stopped service.
+        let is_deploy = apply.release.is_some()
+            || apply.spec.template.restart_nonce > service.spec.template.restart_nonce;
+        let resumes = is_deploy && service.halt().is_some();
         let is_same = same_spec && service.labels == apply.labels && service.annotations == apply.annotations;
         // Applying the same manifest retries a failed rollout, because the cause may be outside of the manifest. Older
         // servers do not retry, and all servers must reach the same state, so this depends on the feature level.
@@ -52,7 +56,8 @@ impl State {
             && apply.release.is_some()
             && service.awaits_unknown_run()
             && apply.spec.mode == service.spec.mode;
-        let is_retried = is_same && is_paused && !keeps_run && self.level >= FeatureLevel::ROLLOUT_RETRIES;
+        let is_retried =
+            is_same && (resumes || is_paused && !keeps_run && self.level >= FeatureLevel::ROLLOUT_RETRIES);
         if is_same && !is_retried && has_learned {
             let changed = Outcome::Changed { revision: service.revision, rollout: false };
             return Ok((changed, Changes::of_service(&service.key)));
@@ -62,6 +67,7 @@ impl State {
         }
         // All servers must store the same text.
         let change = match is_retried {
+            true if resumes => "deployed again".to_owned(),
             true if self.level >= FeatureLevel::PAUSES_BY_USERS => "the paused rollout continues".to_owned(),
             true => "the failed rollout is tried again".to_owned(),
             false => describe_change(&service.spec, &apply.spec, same_template),
@@ -91,8 +97,13 @@ impl State {
         }
         next.spec = apply.spec;
         next.advance_generation(revision);
-        let changes = self.stop_unreleased(&service, revision, apply.at);
-        next.rollout.stage = self.next_stage(&next, revision, Stages::Follow);
+        next.resumes |= resumes;
+        let mut changes = self.stop_unreleased(&service, revision, apply.at);
+        if next.spec.container_files != service.spec.container_files {
+            changes.nodes.extend(self.nodes_of(&key));
+        }
+        let stages = if service.instruction.halts() { Stages::Skip } else { Stages::Follow };
+        next.rollout.stage = self.next_stage(&next, revision, stages);
         self.start_rollout(next, revision, apply.at);
         let rollout = revision != service.revision;
         Ok((Outcome::Changed { revision, rollout }, changes))
@@ -178,6 +189,8 @@ impl State {
             virtual_address,
             runs,
             maintenance: None,
+            instruction: Instruction::default(),
+            resumes: false,
             scripts: None,
             last_release: apply.release.map(|number| Release {
                 number,
@@ -215,6 +228,7 @@ impl State {
         self.record_service_event(at, &key, EventKind::Applied { change, slot: None });
         let mut next = Service::clone(&service);
         next.spec.replicas = replicas;
+        next.resumes = service.instruction.halts();
         next.advance_generation(revision);
         let is_paused = matches!(service.rollout.phase, RolloutPhase::Paused { .. });
         let stays_paused = is_paused && service.stage().is_some() && service.spec.replicas > 0;
@@ -258,6 +272,7 @@ impl State {
         }
         self.record_deployed_images(&key, next.spec.image_policy, &next.spec.template, at);
         next.advance_generation(to);
+        next.resumes = service.instruction.halts();
         self.forget_outdated(&key);
         // Older servers adapt the routes too, and all servers must store the same text.
         let adapted = ServiceSpec { routes: next.spec.routes.clone(), ..service.spec.clone() }
@@ -292,6 +307,43 @@ impl State {
             self.put_service(Service { deleting_since: Some(at), version, ..Service::clone(&service) });
         }
         Ok((Outcome::Deleted, Changes::of_service(&key)))
+    }
+
+    pub(super) fn instruct(
+        &mut self,
+        key: &ServiceKey,
+        instruction: Instruction,
+        at: Timestamp,
+        changes: &mut Changes,
+    ) {
+        let Some(service) = self.services.get(key) else { return };
+        let was_halted = service.halt().is_some();
+        let mut next = Service { instruction, resumes: false, ..Service::clone(service) };
+        if let (Operation::Start | Operation::Restart, Some(runs)) =
+            (instruction.operation, &mut next.scripts)
+        {
+            // A script whose replica is gone needs a new one.
+            runs.slots
+                .retain(|slot, _| self.replicas_of(key).any(|one| one.slot == *slot && one.fills_slot()));
+        }
+        let change = instruction.operation.to_string();
+        self.record_service_event(at, key, EventKind::Applied { change, slot: instruction.slot });
+        changes.nodes.extend(self.nodes_of(key));
+        // A rollout that has completed while the service was halted has not shown whether its revision works.
+        let is_untried =
+            self.revision(key, next.revision).is_some_and(|target| target.status == RevisionStatus::Untried);
+        if was_halted
+            && !instruction.halts()
+            && is_untried
+            && matches!(next.rollout.phase, RolloutPhase::Completed { .. })
+        {
+            next.rollout = new_rollout(next.generation, next.rollout.from, next.revision, at);
+        }
+        self.put_service(next);
+    }
+
+    fn nodes_of(&self, key: &ServiceKey) -> Vec<NodeId> {
+        self.replicas_of(key).filter_map(|replica| replica.node).collect()
     }
 
     /// Stores the changed service `next` with a rollout from its current revision to `to`. A rollout with the same

@@ -110,7 +110,7 @@ fn is_sensible(state: &State, service: &ServiceKey, step: &Step) -> bool {
             is_own(id)
         }
         // The random steps contain none of these.
-        Step::Run(_) | Step::Stage(_) | Step::Scripts(_) | Step::Maintenance(_) => false,
+        Step::Run(_) | Step::Stage(_) | Step::Scripts(_) | Step::Maintenance(_) | Step::Instruct(_) => false,
         Step::RollBack { back_to, .. } => state.may_run(service, *back_to),
         Step::Progressed { .. }
         | Step::Complete

@@ -312,6 +312,10 @@ impl v1::control_server::Control for Control {
         Ok(Response::new(v1::AbortResponse { generation: 2, revision: 1 }))
     }
 
+    async fn instruct(&self, _: Request<v1::InstructRequest>) -> Answer<v1::InstructResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn set_maintenance(
         &self,
         request: Request<v1::SetMaintenanceRequest>,
@@ -492,6 +496,8 @@ pub fn service(namespace: &str, phase: RolloutPhase) -> v1::ServiceStatus {
         virtual_address: None,
         runs: Default::default(),
         maintenance: None,
+        instruction: Default::default(),
+        resumes: false,
         scripts: None,
         last_release: None,
     };

@@ -56,6 +56,8 @@ struct Entry {
     /// Absent: the revision of the assignment.
     #[prost(uint64, optional, tag = "12")]
     listed_revision: Option<u64>,
+    #[prost(message, optional, tag = "13")]
+    carried_out: Option<v1::Instruction>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -116,6 +118,7 @@ pub(super) fn encode(record: &Record) -> Vec<u8> {
         ending_since_ms: ms(record.ending_since),
         dropped: record.dropped,
         failure: record.failure.clone(),
+        carried_out: Some(&record.carried_out).filter(|done| done.number > 0).map(Into::into),
         containers: record.containers.iter().map(Into::into).collect(),
         longest_ready_ms: record.longest_ready.map(|span| span.0),
         listed_revision: Some(record.listed_revision.0).filter(|it| *it != record.assignment.revision.0),
@@ -147,6 +150,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Record, EntryError> {
         ending_since: entry.ending_since_ms.map(Timestamp),
         dropped: entry.dropped,
         failure: entry.failure,
+        carried_out: proto::field::optional(entry.carried_out, "carried_out")?.unwrap_or_default(),
         containers,
         assignment,
     })
@@ -217,6 +221,8 @@ pub(super) mod tests {
                 may_have_started: true,
             }),
             skips_scripts: false,
+            keeps_files: false,
+            instruction: Default::default(),
         };
         let mut record = Record::new(assignment, Timestamp(5));
         record.listed_revision = RevisionNumber(1);

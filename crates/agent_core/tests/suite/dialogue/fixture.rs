@@ -3,13 +3,19 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Assignment, AttemptRules, Backoff, Bytes, ContainerSpec, CopyId, Desired, Health, ImageRef,
-    ListedService, MilliCpu, Millis, Mount, Name, OnPartition, Port, Probe, ProbeAction, ReplicaId,
-    ReplicaTemplate, Resources, RestartWhen, RevisionNumber, ServiceKey, Slot, Split, probe::ProbePort,
+    Assignment, AttemptRules, Backoff, Bytes, ContainerSpec, CopyId, Desired, Health, ImageRef, Instruction,
+    ListedService, MilliCpu, Millis, Mount, Name, OnPartition, Operation, Port, Probe, ProbeAction,
+    ReplicaId, ReplicaTemplate, Resources, RestartWhen, RevisionNumber, ServiceKey, Slot, Split,
+    probe::ProbePort,
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Templates(BTreeMap<String, ReplicaTemplate>, BTreeMap<String, AttemptRules>, Vec<String>);
+pub(super) struct Templates(
+    BTreeMap<String, ReplicaTemplate>,
+    BTreeMap<String, AttemptRules>,
+    Vec<String>,
+    Vec<String>,
+);
 
 impl Templates {
     pub(super) fn define(&mut self, command: &str, words: &[&str]) {
@@ -21,6 +27,7 @@ impl Templates {
             ("template", [name, options @ ..]) => {
                 self.0.insert(name.to_string(), template(options));
             }
+            ("keeps-files", [name]) => self.3.push(name.to_string()),
             ("attempts", [name, options @ ..]) => {
                 let timeout = options.iter().find_map(|option| option.strip_prefix("timeout="));
                 let rules = AttemptRules {
@@ -63,6 +70,8 @@ impl Templates {
             is_stop_first: self.2.iter().any(|name| name == template),
             restriction: None,
             skips_scripts: false,
+            keeps_files: self.3.iter().any(|name| name == template),
+            instruction: Default::default(),
         }
     }
 }
@@ -115,11 +124,27 @@ pub(super) fn listed(options: &[&str]) -> ListedService {
     }
 }
 
+/// Parses a number, an operation or a signal, and optionally a grace period.
+pub(super) fn instruction(words: &[&str]) -> Instruction {
+    let operation = match words[1] {
+        "resume" => Operation::Resume,
+        "start" => Operation::Start,
+        "restart" => Operation::Restart,
+        "stop" => Operation::Stop,
+        "kill" => Operation::Kill,
+        "pause" => Operation::Pause,
+        signal => Operation::Signal(signal.parse().unwrap()),
+    };
+    let grace = words.get(2).map(|ms| Millis(ms.parse().unwrap()));
+    Instruction { number: words[0].parse().unwrap(), operation, grace, slot: None }
+}
+
 fn restart(text: &str) -> RestartWhen {
     match text {
         "always" => RestartWhen::Always,
         "on-failure" => RestartWhen::OnFailure,
         "never" => RestartWhen::Never,
+        "once" => RestartWhen::Once,
         other => panic!("{other}"),
     }
 }

@@ -53,7 +53,8 @@ impl Dialogue {
         match *command {
             // template NAME key=value..., container NAME ROLE CONTAINER key=value...
             // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
-            "template" | "container" | "attempts" => {
+            // keeps-files NAME
+            "template" | "container" | "attempts" | "keeps-files" => {
                 self.templates.define(command, rest);
                 vec![]
             }
@@ -70,6 +71,22 @@ impl Dialogue {
                 let changed = changed.iter().map(|text| self.assignment(text)).collect();
                 let (follows, sequence) = (number(rest[0]), number(rest[1]));
                 self.send(Event::Assigned(Dispatch::Increment { follows, sequence, changed, removed }))
+            }
+            // instruct TEMPLATE/NUMBER INSTRUCTION_NUMBER OPERATION [GRACE_MILLISECONDS]: the only, running replica.
+            "instruct" => {
+                let instruction = fixture::instruction(&rest[1..]);
+                let assignments =
+                    vec![Assignment { instruction, ..self.assignment(&format!("{}=running", rest[0])) }];
+                self.send(Event::Assigned(Dispatch::Full { sequence: 1, assignments }))
+            }
+            // frozen NUMBER yes|no|REASON...
+            "frozen" => {
+                let result = if ["yes", "no"].contains(&rest[1]) {
+                    Ok(rest[1] == "yes")
+                } else {
+                    Err(rest[1..].join(" "))
+                };
+                self.send(Event::Frozen { replica: ReplicaId(number(rest[0])), result })
             }
             // prepared NUMBER ok [with a HEALTHCHECK]|[not-now] REASON...
             "prepared" => {
@@ -306,6 +323,9 @@ impl Dialogue {
 
 fn report(observed: &Observed) -> String {
     let mut line = format!("report {} {}", observed.replica, observed.phase.as_str());
+    if observed.instruction.number > 0 {
+        line += &format!(" [{} {}]", observed.instruction.number, observed.instruction.operation);
+    }
     if let Some(since) = observed.ready_since {
         line += &format!(" ready since {}", since.0);
     }

@@ -240,6 +240,9 @@ impl World {
                 assert!(is_leased, "{id} is started without a lease");
             }
             match &action {
+                Action::Notify { .. } | Action::Freeze { .. } => {
+                    unreachable!("this world gives no instructions")
+                }
                 Action::Await { .. } => unreachable!("no replica of this world listens"),
                 Action::Save(changes) => {
                     self.lazy.extend(changes.iter().cloned());
@@ -255,7 +258,7 @@ impl World {
                 | Action::Signal { id, .. }
                 | Action::Kill { id }
                 | Action::Probe { id, .. }
-                | Action::Discard { id } => self.order(id.replica, action),
+                | Action::Discard { id, .. } => self.order(id.replica, action),
                 Action::Clean { replica, .. } | Action::Restrict { replica, .. } => {
                     self.order(*replica, action)
                 }
@@ -323,7 +326,7 @@ impl World {
                 let result = if well { Ok(()) } else { Err(bad) };
                 self.send(Event::Probed { id, kind, result });
             }
-            Action::Discard { id } => {
+            Action::Discard { id, .. } => {
                 assert!(
                     !matches!(self.containers.get(&id), Some(ContainerStatus::Running { .. })),
                     "{id} still runs"
@@ -332,6 +335,8 @@ impl World {
             }
             Action::Clean { replica, .. } => self.clean(replica, well),
             Action::Restrict { .. }
+            | Action::Notify { .. }
+            | Action::Freeze { .. }
             | Action::Await { .. }
             | Action::Save(_)
             | Action::Report(_)
@@ -541,6 +546,8 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         restriction: None,
         attempt: None,
         skips_scripts: false,
+        keeps_files: false,
+        instruction: Default::default(),
     }
 }
 

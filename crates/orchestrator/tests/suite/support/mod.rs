@@ -219,6 +219,7 @@ pub(crate) fn unseen(replica: ReplicaId) -> Observed {
         containers: vec![main],
         message: None,
         closed_ports: Vec::new(),
+        instruction: Default::default(),
         listens: false,
     }
 }
@@ -232,6 +233,7 @@ pub(crate) fn prepared(seen: &mut Observed, now: Timestamp) {
 
 pub(crate) fn started(seen: &mut Observed, now: Timestamp) {
     seen.phase = Phase::Running;
+    seen.instruction = Default::default();
     unready(seen, now);
     seen.message = None;
     seen.timeline.started.get_or_insert(now);
@@ -244,6 +246,14 @@ pub(crate) fn ready(seen: &mut Observed, now: Timestamp) {
     seen.ready_since = since.or(Some(now));
     seen.timeline.ready.get_or_insert(now);
     seen.containers[0].state = ContainerState::Running { pid: 1, since: now, ready: true };
+}
+
+/// An instruction keeps the containers from running.
+pub(crate) fn stopped(seen: &mut Observed, now: Timestamp) {
+    prepared(seen, now);
+    unready(seen, now);
+    seen.containers[0].state = ContainerState::Waiting;
+    seen.instruction = model::Instruction::of(model::Operation::Stop);
 }
 
 /// The replica is not ready any more, as after a failed readiness probe.

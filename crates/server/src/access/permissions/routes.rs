@@ -42,6 +42,11 @@ calls! { |asked|
     PromoteRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
         logs "promote"
         about named(&asked.service).into_iter().chain(asked.full.then(|| "full".to_owned())).collect();
+    InstructRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
+        logs "instruct" about {
+            let instruction = asked.instruction.and_then(|wire| model::Instruction::try_from(wire).ok());
+            named(&asked.service).into_iter().chain(instruction.map(|known| known.operation.to_string())).collect()
+        };
     SetMaintenanceRequest needs in_namespaces(WriteServices, [namespace(&asked.service)]),
         logs "set maintenance" about {
             let state = if asked.text.is_some() { "on" } else { "off" };
@@ -50,6 +55,7 @@ calls! { |asked|
 }
 
 results! { |answer|
+    InstructResponse;
     SetMaintenanceResponse;
     ConfigureProxyResponse;
 }

@@ -143,7 +143,10 @@ async fn run_commands(leader: &Leader, task: &Task, node: NodeId) -> Result<(), 
     let copies: Vec<_> = task.subjects.iter().filter_map(|it| task.copy_of(it)).collect();
     for replica in view.state.replicas_on(node) {
         let runs = replica.fills_slot()
-            && view.observed.replica(replica.id).is_some_and(|it| it.phase == Phase::Running);
+            && view
+                .observed
+                .replica(replica.id)
+                .is_some_and(|seen| seen.phase == Phase::Running && !seen.instruction.halts());
         let command = view.state.service(&replica.service).and_then(|it| it.spec.backup.command.as_ref());
         if let Some(command) =
             command.filter(|_| runs && replica.volumes.values().any(|id| copies.contains(id)))
