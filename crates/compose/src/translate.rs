@@ -48,6 +48,7 @@ use manifest::Errors;
 use model::Name;
 
 pub use keys::keys_manual;
+pub use lifecycle::RESTARTS_WITH;
 pub use names::{namespace_name, service_name};
 pub use storage::{Relatives, is_folder_volume};
 pub use translation::{Build, DataFolder, Dockerfile, LocalSource, NamedVolume, Translation};

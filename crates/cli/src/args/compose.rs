@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{ArgAction, Args as ClapArgs, Subcommand, ValueEnum};
 
 use super::{
-    Cp, Exec, Logs, OutputFormat, Ps, Restart, Scale, Variables, completion,
+    Cp, Exec, Lifecycle, Logs, OutputFormat, Ps, Scale, Variables, completion,
     container::{Variable, read_variable},
     target::{Target, read_service},
     value::read_duration,
@@ -160,8 +160,8 @@ pub enum ComposeVerb {
     Run(ComposeRun),
     /// Copy files between a replica and this host
     Cp(Cp),
-    /// Replace all replicas of services
-    Restart(Restart),
+    #[command(flatten)]
+    Lifecycle(Lifecycle),
     /// Set the number of replicas of a service
     Scale(Scale),
 }

@@ -281,7 +281,6 @@ mod tests {
             ("wharf apply -k .", "kustomize build FOLDER | wharf apply -f -"),
             ("wharf apply -f . --dry-run=client", "use '--dry-run' without a value"),
             ("wharf get pods --no-headers=false", "omit '--no-headers'"),
-            ("wharf compose -f a.yaml --profile=x stop web", "use 'wharf scale web 0'"),
             ("wharf job ls", "use 'wharf get jobs'"),
             ("wharf job logs backup", "use 'wharf logs backup'"),
             ("wharf get svc,pods", "wharf get all"),

@@ -11,6 +11,7 @@ mod cluster;
 mod cluster_selection;
 pub(crate) mod completion;
 mod compose;
+mod compose_lifecycle;
 mod container;
 mod daemon;
 mod edit;
@@ -57,6 +58,7 @@ pub use self::{
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
     cluster_selection::{CLUSTER_VARIABLE, SelectedCluster, TOKEN_VARIABLE},
     compose::{Compose, ComposeOptions, ComposeRun, ComposeVerb, Convert, Down, ProjectFiles, Pull, Up},
+    compose_lifecycle::{Lifecycle, RestartTimeout},
     container::{Cp, Exec, ForwardedPort, Logs, PortForward, Run, Variable},
     daemon::{Agent, Dev, Registries, Server},
     edit::{Condition, Edit, Set, Wait},
@@ -269,6 +271,8 @@ pub enum Verb {
     Compose(Compose),
     #[command(skip)]
     ComposeRun(ComposeRun),
+    #[command(skip)]
+    Lifecycle(ProjectFiles, Lifecycle),
     /// List services, jobs, runs, replicas, routes, nodes, revisions, configs or secrets
     Get(Get),
     /// List the problems of the cluster and of all namespaces, or of the one in -n

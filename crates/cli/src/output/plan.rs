@@ -90,6 +90,9 @@ pub fn service(change: &ServiceChange, detail: Detail) -> String {
     };
     let fields: String = change.comparisons().iter().map(comparison).collect();
     if change.outcome == Outcome::Changed && change.declared.is_some() && fields.is_empty() {
+        if let Some(halt) = change.before().and_then(|(old, _)| old.halt()).filter(|_| !result.rollout) {
+            return format!("{name} is unchanged and {halt}, and {}\n", "will run again".yellow());
+        }
         return without_changed_fields(&name, spec, result) + &runs;
     }
     let retry =

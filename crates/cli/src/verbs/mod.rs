@@ -111,6 +111,7 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Exec(args) => return exec::run(global, args).await,
         Verb::Run(args) => return run::run(global, args).await,
         Verb::ComposeRun(args) => return project::run::run(global, args).await,
+        Verb::Lifecycle(files, verb) => project::lifecycle::run(global, &files, verb).await?,
         Verb::Job(verb) => job::run(&mut connect(global).await?, global, verb).await?,
         Verb::Cp(args) => cp::run(&mut connect(global).await?, global, args).await?,
         Verb::PortForward(args) => port_forward::run(&mut connect(global).await?, global, args).await?,

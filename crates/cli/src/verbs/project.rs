@@ -1,6 +1,7 @@
 //! The commands for a whole Compose project: `up`, `down` and `compose`.
 
 pub mod folder;
+pub mod lifecycle;
 pub mod run;
 
 use std::time::Instant;
@@ -132,7 +133,7 @@ pub fn resolve(global: &Global, args: args::Compose) -> Result<(Global, Verb), F
         ComposeVerb::Run(args) => Verb::ComposeRun(args::ComposeRun { project: project.clone(), ..args }),
         ComposeVerb::Exec(args) => Verb::Exec(args),
         ComposeVerb::Cp(args) => Verb::Cp(args),
-        ComposeVerb::Restart(args) => Verb::Restart(args),
+        ComposeVerb::Lifecycle(verb) => Verb::Lifecycle(project.clone(), verb),
         ComposeVerb::Scale(args) => Verb::Scale(args),
     };
     let mut global = global.clone();

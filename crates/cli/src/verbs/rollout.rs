@@ -95,16 +95,23 @@ pub async fn run(client: &mut Client, global: &Global, rollout: Rollout) -> Resu
 }
 
 pub async fn restart(client: &mut Client, global: &Global, args: args::Restart) -> Result<Code, Failure> {
-    let (named, mut targets) = (args.services.targets()?, Vec::new());
-    for target in named {
+    let mut targets = Vec::new();
+    for target in args.services.targets()? {
         let service = lookup::key(client, global, &target).await;
-        let request = v1::RestartRequest { service: Some(v1::ServiceKey::from(&service)) };
-        let answer = query::answer_for(client.restart(request).await, client, &service).await?;
-        say(format_args!("restarting service {service} as revision {}", answer.revision));
-        eprint(&notices::pause_ended(&service, answer.paused_revision));
-        targets.push(WaitTarget::runs(service, answer.generation, answer.revision));
+        targets.push(replace_replicas(client, service).await?);
     }
     wait::for_replicas(client, targets, &args.waiting).await
+}
+
+pub async fn replace_replicas(
+    client: &mut Client,
+    service: model::ServiceKey,
+) -> Result<WaitTarget, Failure> {
+    let request = v1::RestartRequest { service: Some(v1::ServiceKey::from(&service)) };
+    let answer = query::answer_for(client.restart(request).await, client, &service).await?;
+    say(format_args!("restarting service {service} as revision {}", answer.revision));
+    eprint(&notices::pause_ended(&service, answer.paused_revision));
+    Ok(WaitTarget::runs(service, answer.generation, answer.revision))
 }
 
 /// `wharf wait`: waits until services are available, or deleted.

@@ -175,7 +175,10 @@ impl ServiceChange {
             Some(format!("note: the files of {key} in {} are kept in the volume {name}", mount.target()))
         };
         let mounts = self.resolved.iter().flat_map(|spec| spec.template.mounts());
-        let halt = self.previous.as_ref().and_then(Service::halt).filter(|_| self.declared.is_some());
+        let halt =
+            self.previous.as_ref().and_then(Service::halt).filter(|_| {
+                self.declared.as_ref().is_some_and(|new| !new.stays_stopped) && self.has_changes()
+            });
         let resumed = halt.map(|halt| format!("note: {key} is {halt}, and the deploy ends that"));
         mounts.filter_map(note).chain(self.script_note()).chain(resumed).collect()
     }

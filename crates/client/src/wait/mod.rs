@@ -6,6 +6,7 @@
 pub mod rollouts;
 
 pub mod drain;
+pub mod instructions;
 pub mod moves;
 pub mod routes;
 

@@ -107,6 +107,12 @@ fn lacks_replicas(found: &ServiceView) -> bool {
 
 /// After a completed rollout, the wait continues until all replicas are available and the outdated ones have stopped.
 fn evaluate_completed(found: &ServiceView, nodes: &[NodeView], text: String) -> Verdict {
+    if let Some(halt) = found.service.halt() {
+        return Verdict::Ended(
+            Outcome::Done,
+            format!("has revision {}, and is {halt}", found.service.revision),
+        );
+    }
     if found.service.spec.mode == Mode::Global && found.wanted == 0 {
         return Verdict::Open(current_step(found), Some(unplaceable(&without_nodes(found, nodes))));
     }
@@ -149,7 +155,7 @@ fn stopping(found: &ServiceView, left: usize) -> Verdict {
     Verdict::Open(Step { headline, detail: first_waiting(&found.waiting_on) }, None)
 }
 
-fn open(found: &ServiceView) -> Verdict {
+pub(super) fn open(found: &ServiceView) -> Verdict {
     let doubt = found.waiting_on.iter().find_map(|waiting| {
         let WaitingOn::Placement { slot, reason } = &waiting.on else { return None };
         let mut doubt = unplaceable(reason);

@@ -9,7 +9,7 @@ use model::{Node, Platform};
 
 use super::draft::Draft;
 use super::field::Field;
-use super::workloads::{Mode, Workload};
+use super::workloads::{Mode, Workload, Workloads};
 use super::{Context, health};
 
 /// `minReady` of services with and without a health check. Each level of `depends_on` can add it to an apply, so it
@@ -22,6 +22,9 @@ pub(super) const DEADLINE_MS: u64 = 300_000;
 /// The shortest `healthyDeadline` that a health check causes.
 const MIN_DEADLINE_MS: u64 = 10_000;
 const HOUR_MS: u64 = 3_600_000;
+
+/// The annotation with the dependencies that `compose restart` takes a service along with, separated by commas.
+pub const RESTARTS_WITH: &str = "wharf/restarts-with";
 
 /// Translates the keys that do not depend on the containers. `is_stack`: the file is for Swarm.
 pub(super) fn translate<'a>(workload: &Workload<'a>, is_stack: bool, spec: &mut Draft<'a>) {
@@ -167,6 +170,28 @@ pub(super) fn dependencies<'a>(entries: &[(Field<'a>, &Workload<'a>)], spec: &mu
         if other.mode != Mode::Job && conditions.all(|condition| condition == "service_started") {
             spec.add("dependsOnStart", other.name.as_str(), *entry);
         }
+    }
+}
+
+/// Records the entries of `depends_on` with `restart: true`, so that commands need no file to find them.
+pub(super) fn restarts_with<'a>(
+    workload: &Workload<'a>,
+    workloads: &Workloads<'a>,
+    document: &mut Draft<'a>,
+) {
+    let entries = workload.members().flat_map(|member| member.map("depends_on"));
+    let others = entries
+        .filter(|entry| entry.flag("restart").is_some())
+        .filter_map(|entry| workloads.of_service(entry.key));
+    let names: BTreeSet<&str> =
+        others.filter(|other| other.name != workload.name).map(|other| other.name.as_str()).collect();
+    if !names.is_empty() {
+        document.insert(
+            "metadata.annotations",
+            RESTARTS_WITH,
+            Vec::from_iter(names).join(","),
+            workload.owner,
+        );
     }
 }
 

@@ -72,6 +72,7 @@ impl<'a> Assembler<'a> {
             let head = json!({ "apiVersion": "wharf/v1", "kind": kind, "metadata": { "name": workload.name.as_str() } });
             let mut document = Draft::of(head, workload.owner);
             workload.members().for_each(|member| labels::translate(member, &mut document));
+            lifecycle::restarts_with(workload, &self.context.workloads, &mut document);
             document.put(vec!["spec".to_owned()], spec);
             document
         };
@@ -89,6 +90,7 @@ impl<'a> Assembler<'a> {
         if workload.mode != Mode::Job {
             // Under Docker, health has no effect on traffic. The check may also be one of the image.
             spec.set("serveUnready", true, owner);
+            spec.set("containerFiles", "keep", owner);
 
             self.aliases.translate(context, workload, &mut spec);
             self.traefik.translate(context, workload, &mut self.sets, &mut spec);

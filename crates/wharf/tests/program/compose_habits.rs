@@ -151,7 +151,6 @@ fn steps_are_named_as_the_reason_why_a_volume_of_the_image_would_be_lost() {
 fn tips_work_in_the_folder_and_a_quiet_config_prints_nothing() {
     let project = project(vec![service("shop", completed())], WEB);
     for (line, code, expected) in [
-        ("compose stop web", 1, "'wharf scale web 0'"),
         ("scale web 0", 0, "service shop/web scaled"),
         ("restart web", 0, "restarting service shop/web"),
         ("compose pull", 1, "'wharf up -d --pull always'"),

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path, process::Command};
 
 use client::{Client, deploy::Deployment, levels::server_level, text::lines};
 use compose::Translation;
-use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
+use model::{ContainerFiles, Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
@@ -138,11 +138,16 @@ async fn adapt(
     if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::KEPT_FILES {
         warnings.push(older_servers::omit_settings(input, &deployed)?);
     }
+    if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::COMPOSE_SEMANTICS {
+        input
+            .translated_mut()
+            .for_each(|(_, service)| service.spec.container_files = ContainerFiles::Discard);
+    }
     sharing::keep_shared(input, &deployed);
     let commits = BTreeMap::from_iter(
         input.projects.iter().filter_map(|it| Some((it.namespace.clone(), commit(&it.directory)?))),
     );
-    // Scaling to 0 takes the place of `docker compose stop`, so a project does not keep that number.
+    // A deploy starts the services that users have scaled to 0, like those that they have stopped.
     for (_, service) in input.translated_mut() {
         service.commit = commits.get(&service.key.namespace).cloned();
         service.keep_replicas &= deployed.service(&service.key).is_none_or(|it| it.spec.replicas > 0);

@@ -51,7 +51,7 @@ pub(super) fn random_key() -> Result<u64, Failure> {
     getrandom::u64().or_fail("cannot generate a random key for the run")
 }
 
-async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {
+pub(super) async fn start(client: &mut Client, job: &ServiceKey) -> Result<RunNumber, Failure> {
     let request = v1::StartRunRequest { service: Some(job.into()), key: random_key()?, attached: false };
     match client.start_run(request).await {
         Err(status) if is_transient(&status) => Err(Failure::from(status)

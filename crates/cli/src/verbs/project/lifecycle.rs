@@ -1,0 +1,446 @@
+//! `wharf compose stop`, `start`, `restart`, `kill`, `pause` and `unpause`.
+//!
+//! Services get an [`Instruction`]. Jobs have no lasting containers, so their runs are started or cancelled instead.
+//! Each command works in waves of services that do not depend on each other, and waits for the nodes after each wave.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use client::{
+    Client,
+    levels::{server_level, unsupported},
+    query::{self, StatusQuery},
+    status::{ReplicaView, ServiceView},
+    wait::instructions::{Goal, evaluate},
+};
+use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, Service, ServiceKey, Slot, Trigger};
+use proto::v1;
+
+use crate::{
+    args::{Global, Lifecycle, ProjectFiles, RestartTimeout, Waiting},
+    connect::connect,
+    exit::{Code, Failure},
+    lookup,
+    manifests::{self, projects},
+    output::{progress::Progress, say},
+    verbs::{apply::warn_of, job, rollout},
+    wait::{self, Driver, WaitTarget},
+};
+
+const SIGKILL: u8 = 9;
+
+/// The limit of `restart --wait`, as for rollouts.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+pub type Keys = BTreeSet<ServiceKey>;
+
+pub async fn run(global: &Global, files: &ProjectFiles, verb: Lifecycle) -> Result<Code, Failure> {
+    let (client, mut named) = (&mut connect(global).await?, Vec::new());
+    for target in verb.targets()? {
+        named.push(lookup::key(client, global, &target).await);
+    }
+    let namespaces =
+        named.iter().map(|key| &key.namespace).chain(named.is_empty().then_some(&global.namespace));
+    let mut containers = Containers::read(client, namespaces).await?;
+    let chosen = match verb {
+        _ if !named.is_empty() => containers.named(&named).await?,
+        Lifecycle::Kill { remove_orphans: true, .. } => containers.whole_project(None),
+        _ => containers.whole_project(declared(global, files)?.as_ref()),
+    };
+    let code = match verb {
+        Lifecycle::Stop { timeout, .. } => containers.stop(&chosen, timeout).await?,
+        Lifecycle::Start { .. } | Lifecycle::Restart { .. } if chosen.is_empty() => {
+            return Err(Failure::new(format!("namespace {} has no containers to start", global.namespace))
+                .help("deploy the project with `wharf compose up -d`"));
+        }
+        Lifecycle::Start { wait, wait_timeout, .. } => {
+            containers.limit((wait_timeout > 0).then(|| Duration::from_secs(wait_timeout.into())));
+            let chosen = containers.with_dependencies(chosen);
+            match containers.start(&chosen).await? {
+                Code::Done if wait => containers.await_health(chosen).await?,
+                code => code,
+            }
+        }
+        Lifecycle::Restart { no_deps, timeout, wait, .. } => {
+            let chosen = if no_deps { chosen } else { containers.with_followers(chosen) };
+            let code = restart(containers, &chosen, timeout, wait).await?;
+            // These spellings are wharf's own, and so are their exit codes.
+            if wait || matches!(timeout, Some(RestartTimeout::Wait(_))) {
+                return Ok(code);
+            }
+            code
+        }
+        Lifecycle::Kill { signal, .. } => containers.kill(&chosen, signal).await?,
+        Lifecycle::Pause { .. } => containers.set_paused(&chosen, Operation::Pause).await?,
+        Lifecycle::Unpause { .. } => containers.set_paused(&chosen, Operation::Resume).await?,
+    };
+    Ok(if code == Code::Done { code } else { Code::UsageOrConnection })
+}
+
+/// Returns the services of the active profiles. `None` without files, which Compose also ignores after only `-p`.
+fn declared(global: &Global, files: &ProjectFiles) -> Result<Option<Keys>, Failure> {
+    let has_usual_files = || !projects::usual_files(Path::new(".")).is_empty();
+    if files.files.is_empty() && (files.variables.compose.project_name.is_some() || !has_usual_files()) {
+        return Ok(None);
+    }
+    let input = manifests::read_project(global, files)?;
+    Ok(Some(input.manifests.services().map(|service| service.key.clone()).collect()))
+}
+
+async fn restart(
+    mut containers: Containers<'_>,
+    chosen: &Keys,
+    timeout: Option<RestartTimeout>,
+    wait: bool,
+) -> Result<Code, Failure> {
+    let (grace, limit) = match timeout {
+        Some(RestartTimeout::Grace(grace)) => (Some(grace), None),
+        Some(RestartTimeout::Wait(limit)) => (None, Some(limit)),
+        None => (None, wait.then_some(WAIT_TIMEOUT)),
+    };
+    containers.limit(limit);
+    let services =
+        Vec::from_iter(chosen.iter().filter(|key| !containers.all[*key].service.spec.is_job()).cloned());
+    match containers.restart(chosen, grace).await? {
+        Code::Done => {
+            let waiting = Waiting { wait, timeout: containers.time_left() };
+            let targets = services
+                .into_iter()
+                .map(|service| {
+                    containers.replaced.remove(&service).unwrap_or(WaitTarget::Available { service })
+                })
+                .collect();
+            wait::for_replicas(containers.client, targets, &waiting).await
+        }
+        code => Ok(code),
+    }
+}
+
+/// The services and jobs of a project, as they were when a command began.
+pub struct Containers<'a> {
+    client: &'a mut Client,
+    all: BTreeMap<ServiceKey, ServiceView>,
+    /// Whether the servers understand instructions.
+    pub is_supported: bool,
+    deadline: Option<Instant>,
+    /// The rollouts that stand in for restarts, where servers or agents are of an earlier version.
+    replaced: BTreeMap<ServiceKey, WaitTarget>,
+}
+
+impl<'a> Containers<'a> {
+    pub async fn read(
+        client: &'a mut Client,
+        namespaces: impl IntoIterator<Item = &Name>,
+    ) -> Result<Containers<'a>, Failure> {
+        let mut all = BTreeMap::new();
+        for namespace in BTreeSet::from_iter(namespaces) {
+            let services = query::status(client, StatusQuery::namespace(namespace)).await?.services;
+            let lasting = services.into_iter().filter(|found| found.service.deleting_since.is_none());
+            all.extend(lasting.map(|found| (found.service.key.clone(), found)));
+        }
+        let is_supported = server_level(client).await? >= FeatureLevel::COMPOSE_SEMANTICS;
+        Ok(Containers { client, all, is_supported, deadline: None, replaced: BTreeMap::new() })
+    }
+
+    /// Limits all following waits together.
+    pub fn limit(&mut self, time: Option<Duration>) {
+        self.deadline = time.and_then(|time| Instant::now().checked_add(time));
+    }
+
+    fn time_left(&self) -> Duration {
+        self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()))
+    }
+
+    async fn named(&mut self, named: &[ServiceKey]) -> Result<Keys, Failure> {
+        match named.iter().find(|key| !self.all.contains_key(key)) {
+            Some(unknown) => Err(query::unknown_service(self.client, unknown).await.into()),
+            None => Ok(named.iter().cloned().collect()),
+        }
+    }
+
+    /// Returns all services, and the jobs that deploys run. Other jobs are only affected if they are named.
+    fn whole_project(&self, declared: Option<&Keys>) -> Keys {
+        let is_meant = |service: &&Service| {
+            declared.is_none_or(|declared| declared.contains(&service.key))
+                && service.spec.mode.as_job().is_none_or(|job| job.trigger == Trigger::Change)
+        };
+        self.all
+            .values()
+            .map(|found| &found.service)
+            .filter(is_meant)
+            .map(|service| service.key.clone())
+            .collect()
+    }
+
+    fn dependencies(&self, key: &ServiceKey) -> Keys {
+        let known = self.all.get(key).into_iter().flat_map(|found| found.service.dependencies());
+        known.filter(|other| self.all.contains_key(other)).collect()
+    }
+
+    /// Returns the dependencies of a service that have `restart: true`.
+    fn restarts_with(&self, key: &ServiceKey) -> Keys {
+        let names = self.all[key].service.annotations.get(compose::RESTARTS_WITH).map_or("", String::as_str);
+        let is_listed = |other: &ServiceKey| names.split(',').any(|name| name == other.name.as_str());
+        self.dependencies(key).into_iter().filter(is_listed).collect()
+    }
+
+    pub fn with_dependencies(&self, chosen: Keys) -> Keys {
+        closure(chosen, |key| self.dependencies(key))
+    }
+
+    fn with_followers(&self, chosen: Keys) -> Keys {
+        closure(chosen, |key| {
+            self.all.keys().filter(|other| self.restarts_with(other).contains(key)).cloned().collect()
+        })
+    }
+
+    /// Groups the deployed ones among `chosen`, so that each group depends only on earlier ones, also indirectly.
+    fn waves(&self, chosen: &Keys, needs: impl Fn(&ServiceKey) -> Keys) -> Vec<Keys> {
+        let (mut left, mut waves) = (Keys::from_iter(self.all.keys().cloned()), Vec::new());
+        loop {
+            let wave = Keys::from_iter(left.iter().filter(|key| needs(key).is_disjoint(&left)).cloned());
+            if wave.is_empty() {
+                return waves;
+            }
+            left = &left - &wave;
+            waves.push(&wave & chosen);
+        }
+    }
+
+    /// Stops services and jobs, dependents first, and waits until their programs have ended.
+    pub async fn stop(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
+        let (instruction, mut worst) =
+            (Instruction { grace, ..Instruction::of(Operation::Stop) }, Code::Done);
+        for wave in self.waves(chosen, |key| self.dependencies(key)).into_iter().rev() {
+            let active = Vec::from_iter(wave.into_iter().filter(|key| !has_finished(&self.all[key])));
+            worst = worst.worse(self.instruct(active, instruction).await?);
+        }
+        Ok(worst)
+    }
+
+    /// Starts the services and jobs that do not run, each after the conditions of its dependencies among `chosen`.
+    pub async fn start(&mut self, chosen: &Keys) -> Result<Code, Failure> {
+        if let Some(paused) = chosen.iter().find(|key| self.all.get(key).is_some_and(is_paused)) {
+            return Err(Failure::new(format!("{paused} is paused")).help("use `wharf compose unpause`"));
+        }
+        for wave in self.waves(chosen, |key| self.dependencies(key)) {
+            let idle = Vec::from_iter(wave.into_iter().filter(|key| needs_start(&self.all[key])));
+            let awaited = idle.iter().flat_map(|key| self.conditions(key, &self.dependencies(key) & chosen));
+            let code = match self.await_health(awaited.collect()).await? {
+                Code::Done => self.instruct(idle, Instruction::of(Operation::Start)).await?,
+                code => code,
+            };
+            if code != Code::Done {
+                return Ok(code);
+            }
+        }
+        Ok(Code::Done)
+    }
+
+    /// Only dependencies with `restart: true` have an effect on the order.
+    async fn restart(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
+        let instruction = Instruction { grace, ..Instruction::of(Operation::Restart) };
+        for wave in self.waves(chosen, |key| self.restarts_with(key)) {
+            let awaited = wave.iter().flat_map(|key| self.conditions(key, &self.restarts_with(key) & chosen));
+            let mut code = self.await_health(awaited.collect()).await?;
+            let (in_turn, at_once): (Vec<_>, Vec<_>) =
+                wave.into_iter().partition(|key| can_take_turns(&self.all[key]));
+            if code == Code::Done {
+                let jobs = at_once
+                    .iter()
+                    .filter(|key| self.all[*key].service.spec.is_job() && runs(&self.all[*key]));
+                self.instruct(jobs.cloned().collect(), Instruction::of(Operation::Stop)).await?;
+                code = self.instruct(at_once, instruction).await?;
+            }
+            for key in in_turn {
+                if code == Code::Done {
+                    code = self.restart_in_turn(key, instruction).await?;
+                }
+            }
+            if code != Code::Done {
+                return Ok(code);
+            }
+        }
+        Ok(Code::Done)
+    }
+
+    /// Restarts each slot once its predecessor is ready again.
+    async fn restart_in_turn(&mut self, key: ServiceKey, instruction: Instruction) -> Result<Code, Failure> {
+        let slots: BTreeSet<Slot> = kept(&self.all[&key]).map(|view| view.replica.slot).collect();
+        for &slot in &slots {
+            let mut code =
+                self.instruct(vec![key.clone()], Instruction { slot: Some(slot), ..instruction }).await?;
+            if code == Code::Done && Some(&slot) != slots.last() {
+                code = self.await_health([key.clone()].into()).await?;
+            }
+            if code != Code::Done {
+                return Ok(code);
+            }
+        }
+        Ok(Code::Done)
+    }
+
+    async fn kill(&mut self, chosen: &Keys, signal: u8) -> Result<Code, Failure> {
+        let running = Vec::from_iter(chosen.iter().filter(|key| runs(&self.all[*key])).cloned());
+        if running.is_empty() {
+            say("no container to kill");
+        }
+        let operation = if signal == SIGKILL { Operation::Kill } else { Operation::Signal(signal) };
+        self.instruct(running, Instruction::of(operation)).await
+    }
+
+    /// Like Docker, changes all that it can, and fails if a running service has the wanted state already.
+    async fn set_paused(&mut self, chosen: &Keys, operation: Operation) -> Result<Code, Failure> {
+        let pauses = operation == Operation::Pause;
+        let running =
+            chosen.iter().filter(|key| runs(&self.all[*key]) || is_paused(&self.all[*key])).cloned();
+        let (unchanged, others): (Vec<_>, Vec<_>) =
+            running.partition(|key| is_paused(&self.all[key]) == pauses);
+        let code = self.instruct(others, Instruction::of(operation)).await?;
+        match unchanged.first() {
+            Some(key) => {
+                Err(Failure::new(format!("{key} is {} paused", if pauses { "already" } else { "not" })))
+            }
+            None => Ok(code),
+        }
+    }
+
+    /// Returns those of the dependencies of a service for which a start is not enough.
+    fn conditions(&self, key: &ServiceKey, mut dependencies: Keys) -> Keys {
+        dependencies.retain(|other| !self.all[key].service.spec.depends_on_start.contains(&other.name));
+        dependencies
+    }
+
+    /// Waits until services are ready, and jobs have succeeded.
+    pub async fn await_health(&mut self, keys: Keys) -> Result<Code, Failure> {
+        let goal = |key: &ServiceKey| {
+            if self.all[key].service.spec.is_job() { Goal::Succeeded } else { Goal::Ready }
+        };
+        let goals =
+            keys.into_iter().filter(|key| self.all.contains_key(key)).map(|key| (goal(&key), key)).collect();
+        self.wait(goals).await
+    }
+
+    /// Sends an instruction to services and jobs, and waits until it is carried out.
+    async fn instruct(&mut self, keys: Vec<ServiceKey>, instruction: Instruction) -> Result<Code, Failure> {
+        let mut goals = Vec::new();
+        for key in keys {
+            let goal = match self.all[&key].service.spec.is_job() {
+                true => Some(instruct_job(self.client, &key, instruction.operation).await?),
+                false => self.instruct_service(&key, instruction).await?,
+            };
+            goals.extend(goal.map(|goal| (goal, key)));
+        }
+        self.wait(goals).await
+    }
+
+    /// Returns `None` if a rollout stands in for a restart.
+    async fn instruct_service(
+        &mut self,
+        key: &ServiceKey,
+        instruction: Instruction,
+    ) -> Result<Option<Goal>, Failure> {
+        let request =
+            v1::InstructRequest { service: Some(key.into()), instruction: Some((&instruction).into()) };
+        let answer = match self.is_supported {
+            _ if self.replaced.contains_key(key) => return Ok(None),
+            true => query::answer_for(self.client.instruct(request).await, self.client, key).await,
+            false => Err(unsupported("stops and starts in place")),
+        };
+        let is_too_old =
+            |error: &client::Error| !self.is_supported || error.reason == Some(v1::Reason::NodesTooOld);
+        match answer {
+            Ok(answer) => Ok(Some(Goal::CarriedOut(Instruction { number: answer.number, ..instruction }))),
+            Err(error) if instruction.operation == Operation::Restart && is_too_old(&error) => {
+                warn_of(&[format!("the replicas of {key} are replaced, and lose their own files: {error}")]);
+                self.replaced.insert(key.clone(), rollout::replace_replicas(self.client, key.clone()).await?);
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn wait(&mut self, goals: Vec<(Goal, ServiceKey)>) -> Result<Code, Failure> {
+        if goals.is_empty() {
+            return Ok(Code::Done);
+        }
+        let keys = || goals.iter().map(|(_, key)| key);
+        let (query, names) = (StatusQuery::named(keys()), Vec::from_iter(keys().map(ToString::to_string)));
+        let overdue = "not finished within the timeout; the change continues";
+        let mut driver = Driver::new(Progress::new(), self.time_left());
+        let judge = async |_: &mut Client, answer: &client::status::ClusterStatus| {
+            Ok(goals.iter().map(|(goal, key)| evaluate(*goal, answer.service(key), &answer.nodes)).collect())
+        };
+        driver.watch(self.client, query, &names, overdue, judge).await
+    }
+}
+
+async fn instruct_job(client: &mut Client, key: &ServiceKey, operation: Operation) -> Result<Goal, Failure> {
+    match operation {
+        Operation::Start | Operation::Restart => job::start(client, key).await.map(Goal::RunStarted),
+        Operation::Stop | Operation::Kill => {
+            let cancelled =
+                client.cancel_run(v1::CancelRunRequest { service: Some(key.into()), run: None }).await;
+            // The run may have ended by itself.
+            if cancelled.is_err() && runs(&query::service(client, key).await?) {
+                cancelled?;
+            }
+            Ok(Goal::Idle)
+        }
+        Operation::Resume | Operation::Pause | Operation::Signal(_) => {
+            Err(Failure::new(format!("{key} is a job, whose run cannot be paused or signalled"))
+                .help(format!("wait for its end, or stop it with `wharf job cancel {key}`")))
+        }
+    }
+}
+
+/// Returns `keys` with all that can be reached from them.
+fn closure(mut keys: Keys, next: impl Fn(&ServiceKey) -> Keys) -> Keys {
+    let mut open = Vec::from_iter(keys.iter().cloned());
+    while let Some(key) = open.pop() {
+        open.extend(next(&key).into_iter().filter(|other| keys.insert(other.clone())));
+    }
+    keys
+}
+
+fn kept(found: &ServiceView) -> impl Iterator<Item = &ReplicaView> {
+    found.replicas.iter().filter(|view| view.replica.fills_slot())
+}
+
+fn has_ended(view: &ReplicaView) -> bool {
+    view.observed.as_ref().is_some_and(|seen| seen.has_ended() || seen.is_stopped())
+}
+
+fn is_paused(found: &ServiceView) -> bool {
+    found.service.instruction.operation == Operation::Pause
+}
+
+/// Whether a program of a service or job may be running.
+fn runs(found: &ServiceView) -> bool {
+    match found.service.spec.is_job() {
+        true => found.service.runs.own().any(|run| run.end.is_none()),
+        false => kept(found).any(|view| !has_ended(view)),
+    }
+}
+
+fn needs_start(found: &ServiceView) -> bool {
+    !runs(found) || found.service.instruction.halts() || kept(found).any(has_ended)
+}
+
+/// Whether nothing runs, and nothing will start by itself.
+fn has_finished(found: &ServiceView) -> bool {
+    let has_completed =
+        |view: &&ReplicaView| view.observed.as_ref().is_some_and(|seen| seen.phase == Phase::Completed);
+    !runs(found) && kept(found).filter(has_completed).count() >= found.wanted as usize
+}
+
+/// Whether other replicas can serve while one restarts.
+fn can_take_turns(found: &ServiceView) -> bool {
+    found.wanted > 1
+        && found.ready >= found.wanted
+        && !found.service.instruction.halts()
+        && found.service.spent_slots().is_empty()
+}
