@@ -37,6 +37,17 @@ fn members_that_need_each_other_become_healthy_and_stay_reachable() {
     let path = file.to_str().expect("a path");
     cluster.ok(&["apply", "-f", path, "--wait", "--timeout", "1m"]);
 
+    // Both members stop first, so their callers wait in a planned gap.
+    fs::write(
+        &file,
+        COMPOSE.replace(
+            "image: box:1",
+            "image: box:1\n  deploy: {update_config: {order: stop-first}}\n  environment: [V=2]",
+        ),
+    )
+    .expect("the file can be written");
+    cluster.ok(&["apply", "-f", path, "--wait", "--timeout", "2m"]);
+
     let shows = |service: &str, text: &str| {
         wait_for(text, Duration::from_secs(30), || {
             let described = cluster.ok(&["describe", "-n", "quorum", service]);

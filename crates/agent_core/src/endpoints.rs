@@ -59,6 +59,11 @@ impl ServiceEndpoints {
         groups.flat_map(|group| preferring(group, |address| self.preferred.contains(address))).collect()
     }
 
+    /// Whether a replica that is not ready gets connections at published ports, which wait during a planned gap.
+    pub(super) fn publishes_unready(&self, address: &Ipv4Addr) -> bool {
+        self.unready.contains_key(address) && !self.listed.holds
+    }
+
     /// Returns the ready replicas whose revisions have a share of the traffic.
     pub fn released(&self) -> BTreeSet<Ipv4Addr> {
         self.groups(&self.revisions, |_| true).into_iter().flatten().collect()
@@ -195,7 +200,7 @@ fn add_replica<'a>(services: &'a mut Services, replica: &ListedReplica) -> &'a m
     slots.entry(replica.slot).or_default().insert(replica.address);
     if replica.is_ready {
         endpoints.revisions.insert(replica.address, replica.revision);
-    } else if endpoints.listed.serve_unready && !endpoints.listed.holds {
+    } else if endpoints.listed.serve_unready && (!endpoints.listed.holds || endpoints.listed.admits_peers) {
         endpoints.unready.insert(replica.address, replica.revision);
     }
     if replica.has_ipv6 && endpoints.listed.dual_stack {

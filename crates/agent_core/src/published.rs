@@ -136,7 +136,7 @@ fn add_other_nodes<'a>(
         }
         // Only ready replicas have endpoints. For the others, the ports of their service apply.
         for &ListedReplica { ref service, address, revision, .. } in &listing.replicas {
-            let Some(service) = services.get(service).filter(|of| of.unready.contains_key(&address)) else {
+            let Some(service) = services.get(service).filter(|of| of.publishes_unready(&address)) else {
                 continue;
             };
             for port in service.listed.ports.iter().filter(|port| !port.local) {
@@ -155,7 +155,7 @@ fn add_own<'a>(offers: &mut Vec<Offer<'a>>, services: &'a Services, replica: &Ow
     let assignment = &replica.record.assignment;
     let service = services.get(&assignment.service);
     let address = replica.address.filter(|address| {
-        replica.record.ready_since.is_some() || service.is_some_and(|of| of.unready.contains_key(address))
+        replica.record.ready_since.is_some() || service.is_some_and(|of| of.publishes_unready(address))
     });
     let ipv6 = replica.ipv6.as_ref();
     for own in &assignment.template.ports {

@@ -6,12 +6,11 @@
 //! finds the gaps whose cause is still visible in the state.
 //!
 //! A service with `serveUnready` may need connections to become ready, like the members of a quorum that are all
-//! updated at once. Its gaps last half as long, which leaves it the other half, and it has none before it was ever stable.
+//! updated at once. So connections by name wait only until shortly after its new replica has opened a port
+//! ([`model::ListedService::admits_peers`]), and all others for half of that replica's time. Such a service has no gaps
+//! before it was ever stable.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     Desired, Millis, Mode, Replica, RevisionStatus, RolloutPhase, Service, ServiceKey, StopReason, Timestamp,
@@ -20,6 +19,10 @@ use store::{Observations, State};
 
 use crate::timers::Timers;
 
+/// The time that a replica with an open port has to become ready before its peers may connect. Many servers open their
+/// port first, and answer with errors for a moment.
+const PEERS_WAIT: Millis = Millis::from_secs(2);
+
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     /// Whether clients still wait. An expired gap remains until the service recovers, so that it does not begin again.
@@ -27,6 +30,9 @@ pub(crate) struct Gaps {
     ends: Timers<ServiceKey>,
     /// The services with `serveUnready` whose gap has a new replica.
     starting: BTreeSet<ServiceKey>,
+    /// Those whose new replica has opened a port, and whether their peers may connect by now.
+    listening: BTreeMap<ServiceKey, bool>,
+    admissions: Timers<ServiceKey>,
 }
 
 impl Gaps {
@@ -44,22 +50,39 @@ impl Gaps {
             self.close(key);
         } else if !self.open.contains_key(key) && has_planned_cause(state, observed, service) {
             self.open.insert(key.clone(), true);
-            self.ends.set(key, Some(now + service.spec.replacement_time()));
+            self.ends.set(key, Some(now + service.spec.update.healthy_deadline));
         }
-        // Replicas that need each other to become ready get the second half of their deadline.
-        let has_started = |it: &Arc<Replica>| {
-            it.run.is_none()
-                && it.desired == Desired::Running
-                && observed.replica(it.id).is_some_and(|seen| seen.address.is_some())
-        };
-        if service.spec.serve_unready
-            && self.holds(key)
-            && state.replicas_of(key).any(has_started)
-            && self.starting.insert(key.clone())
-        {
-            self.ends.set(key, Some(now + Millis(service.spec.update.healthy_deadline.0 / 2)));
+        if service.spec.serve_unready && self.holds(key) {
+            self.follow_start(state, observed, service, now);
         }
         self.holds(key)
+    }
+
+    /// Shortens the gap of a service with `serveUnready` as its new replicas start.
+    fn follow_start(&mut self, state: &State, observed: &Observations, service: &Service, now: Timestamp) {
+        let key = &service.key;
+        let new = state
+            .replicas_of(key)
+            .filter(|replica| replica.run.is_none() && replica.desired == Desired::Running);
+        let seen: Vec<_> = new.filter_map(|replica| observed.replica(replica.id)).collect();
+        if seen.iter().any(|seen| seen.address.is_some()) && self.starting.insert(key.clone()) {
+            self.ends.set(key, Some(now + Millis(service.spec.update.healthy_deadline.0 / 2)));
+        }
+        if !seen.iter().any(|seen| seen.listens) {
+            self.exclude_peers(key);
+        } else if !self.listening.contains_key(key) {
+            self.listening.insert(key.clone(), false);
+            self.admissions.set(key, Some(now + PEERS_WAIT));
+        }
+    }
+
+    fn exclude_peers(&mut self, key: &ServiceKey) {
+        self.listening.remove(key);
+        self.admissions.set(key, None);
+    }
+
+    pub(crate) fn admits_peers(&self, key: &ServiceKey) -> bool {
+        self.holds(key) && self.listening.get(key) == Some(&true)
     }
 
     /// Whether the clients of a service wait.
@@ -70,24 +93,28 @@ impl Gaps {
     pub(crate) fn close(&mut self, key: &ServiceKey) {
         if self.open.remove(key).is_some() {
             self.starting.remove(key);
+            self.exclude_peers(key);
             self.ends.set(key, None);
         }
     }
 
-    /// Returns the services whose clients have stopped waiting since the last call.
+    /// Returns the services whose clients or peers have stopped waiting since the last call.
     pub(crate) fn expire(&mut self, now: Timestamp) -> Vec<ServiceKey> {
         let expired: Vec<ServiceKey> = self.ends.take_expired(now).into_iter().collect();
         self.open.extend(expired.iter().map(|key| (key.clone(), false)));
-        expired
+        let admitted: Vec<ServiceKey> = self.admissions.take_expired(now).into_iter().collect();
+        self.listening.extend(admitted.iter().map(|key| (key.clone(), true)));
+        [expired, admitted].concat()
     }
 
     pub(crate) fn next_wake(&self) -> Option<Timestamp> {
-        self.ends.next()
+        self.ends.next().into_iter().chain(self.admissions.next()).min()
     }
 
     /// Converts all times after the cluster's time was set.
     pub(crate) fn translate(&mut self, to: impl Fn(Timestamp) -> Timestamp) {
         self.ends.translate(&to);
+        self.admissions.translate(&to);
     }
 }
 

@@ -117,6 +117,8 @@ pub struct ListedService {
     pub split: Option<Split>,
     /// Whether a lack of ready replicas is planned and will end soon, so that requests and connections should wait.
     pub holds: bool,
+    /// Whether connections by name reach unready replicas in spite of `holds`, because these may need their peers.
+    pub admits_peers: bool,
     /// Whether its replicas are known to open a TCP port. New ones without a probe are ready only when they have, too.
     pub listens: bool,
     /// See [`crate::ServiceSpec::aliases`].

@@ -43,8 +43,9 @@ pub(crate) async fn report(host: &Host, id: &ContainerId, events: &EventSender) 
         host.sandbox(id.replica).map(|sandbox| expected_ports(&sandbox.template)).unwrap_or_default();
     let (started, mut reported) = (Instant::now(), Ports::default());
     while !awaited.is_empty() || !reported.is_any_open {
-        // A rollout can wait for an expected port.
-        let pause = if awaited.is_empty() { started.elapsed() } else { started.elapsed() / 20 };
+        // A rollout can wait for an expected port, and the peers of a replica for any.
+        let age = started.elapsed();
+        let pause = if awaited.is_empty() { age.min(Duration::from_secs(2) + age / 10) } else { age / 20 };
         sleep(pause.clamp(FIRST_PAUSE, LAST_PAUSE)).await;
         // After a failure, the container has ended, or the next observation succeeds.
         let Some(found) = observe(host, id, network::listeners).await else { continue };

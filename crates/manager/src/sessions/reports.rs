@@ -88,11 +88,15 @@ impl<C: Codec> Manager<C> {
             }
             let has_oom_kill = seen.is_some_and(|before| container_limits::has_new_oom_kill(before, &one));
             let (is_first, had_ended) = (seen.is_none(), seen.is_some_and(|seen| seen.has_ended()));
+            let seen_listens = seen.map(|seen| seen.listens);
             let progress = |seen: &Observed| {
                 (seen.timeline.started.is_some(), seen.ready_since.is_some(), seen.instruction)
             };
             if seen.map(|seen| progress(seen)) != Some(progress(&one)) {
                 self.mark_dependents_dirty(&service);
+            }
+            if self.directory.gaps.holds(&service) && seen_listens != Some(one.listens) {
+                self.directory.mark_services_dirty([service.clone()]);
             }
             if is_first || (one.has_ended() && !had_ended) {
                 // Its resources are free now, or known to pass to its successor: another replica may fit.

@@ -42,6 +42,8 @@ pub(crate) enum ReplicaEvent {
     Refused,
     Ready,
     Unready,
+    /// The program has opened a port, but is not ready.
+    Listening,
     Failed,
     Completed,
     Removed,
@@ -129,7 +131,7 @@ impl Agent {
         seen.ready_since = seen.ready_since.filter(|_| event == ReplicaEvent::Ready);
         seen.phase = match event {
             ReplicaEvent::Prepared => Phase::Prepared,
-            ReplicaEvent::Ready | ReplicaEvent::Unready => Phase::Running,
+            ReplicaEvent::Ready | ReplicaEvent::Unready | ReplicaEvent::Listening => Phase::Running,
             ReplicaEvent::Failed | ReplicaEvent::Refused => Phase::Failed,
             ReplicaEvent::Completed => Phase::Completed,
             ReplicaEvent::Removed => Phase::Removed,
@@ -152,7 +154,13 @@ impl Agent {
                 main.state = ContainerState::Ended;
                 seen.message = Some(format!("cannot be prepared: no /data on n{}", self.node.0));
             }
-            ReplicaEvent::Unready => seen.timeline.started = seen.timeline.started.or(Some(now)),
+            ReplicaEvent::Unready => {
+                let since = *seen.timeline.started.get_or_insert(now);
+                if main.state == ContainerState::Waiting {
+                    main.state = ContainerState::Running { pid: 1, since, ready: false };
+                }
+            }
+            ReplicaEvent::Listening => seen.listens = true,
             ReplicaEvent::Prepared | ReplicaEvent::Removed => {}
         }
         seen.clone()

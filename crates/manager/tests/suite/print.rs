@@ -397,6 +397,9 @@ fn service(key: &ServiceKey, listed: &ListedService) -> String {
     if listed.holds && (listed.serve_unready || !listed.routes.is_empty()) {
         rules += &format!(" {key} holds");
     }
+    if listed.admits_peers {
+        rules += &format!(" {key} admits peers");
+    }
     if listed.maintenance.is_some() {
         rules += &format!(" {key} in maintenance");
     }

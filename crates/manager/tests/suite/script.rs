@@ -488,6 +488,7 @@ fn replica_event(word: &str) -> ReplicaEvent {
         "refused" => ReplicaEvent::Refused,
         "ready" => ReplicaEvent::Ready,
         "unready" => ReplicaEvent::Unready,
+        "listening" => ReplicaEvent::Listening,
         "failed" => ReplicaEvent::Failed,
         "completed" => ReplicaEvent::Completed,
         "removed" => ReplicaEvent::Removed,

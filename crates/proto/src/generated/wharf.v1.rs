@@ -12741,6 +12741,9 @@ pub mod directory {
         /// Whether other replicas see the virtual address as the source of its connections.
         #[prost(bool, tag = "27")]
         pub calls_from_virtual_address: bool,
+        /// Whether connections by name reach unready replicas in spite of `holds`.
+        #[prost(bool, tag = "21")]
+        pub admits_peers: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Policy {

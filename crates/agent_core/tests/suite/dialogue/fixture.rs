@@ -109,8 +109,8 @@ fn template(options: &[&str]) -> ReplicaTemplate {
     template
 }
 
-/// Parses the options `split=PERCENT`, `local`, `holds`, `serve-unready` and `represents` of a service that publishes
-/// port 8080.
+/// Parses the options `split=PERCENT`, `local`, `holds`, `admits-peers`, `serve-unready` and `represents` of a service
+/// that publishes port 8080.
 pub(super) fn listed(options: &[&str]) -> ListedService {
     let percent = options.iter().find_map(|option| option.strip_prefix("split=")?.parse().ok());
     ListedService {
@@ -119,6 +119,7 @@ pub(super) fn listed(options: &[&str]) -> ListedService {
         prefer_local: options.contains(&"local"),
         holds: options.contains(&"holds"),
         calls_from_virtual_address: options.contains(&"represents"),
+        admits_peers: options.contains(&"admits-peers"),
         serve_unready: options.contains(&"serve-unready"),
         ..ListedService::default()
     }
