@@ -16,7 +16,7 @@ services:
     <<: *box
     container_name: store
     command: [/bin/sh, -c, "echo ${DB_PASSWORD} >/data/db/index.html; exec /bin/busybox httpd -f -p 5432 -h /data/db"]
-    healthcheck: { test: "/bin/busybox wget -qO- http://My_DB:5432 | /bin/busybox grep ${DB_PASSWORD}" }
+    healthcheck: { test: "/bin/busybox wget -qO- http://My_DB:5432 | /bin/busybox grep ${DB_PASSWORD}", interval: 1s }
     networks: [back]
     volumes: ["./data/db:/data/db"]
     x-wharf: { routes: [{ host: db.test, port: 5432, tls: none }] }

@@ -135,6 +135,7 @@ fn taking_back_a_release_downgrades_no_data_unasked_and_repeats_no_job() {
     <<: *idle
     depends_on: {migrate: {condition: service_completed_successfully}}
     healthcheck: {test: 'test ${V:-1} = 1', interval: 2s}
+    x-wharf: {update: {healthyDeadline: 11s}}
 volumes: {data: {}}";
     shop.write(services);
     shop.ok("wharf up -d");
@@ -150,6 +151,31 @@ volumes: {data: {}}";
     shop.write(services);
     shop.ok("wharf diff -f . --prune");
     assert_eq!(shop.ok("wharf get runs migrate --no-headers | wc -l"), "2\n");
+    hosts.end();
+}
+
+#[test]
+fn a_slow_upgrade_outlasts_its_deadlines_and_further_deploys_and_then_serves() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        r"
+  db:
+    <<: *idle
+    command: sh -c 'echo ${V:-1} >>/data/starts; exec sleep 9999'
+    volumes: ['data:/data']
+    healthcheck: {test: 'test ${V:-1} = 1 -o -e /data/upgraded', interval: 1s}
+    x-wharf: {update: {healthyDeadline: '${DEADLINE:-300}s', progressDeadline: '${PROGRESS:-600}s'}}
+  web: {<<: *idle, environment: [V], depends_on: {db: {condition: service_healthy}}}
+volumes: {data: {}}",
+    );
+    shop.ok("wharf up -d");
+    let upgrade = "V=2 DEADLINE=4 PROGRESS=8 wharf up -d";
+    shop.says(&format!("{upgrade} --atomic"), 4, &["probe fails", "is late", "nothing was taken back"]);
+    shop.says(&format!("{upgrade} --timeout 3s"), 5, &["may be upgrading its data"]);
+    shop.ok("wharf exec db -- sh -c 'echo >/data/upgraded'; wharf rollout status web --wait");
+    shop.says("wharf exec web -- sh -c set", 0, &["V='2'"]);
+    assert_eq!(shop.ok("wharf exec db -- cat /data/starts"), "1\n2\n");
     hosts.end();
 }
 

@@ -128,9 +128,10 @@ impl Replica {
         // again.
         let ready = ready || started_up && !has_readiness;
         self.record.containers[index].stage = Stage::Running { pid, since, started_up, ready };
-        let startup = (has_startup && !started_up).then(|| Prober::eager(now));
-        // A ready container stays ready until its probe fails often enough. Other containers are probed eagerly.
-        let resumed = || if ready { Prober::steady(now) } else { Prober::eager(now) };
+        let startup = (has_startup && !started_up).then(|| self.first_prober(index, ProbeKind::Startup, now));
+        // A ready container stays ready until its probe fails often enough.
+        let resumed =
+            || if ready { Prober::steady(now) } else { self.first_prober(index, ProbeKind::Readiness, now) };
         let readiness = (has_readiness && started_up).then(resumed);
         let liveness = (has_liveness && started_up).then(|| Prober::steady(now));
         let healthy_since = ready.then(|| self.record.ready_since.unwrap_or(now));

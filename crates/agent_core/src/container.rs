@@ -138,8 +138,8 @@ impl Replica {
     pub(super) fn begin_running(&mut self, index: usize, pid: u32, since: Timestamp) {
         let started_up = self.probe_spec(index, ProbeKind::Startup).is_none();
         let ready = started_up && self.probe_spec(index, ProbeKind::Readiness).is_none();
-        let startup = (!started_up).then(|| Prober::eager(since));
         self.record.containers[index].stage = Stage::Running { pid, since, started_up, ready };
+        let startup = (!started_up).then(|| self.first_prober(index, ProbeKind::Startup, since));
         let ipv6 = self.live[index].ipv6.take();
         self.live[index] = Live { startup, healthy_since: ready.then_some(since), ipv6, ..Live::default() };
         if started_up {

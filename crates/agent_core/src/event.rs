@@ -169,8 +169,8 @@ impl Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
     pub address: Ipv4Addr,
-    /// The readiness probes that the images declare, in the order of [`model::ReplicaTemplate::containers`].
-    pub image_probes: Vec<Option<Probe>>,
+    /// The health checks that the images declare, in the order of [`model::ReplicaTemplate::containers`].
+    pub image_probes: Vec<Option<(Probe, model::CheckTiming)>>,
 }
 
 /// The first process of a container.

@@ -3,15 +3,18 @@
 //! A startup probe delays other containers, and a readiness probe only changes readiness. Failed startup and liveness
 //! probes end the container after its replica is drained, and so does a container that has written too much.
 
-use model::{Bytes, Phase, Probe, ProbeAction, Timestamp, probe::ProbePort};
+use model::{Bytes, CheckTiming, Millis, Phase, Probe, ProbeAction, Timestamp, probe::ProbePort};
 
 use crate::{
     action::{Action, ProbeTarget},
     event::{ActionError, ProbeKind},
-    probes::{Prober, Verdict},
+    probes::{Prober, Schedule, Verdict},
     record::Stage,
     replica::{Drain, Effects, EndingReason, Replica, Role},
 };
+
+/// Docker's default.
+const START_INTERVAL: Millis = Millis::from_secs(5);
 
 impl Replica {
     /// Supervises a running container: sends the SIGKILL and runs the probes that are due, resets the restart backoff
@@ -94,7 +97,8 @@ impl Replica {
         kind: ProbeKind,
         result: Result<(), ActionError>,
     ) {
-        let Some(spec) = self.probe_spec(index, kind).cloned() else { return };
+        let Some(spec) = self.probe_spec(index, kind) else { return };
+        let has_timing = self.check_timing(index).is_some();
         let Some(prober) = self.prober(index, kind) else { return };
         let verdict = prober.handle_result(now, &spec, result);
         if !self.is_supervised(index) {
@@ -105,6 +109,7 @@ impl Replica {
             (ProbeKind::Startup, Verdict::Succeeds) => self.startup_succeeded(index, now),
             (ProbeKind::Readiness, Verdict::Succeeds) => self.set_ready(index, true, now),
             (ProbeKind::Readiness, Verdict::Fails(_)) => self.set_ready(index, false, now),
+            (ProbeKind::Startup, Verdict::Fails(_)) if has_timing => {}
             (ProbeKind::Startup | ProbeKind::Liveness, Verdict::Fails(detail)) => {
                 self.end_after_drain(index, EndingReason::Probe { kind, detail }, now);
             }
@@ -160,9 +165,39 @@ impl Replica {
         *healthy_since = is.then(|| healthy_since.unwrap_or(now));
     }
 
+    /// Returns the prober for the startup or readiness probe of a container that has not passed it.
+    pub(super) fn first_prober(&self, index: usize, kind: ProbeKind, now: Timestamp) -> Prober {
+        self.schedule(index, kind).map_or_else(|| Prober::eager(now), Prober::patient)
+    }
+
+    /// `None` unless the container initializes, and no other probe precedes this one.
+    fn schedule(&self, index: usize, kind: ProbeKind) -> Option<Schedule> {
+        let container = &self.record.containers[index];
+        let Stage::Running { since, .. } = container.stage else { return None };
+        let is_first = kind == ProbeKind::Startup || self.spec(index).health.startup.is_none();
+        let initializes = self.record.assignment.initializes && self.record.timeline.ready.is_none();
+        let (own, of_image) =
+            (self.check_timing(index).filter(|_| is_first && initializes)?, container.image_timing);
+        Some(Schedule {
+            started: since,
+            start_period: own.start_period.or(of_image.start_period).unwrap_or_default(),
+            start_interval: own.start_interval.or(of_image.start_interval).unwrap_or(START_INTERVAL),
+            interval: self
+                .probe_spec(index, ProbeKind::Readiness)
+                .or_else(|| self.probe_spec(index, kind))?
+                .interval,
+        })
+    }
+
+    fn check_timing(&self, index: usize) -> Option<CheckTiming> {
+        self.record.assignment.check_timing.get(&self.spec(index).name).copied()
+    }
+
     /// Starts readiness and liveness probes, after the startup probe if there is one.
     pub(super) fn begin_steady_probes(&mut self, index: usize, now: Timestamp) {
-        let readiness = self.probe_spec(index, ProbeKind::Readiness).map(|_| Prober::eager(now));
+        let readiness = self
+            .probe_spec(index, ProbeKind::Readiness)
+            .map(|_| self.first_prober(index, ProbeKind::Readiness, now));
         let liveness = self.probe_spec(index, ProbeKind::Liveness);
         let liveness = liveness.map(|probe| Prober::steady(now + probe.interval));
         self.live[index].readiness = readiness;
@@ -176,22 +211,23 @@ impl Replica {
         (self.record.containers[index].streak > 0).then(|| healthy_since + reset_after)
     }
 
-    pub(super) fn probe_spec(&self, index: usize, kind: ProbeKind) -> Option<&Probe> {
+    pub(super) fn probe_spec(&self, index: usize, kind: ProbeKind) -> Option<Probe> {
         let health = &self.spec(index).health;
         match kind {
-            ProbeKind::Startup => health.startup.as_ref(),
+            ProbeKind::Startup => health.startup.clone(),
             ProbeKind::Readiness if self.is_attempt() => None,
-            ProbeKind::Readiness => health.readiness.as_ref().or_else(|| self.image_probe(index)),
-            ProbeKind::Liveness => health.liveness.as_ref(),
+            ProbeKind::Readiness => health.readiness.clone().or_else(|| self.image_probe(index)),
+            ProbeKind::Liveness => health.liveness.clone(),
         }
     }
 
     /// Returns the health check of the image, if the manifest neither has a readiness probe nor disables it. Init
     /// containers and attempts have none, because nothing waits for their readiness.
-    pub(super) fn image_probe(&self, index: usize) -> Option<&Probe> {
+    pub(super) fn image_probe(&self, index: usize) -> Option<Probe> {
         let health = &self.spec(index).health;
         let is_awaited = self.role(index) != Role::Init && !self.is_attempt();
         let is_used = health.readiness.is_none() && !health.ignore_image && is_awaited;
-        self.record.containers[index].image_probe.as_ref().filter(|_| is_used)
+        let probe = self.record.containers[index].image_probe.as_ref().filter(|_| is_used)?;
+        Some(self.check_timing(index).unwrap_or_default().adapt(probe))
     }
 }

@@ -75,7 +75,7 @@ impl Replica {
             },
             restarts: container.restarts,
             last_exit: container.last_exit.clone(),
-            image_probe: self.image_probe(index).cloned(),
+            image_probe: self.image_probe(index),
             limits: self.live[index].limits,
             written: self.live[index].written,
         }
@@ -158,7 +158,11 @@ impl Replica {
                 let startup = failing(&live.startup).map(|detail| say("startup", detail));
                 let readiness = || failing(&live.readiness).filter(|_| !ready).map(|d| say("readiness", d));
                 let liveness = || failing(&live.liveness).map(|detail| say("liveness", detail));
-                startup.or_else(readiness).or_else(liveness)
+                let first = || {
+                    let pause = live.startup.as_ref().or(live.readiness.as_ref())?.first_pause()?;
+                    Some(format!("container {name}: the first probe runs {pause} after its start"))
+                };
+                startup.or_else(readiness).or_else(liveness).or_else(first)
             }
             Stage::Waiting => {
                 let reason = live.starting.last_error()?;

@@ -3,6 +3,8 @@
 //! Before its first success a probe is *eager*: it runs after short, growing pauses, so that a container that starts in
 //! 40 ms is ready then, and not an interval later. Eager failures count at most once per interval, so a container still
 //! has `failures` times `interval` to start.
+//!
+//! A container that initializes gets *patient* probes first, at the times of Docker's health checks.
 
 use backoff::Backoff;
 use model::{Millis, Probe, Timestamp};
@@ -11,6 +13,9 @@ use crate::event::{ActionError, Fault};
 
 /// The pauses of an eager probe. They stay short even if its interval is long, because rollouts wait for readiness.
 const EAGER_PAUSES: Backoff = Backoff::from_millis(10, 5_000);
+
+/// The time after the start from which a patient probe is eager, so that a long interval cannot fail a rollout.
+const MAX_PATIENCE: Millis = Millis::from_secs(120);
 
 /// The longest pause after a probe that could not run because of the node.
 const NODE_PAUSE: Millis = Millis(1_000);
@@ -41,8 +46,28 @@ pub(super) struct Prober {
 enum Pace {
     /// Until the first success. A failure counts if `counted_at` is at least one interval ago.
     Eager { pauses: Backoff, counted_at: Timestamp },
+    /// Until the first success, and at most until [`MAX_PATIENCE`]. No failure counts.
+    Patient(Schedule),
     /// Once per interval. Every failure counts.
     Steady,
+}
+
+/// The times of Docker's health checks for a container that was never healthy. Source: Dockerfile reference, HEALTHCHECK.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Schedule {
+    pub(super) started: Timestamp,
+    pub(super) start_period: Millis,
+    pub(super) start_interval: Millis,
+    pub(super) interval: Millis,
+}
+
+impl Schedule {
+    /// Returns the time of the probe that follows the start, or the end of a probe. `None` if patience is over.
+    fn after(&self, now: Timestamp) -> Option<Timestamp> {
+        let pause = if now < self.started + self.start_period { self.start_interval } else { self.interval };
+        let end = self.started + MAX_PATIENCE;
+        (now < end).then(|| end.min(now + pause))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +83,16 @@ impl Prober {
     pub(super) fn eager(now: Timestamp) -> Prober {
         let mut pauses = EAGER_PAUSES;
         Prober::new(now + Millis::from(pauses.next_pause()), Pace::Eager { pauses, counted_at: now })
+    }
+
+    pub(super) fn patient(schedule: Schedule) -> Prober {
+        Prober::new(schedule.after(schedule.started).unwrap_or(schedule.started), Pace::Patient(schedule))
+    }
+
+    /// Returns the time from the start to the first probe, while a patient prober has no result.
+    pub(super) fn first_pause(&self) -> Option<Millis> {
+        let Pace::Patient(schedule) = self.pace else { return None };
+        self.last_error.is_none().then(|| self.next_at.since(schedule.started))
     }
 
     /// Creates a prober that runs once per interval, starting at `first`.
@@ -130,6 +165,13 @@ impl Prober {
                 self.next_at = next(now, interval);
                 true
             }
+            Pace::Patient(schedule) => {
+                match schedule.after(now) {
+                    Some(at) => self.next_at = at,
+                    None => *self = Prober::eager(now),
+                }
+                false
+            }
             Pace::Eager { pauses, counted_at } => {
                 let pause = interval.min(pauses.next_pause().into());
                 let due = *counted_at + interval;
@@ -182,6 +224,19 @@ mod tests {
     fn a_steady_probe_counts_every_failure() {
         let (asked, failed_at) = always_failing(Prober::steady(Timestamp(0)), &probe(1_000, 1, 3));
         assert_eq!((asked, failed_at), (vec![0, 1_000, 2_000], 2_000));
+    }
+
+    #[test]
+    fn a_patient_probe_follows_the_schedule_of_docker_for_two_minutes() {
+        let times = |start_period, interval| {
+            let [start_period, start_interval, interval] = [start_period, 5, interval].map(Millis::from_secs);
+            let prober =
+                Prober::patient(Schedule { started: Timestamp(0), start_period, start_interval, interval });
+            always_failing(prober, &probe(interval.0, 1, 1)).0[..5].to_vec()
+        };
+        assert_eq!(times(0, 30), [30_000, 60_000, 90_000, 120_000, 120_010]);
+        assert_eq!(times(12, 30), [5_000, 10_000, 15_000, 45_000, 75_000]);
+        assert_eq!(times(0, 3_600)[..2], [120_000, 120_010]);
     }
 
     #[test]

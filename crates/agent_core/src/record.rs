@@ -5,8 +5,8 @@
 use std::net::Ipv4Addr;
 
 use model::{
-    Assignment, Desired, Exit, Instruction, Millis, Phase, Probe, ReplicaId, RevisionNumber, Timeline,
-    Timestamp,
+    Assignment, CheckTiming, Desired, Exit, Instruction, Millis, Phase, Probe, ReplicaId, RevisionNumber,
+    Timeline, Timestamp,
 };
 
 /// The durable state of one replica.
@@ -45,6 +45,8 @@ pub struct ContainerRecord {
     pub last_exit: Option<Exit>,
     /// The readiness probe that the image declares. Known once the sandbox exists.
     pub image_probe: Option<Probe>,
+    /// The start period and the start interval of that probe.
+    pub image_timing: CheckTiming,
     pub stage: Stage,
 }
 

@@ -407,8 +407,9 @@ impl Replica {
         let Sandbox::Missing(attempts) = &mut self.sandbox else { return };
         match result {
             Ok(Prepared { address, image_probes }) => {
-                for (container, probe) in self.record.containers.iter_mut().zip(image_probes) {
-                    container.image_probe = probe;
+                for (container, check) in self.record.containers.iter_mut().zip(image_probes) {
+                    let (probe, timing) = check.unzip();
+                    (container.image_probe, container.image_timing) = (probe, timing.unwrap_or_default());
                 }
                 self.sandbox = Sandbox::Ready(address);
                 self.record.address = Some(address);

@@ -180,6 +180,10 @@ pub struct Healthcheck {
     pub timeout: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub retries: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub start_period: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub start_interval: u64,
 }
 
 fn is_zero(number: &u64) -> bool {

@@ -3,11 +3,11 @@
 //! Services that a later apply has changed no longer belong to the release. Jobs return without a run, and scripts stay,
 //! because both have done their work. The records remain, so a repetition changes nothing.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Desired, FeatureLevel, ObjectKey, Release, Revision, RevisionStatus, Service, ServiceKey, Timestamp,
-    ValueSet, listing::first_few,
+    Desired, FeatureLevel, ObjectKey, Release, Replica, Revision, RevisionStatus, Service, ServiceKey,
+    Timestamp, ValueSet, listing::first_few,
 };
 use store::{Apply, Command, PutValueSet, Rejected, State};
 
@@ -48,6 +48,16 @@ impl<C: Codec> Manager<C> {
                 continue;
             };
             let key = service.key.clone();
+            let is_upgrading = |replica: &Arc<Replica>| self.observed.may_be_upgrading(state, replica, at);
+            if !downgrades
+                && release.from != Some(service.revision)
+                && state.replicas_of(&key).any(is_upgrading)
+            {
+                return Err(RequestError::VolumeInUse(format!(
+                    "{key} runs and may be upgrading its data, so nothing was taken back; its rollout continues when it \
+                     is ready, or `wharf rollout undo {named} --release={number} --downgrade` ends it"
+                )));
+            }
             let Some(from) = release.from else {
                 deletions.push((ObjectKey::Service(key.clone()), Some(Command::Delete { service: key, at })));
                 continue;

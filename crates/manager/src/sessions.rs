@@ -51,8 +51,9 @@ struct Session {
     is_confirmed: bool,
     /// The assignments as last sent, to send only changes; `None` before the full set.
     sent: Option<BTreeMap<ReplicaId, dispatch::Wanted>>,
-    /// The restrictions in these assignments.
+    /// The restrictions and the timings of health checks in these assignments.
     sent_restrictions: dispatch::Restrictions,
+    sent_timings: BTreeMap<ReplicaId, model::CheckTimings>,
     /// The orders for volumes as last sent; `None` before the first, which replaces those of an earlier session.
     sent_volumes: Option<VolumeOrders>,
     /// The version of the directory as last sent.
@@ -104,6 +105,7 @@ impl<C: Codec> Manager<C> {
             is_confirmed: false,
             sent: None,
             sent_restrictions: BTreeMap::new(),
+            sent_timings: BTreeMap::new(),
             // Older agents do not know such orders, and never get any.
             sent_volumes: (hello.level < FeatureLevel::VOLUMES).then(VolumeOrders::default),
             sent_directory: None,

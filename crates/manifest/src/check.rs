@@ -85,7 +85,8 @@ pub(crate) fn service(name: &Name, spec: &ServiceSpec) -> Vec<Violation> {
         Mode::Job(job) => modes::job(spec, job, &mut violations),
     }
     placement::neighbours(name, &spec.placement, &mut violations);
-    started_dependencies(spec, &mut violations);
+    marked_dependencies(spec, &mut violations);
+    timed_containers(spec, &mut violations);
     backoff(spec, &mut violations);
     allow_from(spec, &mut violations);
     routes::check(spec, &mut violations);
@@ -98,14 +99,27 @@ pub(crate) fn service(name: &Name, spec: &ServiceSpec) -> Vec<Violation> {
     violations
 }
 
-fn started_dependencies(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
-    for (i, name) in spec.depends_on_start.iter().enumerate() {
-        if !spec.depends_on.contains(name) {
-            let message = format!("`{name}` is in `dependsOnStart`, but not in `dependsOn`");
-            let help = "`dependsOn` lists all dependencies, and `dependsOnStart` those of them that need not be ready";
-            let at = Path::of("spec.dependsOnStart").at(i);
-            violations.push(Violation::new(at, message, help).involving("spec.dependsOn"));
+fn marked_dependencies(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
+    for (field, names, meaning) in [
+        ("dependsOnStart", &spec.depends_on_start, "need not be ready"),
+        ("dependsOnOptional", &spec.depends_on_optional, "may fail"),
+    ] {
+        for (i, name) in names.iter().enumerate().filter(|(_, name)| !spec.depends_on.contains(name)) {
+            let message = format!("`{name}` is in `{field}`, but not in `dependsOn`");
+            let help =
+                format!("`dependsOn` lists all dependencies, and `{field}` those of them that {meaning}");
+            let at = Path::of("spec").at(field).at(i);
+            violations.push(Violation::new(at, message, &help).involving("spec.dependsOn"));
         }
+    }
+}
+
+fn timed_containers(spec: &ServiceSpec, violations: &mut Vec<Violation>) {
+    let exists = |name: &Name| spec.template.containers().any(|container| container.name == *name);
+    for name in spec.check_timing.keys().filter(|name| !exists(name)) {
+        let message = format!("`checkTiming` names `{name}`, and the service has no such container");
+        let at = Path::of("spec.checkTiming").at(name.as_str());
+        violations.push(Violation::new(at, message, "write `main` or the name of a sidecar"));
     }
 }
 

@@ -13,8 +13,8 @@ use model::{
 
 use crate::describe::stage;
 use crate::describe::template::{DAY, HOUR};
-use crate::leaf::OneOf;
 use crate::leaf::amount::{COUNT_OR_PERCENT, Span};
+use crate::leaf::{BOOLEAN, OneOf};
 use crate::shape::Form;
 use crate::shape::record::{Fields, Record, lens};
 
@@ -88,6 +88,20 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
              `continue`: update the other replicas.",
             ON_FAILURE,
             lens!(rest.on_failure),
+        )
+        .field(
+            "awaitUpgrades",
+            "Whether the rollout waits without a deadline for a new replica that runs and can write to a volume, a \
+             hostPath or NFS. Its program may be upgrading that data. A program that exits still fails the rollout.",
+            BOOLEAN,
+            lens!(rest.await_upgrades),
+        )
+        .field(
+            "failFast",
+            "Whether a second exit also fails the first rollout of the service, unless a service in `dependsOnStart` is \
+             starting. Otherwise that rollout tolerates exits until `healthyDeadline`.",
+            BOOLEAN,
+            lens!(rest.fail_fast),
         );
     Record::new(
         "Update",

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    AttemptRules, CopyId, Desired, Instruction, Name, ReplicaId, ReplicaTemplate, RevisionNumber, ServiceKey,
-    Slot,
+    AttemptRules, CheckTimings, CopyId, Desired, Instruction, Name, ReplicaId, ReplicaTemplate,
+    RevisionNumber, ServiceKey, Slot,
 };
 
 /// A replica that is assigned to a node, with everything that the agent needs to run it on its own.
@@ -27,6 +27,10 @@ pub struct Assignment {
     /// Whether the service has [`crate::ContainerFiles::Keep`].
     pub keeps_files: bool,
     pub instruction: Instruction,
+    /// See [`crate::ServiceSpec::check_timing`].
+    pub check_timing: CheckTimings,
+    /// Whether the program starts for the first time: its service was never stable, or one of its volumes is new.
+    pub initializes: bool,
     /// Set if the namespace is restricted.
     pub restriction: Option<Arc<crate::Restriction>>,
 }

@@ -127,7 +127,7 @@ pub use oidc::{OidcIssuer, OidcKeys, OidcRule};
 pub use outbox::{DeliveryFailure, DeployCursor, Notice, NoticeEvent, Notification, Outbox};
 pub use placement::{NodeLoss, OnPartition, PlacementRules};
 pub use platform::{Platform, PlatformError, Platforms};
-pub use probe::{Health, Probe, ProbeAction};
+pub use probe::{CheckTiming, CheckTimings, Health, Probe, ProbeAction};
 pub use problem::{Problem, ProblemKind, ProblemLogs, Subject};
 pub use proxy::{
     ListedProxies, ListedRoute, Listeners, ProxiedService, ProxyConfig, ProxyReport, ProxySettings,

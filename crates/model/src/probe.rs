@@ -1,6 +1,8 @@
 //! Health probes, with the meanings that they have in Kubernetes: startup delays the others, readiness controls traffic
 //! and rollout progress, liveness restarts containers.
 
+use std::collections::BTreeMap;
+
 use crate::{Millis, Name};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,4 +43,35 @@ pub enum ProbeAction {
 pub enum ProbePort {
     Number(u16),
     Named(Name),
+}
+
+/// The schedule of Docker's health checks for the probes of a container. Absent values are those of the image.
+///
+/// While a replica initializes ([`crate::Assignment::initializes`]), its first probe waits for a whole interval. An
+/// earlier one could meet the temporary server of a database, or create files before the program does. A startup probe
+/// of such a container never restarts it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CheckTiming {
+    /// The time after the start in which `start_interval` takes the place of the probe's interval.
+    pub start_period: Option<Millis>,
+    pub start_interval: Option<Millis>,
+    /// This field and the following ones apply to the health check of the image only.
+    pub interval: Option<Millis>,
+    pub timeout: Option<Millis>,
+    pub failures: Option<u32>,
+}
+
+/// The timing of containers, by their names.
+pub type CheckTimings = BTreeMap<Name, CheckTiming>;
+
+impl CheckTiming {
+    /// Returns the health check of an image with the values of this timing.
+    pub fn adapt(&self, probe: &Probe) -> Probe {
+        Probe {
+            interval: self.interval.unwrap_or(probe.interval),
+            timeout: self.timeout.unwrap_or(probe.timeout),
+            failures: self.failures.unwrap_or(probe.failures),
+            ..probe.clone()
+        }
+    }
 }

@@ -6,10 +6,10 @@ use std::{
 };
 
 use crate::{
-    AllowRule, AwaitedRun, BackupPolicy, CountOrPercent, FeatureLevel, Generation, ImageVolumes, Instruction,
-    Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release, ReplicaTemplate, RevisionNumber,
-    Rollout, Route, RunCause, RunResult, Runs, Schedule, ScriptRuns, ServiceKey, Strategy, Timestamp,
-    Trigger, Version,
+    AllowRule, AwaitedRun, BackupPolicy, CheckTimings, CountOrPercent, FeatureLevel, Generation,
+    ImageVolumes, Instruction, Millis, Mode, Name, NodeLoss, OnDrain, Overlap, PlacementRules, Release,
+    ReplicaTemplate, RevisionNumber, Rollout, Route, RunCause, RunResult, Runs, Schedule, ScriptRuns,
+    ServiceKey, Strategy, Timestamp, Trigger, Version,
 };
 
 /// The desired state of a service. The system never changes it: a rollback changes [`Service::revision`], not the spec.
@@ -24,6 +24,10 @@ pub struct ServiceSpec {
     pub depends_on: Vec<Name>,
     /// Those in `depends_on` that only have to have started a replica of their current revision.
     pub depends_on_start: Vec<Name>,
+    /// Those in `depends_on` that are awaited only until they fail or become unhealthy.
+    pub depends_on_optional: Vec<Name>,
+    /// The containers whose probes follow Docker's schedule.
+    pub check_timing: CheckTimings,
     pub image_policy: ImagePolicy,
     pub image_volumes: ImageVolumes,
     pub container_files: ContainerFiles,
@@ -61,6 +65,8 @@ impl ServiceSpec {
             node_loss: NodeLoss::default(),
             depends_on: Vec::new(),
             depends_on_start: Vec::new(),
+            depends_on_optional: Vec::new(),
+            check_timing: CheckTimings::new(),
             image_policy: ImagePolicy::default(),
             image_volumes: ImageVolumes::default(),
             container_files: ContainerFiles::default(),
@@ -84,7 +90,8 @@ impl ServiceSpec {
     /// A route stays if the template lacks its port. Without it, its requests could take a route with less protection.
     pub fn with_template(&self, template: ReplicaTemplate) -> ServiceSpec {
         let mut spec = ServiceSpec { routes: self.routes_for(&template), template, ..self.clone() };
-        let ServiceSpec { mode, update, allow_from, on_drain, template, .. } = &mut spec;
+        let ServiceSpec { mode, update, allow_from, on_drain, check_timing, template, .. } = &mut spec;
+        check_timing.retain(|name, _| template.containers().any(|container| container.name == *name));
         if template.runs_once() && update.order == UpdateOrder::StartFirst {
             update.order = UpdateOrder::StopFirst;
             update.strategy = Strategy::Rolling;
@@ -116,6 +123,8 @@ impl ServiceSpec {
             node_loss,
             depends_on,
             depends_on_start,
+            depends_on_optional,
+            check_timing,
             image_policy,
             image_volumes,
             container_files,
@@ -150,6 +159,8 @@ impl ServiceSpec {
             (*networks != new.networks, "networks"),
             (*backup != new.backup, "backups"),
             (*container_files != new.container_files, "`containerFiles`"),
+            (*depends_on_optional != new.depends_on_optional, "optional dependencies"),
+            (*check_timing != new.check_timing, "`checkTiming`"),
         ];
         settings.into_iter().filter_map(|(differs, name)| differs.then_some(name))
     }
@@ -165,6 +176,8 @@ impl ServiceSpec {
             node_loss: _,
             depends_on,
             depends_on_start,
+            depends_on_optional,
+            check_timing,
             image_policy,
             image_volumes,
             container_files,
@@ -206,6 +219,8 @@ impl ServiceSpec {
             (!networks.is_empty(), FeatureLevel::NETWORKS),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
+            (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
+            (update.await_upgrades || update.fail_fast, FeatureLevel::COMPOSE_SEMANTICS),
         ];
         let used = features.into_iter().filter_map(|(is_used, level)| is_used.then_some(level));
         used.chain([access, mode, placement.needs()]).fold(template.needs(), FeatureLevel::max)
@@ -288,6 +303,10 @@ pub struct UpdatePolicy {
     /// The rollout has failed if no further replica becomes available within this time.
     pub progress_deadline: Millis,
     pub on_failure: OnFailure,
+    /// Whether the rollout waits without a deadline for a running program that may be upgrading its data.
+    pub await_upgrades: bool,
+    /// Whether a second exit also fails the first rollout, unless a service in `depends_on_start` is starting.
+    pub fail_fast: bool,
     pub strategy: Strategy,
 }
 
@@ -320,18 +339,10 @@ impl Default for UpdatePolicy {
             healthy_deadline: Millis::from_secs(300),
             progress_deadline: Millis::from_secs(600),
             on_failure: OnFailure::Rollback,
+            await_upgrades: false,
+            fail_fast: false,
             strategy: Strategy::Rolling,
         }
-    }
-}
-
-impl ServiceSpec {
-    /// Returns the time that a replacement may take, with its pull and the stop of its predecessor. Compose files, which
-    /// set `serveUnready`, have a `healthyDeadline` that covers only the health check.
-    pub fn replacement_time(&self) -> Millis {
-        let shortest =
-            if self.serve_unready { UpdatePolicy::default().healthy_deadline } else { Millis::ZERO };
-        self.update.healthy_deadline.max(shortest)
     }
 }
 

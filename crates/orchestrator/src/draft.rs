@@ -73,6 +73,7 @@ impl<'a> Draft<'a> {
                 && slot_replica
                     .observed
                     .is_some_and(|seen| seen.instruction.halts() && !seen.failed_to_prepare());
+            slot_replica.may_be_upgrading = observations.may_be_upgrading(state, replica, now);
             if is_unproven && replica.revision == service.revision {
                 slot_replica.closed_port = observations.closed_port(state, replica, &service.spec.routes);
             }

@@ -4,12 +4,16 @@
 //!   dependents to become ready, so that also holds if its rollout has missed a deadline and is paused.
 //! - The dependency is deployed for the first time, and all its replicas have passed their readiness probe. The rest of
 //!   `minReady` could not lead to a rollback.
+//! - The dependency is in `dependsOnOptional`, and has failed, exits or is unhealthy.
 //!
-//! Both follow from observations, so the leader reconciles dependents when a replica starts or becomes ready.
+//! These follow from observations, so the leader reconciles dependents when a container starts, exits or becomes ready.
 
-use model::{Desired, Millis, Mode, Replica, RevisionStatus, RolloutPhase, Service, Timestamp};
+use model::{
+    ContainerObserved, ContainerSpec, ContainerState, Desired, Millis, Mode, Replica, RevisionStatus,
+    RolloutPhase, Service, Timestamp,
+};
 
-use crate::draft::Draft;
+use crate::{draft::Draft, startup};
 
 /// Before its first success, a probe runs much more often than its interval says. It can then meet a passing state, such
 /// as the temporary server with which a database initializes itself. A replica that starts too early is restarted, but a
@@ -18,6 +22,9 @@ const FREQUENT_PROBE: Millis = Millis::from_secs(1);
 
 /// Returns since when a dependency allows new replicas although its rollout has not ended. `None` if it does not.
 pub(crate) fn allowed_since(draft: &Draft<'_>, dependency: &Service) -> Option<Timestamp> {
+    if let Some(from) = skipped_from(draft, dependency).filter(|from| *from <= draft.now) {
+        return Some(from);
+    }
     let seen = || current(draft, dependency).filter_map(|replica| draft.observations.replica(replica.id));
     match dependency.rollout.phase {
         RolloutPhase::Progressing | RolloutPhase::Paused { .. } if needs_start_only(draft, dependency) => {
@@ -33,6 +40,49 @@ pub(crate) fn allowed_since(draft: &Draft<'_>, dependency: &Service) -> Option<T
         | RolloutPhase::RolledBack { .. }
         | RolloutPhase::Completed { .. } => None,
     }
+}
+
+/// Returns the next time at which an optional dependency is no longer awaited.
+pub(crate) fn next_skip(draft: &Draft<'_>) -> Option<Timestamp> {
+    let awaited = draft.service.dependencies().filter(|_| !draft.may_start());
+    let times = awaited.filter_map(|key| skipped_from(draft, draft.state.service(&key)?));
+    times.filter(|from| *from > draft.now).min()
+}
+
+/// Returns the time from which an optional dependency is not awaited, unless it becomes ready before.
+fn skipped_from(draft: &Draft<'_>, dependency: &Service) -> Option<Timestamp> {
+    if !draft.service.spec.depends_on_optional.contains(&dependency.key.name) {
+        return None;
+    }
+    let of_replica = |replica: &Replica| {
+        let containers = dependency.spec.template.containers();
+        let containers = containers.zip(&draft.observations.replica(replica.id)?.containers);
+        containers.filter_map(|(spec, seen)| unhealthy_from(dependency, spec, seen)).min()
+    };
+    match dependency.rollout.phase {
+        RolloutPhase::Paused { at, .. } | RolloutPhase::RolledBack { at, .. } => Some(at.min(draft.now)),
+        RolloutPhase::RollingBack { .. } => Some(dependency.rollout.progressed_at.min(draft.now)),
+        RolloutPhase::Progressing if !dependency.spec.is_job() => {
+            current(draft, dependency).filter_map(of_replica).min()
+        }
+        RolloutPhase::Progressing | RolloutPhase::Completed { .. } => None,
+    }
+}
+
+/// Returns when a container has exited, or when its readiness probe will have failed too often. The last failure takes
+/// up to another interval to be reported.
+fn unhealthy_from(service: &Service, spec: &ContainerSpec, seen: &ContainerObserved) -> Option<Timestamp> {
+    if startup::ends(seen) > 0 {
+        return seen.last_exit.as_ref().map(|exit| exit.at);
+    }
+    let ContainerState::Running { since, ready: false, .. } = seen.state else { return None };
+    let probe = spec.health.readiness.as_ref().or(seen.image_probe.as_ref())?;
+    let period = service.spec.check_timing.get(&spec.name).and_then(|timing| timing.start_period);
+    Some(
+        since
+            + period.unwrap_or_default()
+            + Millis(probe.interval.0.saturating_mul(u64::from(probe.failures) + 1)),
+    )
 }
 
 /// Whether a dependency that only has to start has a replica about which this leader has no report yet.

@@ -6,6 +6,10 @@
 //!
 //! The whole rollout fails if no replica becomes available within the progress deadline. A replica that crashes after
 //! it was available is restarted by its node. That can delay a rollout, which then fails only at the progress deadline.
+//!
+//! With `awaitUpgrades`, nothing is rolled back while a new replica may be upgrading its data. A rollback would interrupt
+//! it, and start the older release on half-upgraded data. The rollout stays in progress, so that it and its dependents
+//! continue when the replica becomes ready, and so that a repeated apply changes nothing.
 
 use std::sync::Arc;
 
@@ -47,6 +51,11 @@ pub(crate) fn judge(draft: &Draft<'_>) -> Verdict {
         if draft.service.spec.is_job() { OnFailure::Pause } else { draft.service.spec.update.on_failure };
     if on_failure == OnFailure::Continue && !matches!(draft.dependencies, Dependencies::RunFailed { .. }) {
         return Verdict::Continue;
+    }
+    if draft.wanted_slots().filter_map(|slot| draft.successor(slot)).any(|new| new.may_be_upgrading) {
+        // A failed dependency would otherwise cause a rollback as soon as the upgrade is complete.
+        let pause = |reason| Verdict::Pause { reason, cause: PauseCause::Failure };
+        return failed_dependency(draft).map_or(Verdict::Continue, pause);
     }
     let failed = |reason| (reason, PauseCause::Failure);
     let found = failed_dependency(draft)

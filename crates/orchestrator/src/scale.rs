@@ -115,5 +115,7 @@ fn failed_in_earlier_attempt(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bo
             seen.phase == Phase::Failed || seen.containers.iter().any(|one| startup::ends(one) > 0);
         has_ended && seen.ready_since.is_none() && !seen.was_ever_ready_for(min_ready, draft.now)
     });
-    is_retried && (has_ended || failure::missed_deadline(draft, replica).is_some())
+    is_retried
+        && !replica.may_be_upgrading
+        && (has_ended || failure::missed_deadline(draft, replica).is_some())
 }

@@ -32,6 +32,8 @@ pub(crate) struct SlotReplica<'a> {
     pub(crate) is_halted: bool,
     /// The port of a route at which a replica of an unproven revision does not listen. It is not available then.
     pub(crate) closed_port: Option<u16>,
+    /// See [`Observations::may_be_upgrading`].
+    pub(crate) may_be_upgrading: bool,
     /// The replica has a copy of a volume that is being deleted: it was prepared for a transfer that has failed.
     pub(crate) has_discarded_copy: bool,
     /// The node could not prepare the replica, and another node should try.
@@ -66,6 +68,7 @@ impl<'a> SlotReplica<'a> {
             ended_early: false,
             is_halted: false,
             closed_port: None,
+            may_be_upgrading: false,
         }
     }
 
@@ -95,6 +98,7 @@ impl<'a> SlotReplica<'a> {
             ended_early: false,
             is_halted: false,
             closed_port: None,
+            may_be_upgrading: false,
         }
     }
 

@@ -3,7 +3,7 @@
 //! Many programs exit while the services that they need are unreachable. Their nodes restart them quickly
 //! (`agent_core/src/restart.rs`), and the rollout tolerates such exits:
 //! - The first rollout of a service tolerates them until `healthyDeadline`, because there is no revision to roll back
-//!   to.
+//!   to. With `failFast`, it does so only while a service in `dependsOnStart` is starting.
 //! - A later rollout tolerates them while another service of the namespace is starting, and for a short time after
 //!   that, until its own programs have been restarted.
 //!
@@ -98,6 +98,9 @@ fn of_services(draft: &Draft<'_>) -> Dependencies {
         // A service cannot be applied without its dependencies, so a missing one was deleted later.
         let dependency = draft.state.service(&key).filter(|found| found.deleting_since.is_none());
         let Some(dependency) = dependency else {
+            if draft.service.spec.depends_on_optional.contains(&key.name) {
+                continue;
+            }
             return Dependencies::Failed { service: key.name, reason: "it was deleted".to_owned() };
         };
         if let Some(since) = early_start::allowed_since(draft, dependency) {
@@ -152,7 +155,14 @@ pub(crate) fn may_wait_for_others(draft: &Draft<'_>, container: &ContainerObserv
     if can_never_start(container) {
         return false;
     }
-    is_first_deploy(draft) || other_services_start(draft)
+    let spec = &draft.service.spec;
+    match is_first_deploy(draft) {
+        true if spec.update.fail_fast => {
+            other_services_start(draft, |name| spec.depends_on_start.contains(name))
+        }
+        true => true,
+        false => other_services_start(draft, |_| true),
+    }
 }
 
 /// Whether the command does not exist or cannot be executed: the node could not start it, or a shell returned 126 or
@@ -180,14 +190,14 @@ pub(crate) fn is_first_deploy(draft: &Draft<'_>) -> bool {
 
 /// Whether another service of the namespace is starting. Services that depend on this one, that fail themselves or
 /// that make no progress do not count.
-fn other_services_start(draft: &Draft<'_>) -> bool {
+fn other_services_start(draft: &Draft<'_>, may_be_needed: impl Fn(&Name) -> bool) -> bool {
     let key = &draft.service.key;
     let others =
         draft.state.services().filter(|other| other.key.namespace == key.namespace && other.key != *key);
-    let mut others = others.filter(|other| !depends_on(draft, other, key));
+    let mut others = others.filter(|other| may_be_needed(&other.key.name) && !depends_on(draft, other, key));
     others.any(|other| match other.rollout.phase {
         RolloutPhase::Progressing => {
-            let must_start_by = other.rollout.started_at + other.spec.replacement_time();
+            let must_start_by = other.rollout.started_at + other.spec.update.healthy_deadline;
             draft.now < must_start_by && starts(draft, other)
         }
         // The other rollout ended during this one.

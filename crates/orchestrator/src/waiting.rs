@@ -5,8 +5,9 @@ use store::ReportedCopies;
 
 use crate::{
     draft::Draft,
+    early_start,
     eviction::{Awaited, Eviction},
-    failure, global, holding, moves,
+    failure, global, halts, holding, moves,
     rollout::{all_outdated, silent_too_long_from},
     scale::{REPLACE_FAILED_AFTER, replaced_from},
     slot_replica::SlotReplica,
@@ -122,6 +123,9 @@ fn on_successor(draft: &Draft<'_>, slot: Slot, new: &SlotReplica<'_>) -> Option<
     }
     let started = new.observed.and_then(|seen| seen.timeline.started).unwrap_or(new.created_at);
     let deadline = started + draft.service.spec.update.healthy_deadline;
+    let upgrade = (new.may_be_upgrading && deadline <= draft.now)
+        .then(|| "it keeps running, because it may be upgrading its data".to_owned());
+    let message = message.into_iter().chain(upgrade).reduce(|first, second| format!("{first}; {second}"));
     Some(WaitingOn::Readiness { slot, since: started, deadline, message })
 }
 
@@ -152,6 +156,8 @@ fn wake_at(draft: &Draft<'_>) -> Option<Timestamp> {
         .chain(evicted)
         .chain(deadlines(draft))
         .chain(moves::deadlines(draft))
+        .chain(early_start::next_skip(draft))
+        .chain(halts::end_of_signal(draft))
         .filter(|&at| at > draft.now)
         .min()
 }

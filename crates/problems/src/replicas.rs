@@ -175,11 +175,13 @@ impl Workload<'_> {
         Some(Trouble { kind: ProblemKind::OutOfMemory, words, since, is_out: false, is_in_logs: false })
     }
 
-    /// Whether a running rollout has created the replica, and still waits for it.
+    /// Whether a running rollout has created the replica, and still waits for it. A wait without a deadline must not
+    /// hide an outage.
     fn is_awaited_by_rollout(&self, replica: &Replica, seen: &Observed) -> bool {
         let (rollout, update) = (&self.service.rollout, &self.service.spec.update);
         !rollout.phase.is_over()
             && update.on_failure != OnFailure::Continue
+            && !(update.await_upgrades && self.is_overdue(seen))
             && replica.created_at >= rollout.started_at
             && !seen.was_ever_ready_for(update.min_ready, self.now)
     }

@@ -161,6 +161,13 @@ table::conversions! {
         liveness: optional,
         ignore_image: same,
     }
+    model::CheckTiming as v1::CheckTiming {
+        start_period as start_period_ms: optional_newtype(Millis),
+        start_interval as start_interval_ms: optional_newtype(Millis),
+        interval as interval_ms: optional_newtype(Millis),
+        timeout as timeout_ms: optional_newtype(Millis),
+        failures: same,
+    }
     Probe as v1::Probe {
         action: oneof,
         interval as interval_ms: newtype(Millis),

@@ -59,6 +59,12 @@ impl From<&[Assignment]> for v1::AssignmentSet {
                 skips_scripts: assignment.skips_scripts,
                 keeps_files: assignment.keeps_files,
                 instruction: Some(&assignment.instruction).filter(|given| given.number > 0).map(Into::into),
+                check_timing: assignment
+                    .check_timing
+                    .iter()
+                    .map(|(name, timing)| (name.to_string(), timing.into()))
+                    .collect(),
+                initializes: assignment.initializes,
                 restriction: assignment.restriction.as_deref().map(Into::into),
             });
         }
@@ -83,6 +89,9 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         0 => Problem::Missing,
         count => Problem::OutOfRange { value: u64::from(wire.template), min: 0, max: count as u64 - 1 },
     };
+    let timing = |(name, timing): (String, v1::CheckTiming)| {
+        Ok((field::parsed(&name, "check_timing")?, timing.try_into()?))
+    };
     Ok(Assignment {
         replica: ReplicaId(wire.replica),
         service: field::required(wire.service, "service")?,
@@ -100,6 +109,8 @@ fn assignment(wire: v1::Assignment, templates: &[Arc<ReplicaTemplate>]) -> Resul
         skips_scripts: wire.skips_scripts,
         keeps_files: wire.keeps_files,
         instruction: field::optional(wire.instruction, "instruction")?.unwrap_or_default(),
+        check_timing: wire.check_timing.into_iter().map(timing).collect::<Result<_, DecodeError>>()?,
+        initializes: wire.initializes,
         restriction: field::optional(wire.restriction, "restriction")?.map(Arc::new),
     })
 }

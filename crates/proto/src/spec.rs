@@ -1,9 +1,9 @@
 //! Conversions of service specs and replica templates. Containers are converted in [`crate::container`].
 
-use model::{NodeLoss, PlacementRules, ServiceKey, ServiceSpec};
+use model::{ImagePolicy, NodeLoss, PlacementRules, ServiceKey, ServiceSpec};
 
 use crate::{
-    error::Within,
+    error::{DecodeError, Problem, Within},
     field,
     network_policy::{allow_from_from_wire, allow_from_to_wire},
     table, v1,
@@ -18,10 +18,25 @@ table::enums! {
 
 table::enums! {
     zero is the default:
-    ImagePolicy { Always, Keep, Missing }
     SessionAffinity { None, ClientAddress }
     OnDrain { Wait, Move }
     OnPartition { Continue, Stop }
+}
+
+fn policy_to_wire(policy: ImagePolicy) -> (i32, bool) {
+    let known = if policy == ImagePolicy::Always { v1::ImagePolicy::Always } else { v1::ImagePolicy::Keep };
+    (known.into(), policy == ImagePolicy::Missing)
+}
+
+fn policy_from_wire((number, takes_last): (i32, bool)) -> Result<ImagePolicy, DecodeError> {
+    match v1::ImagePolicy::try_from(number)
+        .map_err(|_| Problem::UnknownValue(number))
+        .within("image_policy")?
+    {
+        v1::ImagePolicy::Always => Ok(ImagePolicy::Always),
+        v1::ImagePolicy::Keep if takes_last => Ok(ImagePolicy::Missing),
+        v1::ImagePolicy::Keep => Ok(ImagePolicy::Keep),
+    }
 }
 
 table::conversions! {
@@ -44,7 +59,12 @@ table::conversions! {
         ),
         depends_on: each(parsed),
         depends_on_start: each(parsed),
-        image_policy: value(v1::ImagePolicy),
+        depends_on_optional: each(parsed),
+        check_timing: map(parsed, message),
+        image_policy as image_policy and takes_last_image: with(
+            |policy| policy_to_wire(*policy),
+            |wire| policy_from_wire(wire)?,
+        ),
         allow_from: with(|rules| allow_from_to_wire(rules.as_deref()), |wire| allow_from_from_wire(wire)?),
         on_drain: value(v1::OnDrain),
         session_affinity: value(v1::SessionAffinity),
@@ -78,6 +98,8 @@ table::conversions! {
         healthy_deadline as healthy_deadline_ms: newtype(model::Millis),
         progress_deadline as progress_deadline_ms: newtype(model::Millis),
         on_failure: value(v1::OnFailure),
+        await_upgrades: same,
+        fail_fast: same,
         strategy: oneof,
     }
 }

@@ -10,8 +10,9 @@ use std::{
 
 use imbl::OrdMap;
 use model::{
-    CopyId, CopyProgress, Digest, FeatureLevel, NodeId, Observed, Replica, ReplicaId, Route, Symptoms,
-    Timestamp, TunnelKey, UnreachableReason, Usage, VolumeInventory,
+    ContainerObserved, ContainerState, CopyId, CopyProgress, Desired, Digest, ExitCause, FeatureLevel, Mount,
+    NodeId, Observed, Phase, Replica, ReplicaId, RolloutPhase, Route, Service, Symptoms, Timestamp,
+    TunnelKey, UnreachableReason, Usage, VolumeInventory,
 };
 
 use crate::{ImageLocations, Refusals, ResponseCounts, RouteErrors, State};
@@ -176,6 +177,43 @@ impl Observations {
         let (declared, own) = (&state.service(&replica.service)?.spec.template, state.template_of(replica)?);
         let mut ports = routes.iter().filter_map(|route| route.port_in(&declared.ports, &own.ports));
         ports.find(|port| seen.closed_ports.contains(port))
+    }
+
+    /// Whether a new replica may be upgrading its data, so that a rollout with `awaitUpgrades` must not end it: it has
+    /// started, can write data, was never available, and its program has not exited. `true` without a report.
+    ///
+    /// The exit of another container does not count while a writer is starting, because it may wait for that writer.
+    pub fn may_be_upgrading(&self, state: &State, replica: &Replica, now: Timestamp) -> bool {
+        let is_deployed = |service: &&Arc<Service>| {
+            service.spec.update.await_upgrades
+                && (service.revision, service.rollout.to) == (replica.revision, replica.revision)
+                && matches!(service.rollout.phase, RolloutPhase::Progressing | RolloutPhase::Paused { .. })
+        };
+        let Some(service) = state.service(&replica.service).filter(is_deployed) else { return false };
+        let Some(template) = state.template_of(replica) else { return false };
+        let is_started =
+            replica.run.is_none() && replica.node.is_some() && replica.desired == Desired::Running;
+        if !is_started || !template.mounts().any(Mount::keeps_writes) {
+            return false;
+        }
+        let Some(seen) = self.replica(replica.id) else { return true };
+        // A reboot of the host ends the program without a fault of its own.
+        let has_exited = |container: &ContainerObserved| {
+            container.last_exit.as_ref().is_some_and(|exit| match container.state {
+                ContainerState::BackingOff { .. } => exit.cause != ExitCause::Unknown,
+                ContainerState::Ended => seen.phase == Phase::Running && !exit.cause.is_success(),
+                ContainerState::Waiting | ContainerState::Running { .. } => false,
+            })
+        };
+        let has_starting_writer = template.containers().zip(&seen.containers).any(|(spec, container)| {
+            spec.mounts.iter().any(Mount::keeps_writes)
+                && matches!(container.state, ContainerState::Running { ready: false, .. })
+        });
+        let has_failed = seen.containers.last().is_some_and(has_exited)
+            || !has_starting_writer && seen.containers.iter().any(has_exited);
+        let was_available = seen.was_ever_ready_for(service.spec.update.min_ready, now)
+            && self.closed_port(state, replica, &service.spec.routes).is_none();
+        seen.timeline.started.is_some() && seen.phase <= Phase::Stopping && !has_failed && !was_available
     }
 
     pub fn responses_mut(&mut self) -> &mut ResponseCounts {

@@ -1,7 +1,7 @@
 //! Converts the health check that an image declares to a readiness probe.
 
 use image::Healthcheck;
-use model::{Millis, Probe, ProbeAction};
+use model::{CheckTiming, Millis, Probe, ProbeAction};
 
 /// Docker's defaults for values that a `HEALTHCHECK` line omits.
 const INTERVAL: Millis = Millis::from_secs(30);
@@ -9,7 +9,7 @@ const TIMEOUT: Millis = Millis::from_secs(30);
 const RETRIES: u32 = 3;
 
 /// Returns `None` if the image disables the health check of its base image.
-pub(crate) fn image_probe(check: &Healthcheck) -> Option<Probe> {
+pub(crate) fn image_probe(check: &Healthcheck) -> Option<(Probe, CheckTiming)> {
     let command = match check.test.as_slice() {
         [kind, command @ ..] if kind == "CMD" && !command.is_empty() => command.to_vec(),
         // Buildah stores the words of the line separately.
@@ -18,17 +18,16 @@ pub(crate) fn image_probe(check: &Healthcheck) -> Option<Probe> {
         }
         _ => return None,
     };
-    let or_default = |nanoseconds: u64, default| match nanoseconds {
-        0 => default,
-        given => Millis((given / 1_000_000).max(1)),
-    };
-    Some(Probe {
+    let span = |nanoseconds: u64| (nanoseconds > 0).then_some(Millis((nanoseconds / 1_000_000).max(1)));
+    let probe = Probe {
         action: ProbeAction::Exec { command },
-        interval: or_default(check.interval, INTERVAL),
-        timeout: or_default(check.timeout, TIMEOUT),
+        interval: span(check.interval).unwrap_or(INTERVAL),
+        timeout: span(check.timeout).unwrap_or(TIMEOUT),
         successes: 1,
         failures: u32::try_from(check.retries).ok().filter(|retries| *retries > 0).unwrap_or(RETRIES),
-    })
+    };
+    let (start_period, start_interval) = (span(check.start_period), span(check.start_interval));
+    Some((probe, CheckTiming { start_period, start_interval, ..CheckTiming::default() }))
 }
 
 #[cfg(test)]
@@ -36,11 +35,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn reads_the_start_period_from_the_configuration_of_an_image() {
+        let text = r#"{"Test": ["CMD", "/check"], "StartPeriod": 60000000000, "StartInterval": 2000000000}"#;
+        let (_, timing) = image_probe(&serde_json::from_str(text).unwrap()).unwrap();
+        assert_eq!((timing.start_period, timing.start_interval), (Some(Millis(60_000)), Some(Millis(2_000))));
+    }
+
+    #[test]
     fn docker_health_checks_become_probes_with_docker_defaults() {
         let check = |test: &[&str], interval| {
             let test = test.iter().map(|word| (*word).to_owned()).collect();
             image_probe(&Healthcheck { test, interval, ..Healthcheck::default() })
-                .map(|probe| (probe.action, probe.interval.0, probe.timeout.0, probe.failures))
+                .map(|(probe, _)| (probe.action, probe.interval.0, probe.timeout.0, probe.failures))
         };
         let exec =
             |words: &[&str]| ProbeAction::Exec { command: words.iter().map(|w| (*w).to_owned()).collect() };

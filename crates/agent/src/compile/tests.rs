@@ -40,6 +40,8 @@ pub(crate) fn assignment(main: &ContainerSpec) -> Assignment {
         skips_scripts: false,
         keeps_files: false,
         instruction: Default::default(),
+        check_timing: Default::default(),
+        initializes: false,
     }
 }
 

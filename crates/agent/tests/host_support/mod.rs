@@ -326,6 +326,8 @@ impl TestHost {
             skips_scripts: false,
             keeps_files: false,
             instruction: Default::default(),
+            check_timing: Default::default(),
+            initializes: false,
         }
     }
 

@@ -179,7 +179,8 @@ impl Follower {
         Some(match (rollouts::evaluate(target, found, &answer.nodes), found) {
             (verdict, None) => verdict,
             (Verdict::Open(step, doubt), Some(found)) => {
-                Verdict::Open(step, rollouts::failed_dependency(found, &self.results).or(doubt))
+                let doubt = rollouts::failed_dependency(found, &self.results).or(doubt);
+                Verdict::Open(step, doubt.or_else(|| rollouts::slow_upgrade(found, began..=answer.now)))
             }
             (Verdict::Ended(..), Some(found)) if self.outputs.is_behind(found) => return None,
             (Verdict::Ended(outcome, text), Some(found)) => {

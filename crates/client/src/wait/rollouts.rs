@@ -4,12 +4,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     time::Duration,
 };
 
 use model::{
-    Desired, Mode, NodeReadiness, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey, Slot,
-    Strategy, Unplaceable, WaitingOn,
+    Desired, Mode, NodeReadiness, OnFailure, RevisionNumber, RolloutPhase, RunResult, Service, ServiceKey,
+    Slot, Strategy, Timestamp, Unplaceable, WaitingOn,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, WaitTarget, leftovers, runs};
@@ -28,6 +29,9 @@ const UNREACHABLE_NODES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for the cluster to end a rollout whose dependency has failed, which gives the more exact result.
 const FAILED_DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long to wait after a missed deadline. The cluster ends the rollout of a program that keeps exiting meanwhile.
+const SLOW_UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for the replicas of a paused rollout, which replaces none that fail.
 const PAUSED_TIMEOUT: Duration = Duration::from_secs(3 * 60);
@@ -189,8 +193,9 @@ pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Out
     found.service.dependencies().find_map(|key| {
         let outcome = *results.get(&key)?;
         let patience = match outcome {
-            // For the cluster, a rollout without a node is still in progress.
+            // For the cluster, these rollouts are still in progress.
             Outcome::Unplaceable => Duration::ZERO,
+            Outcome::DeadlinePassed => FAILED_DEPENDENCY_TIMEOUT,
             Outcome::RolledBack | Outcome::FailedAndPaused => FAILED_DEPENDENCY_TIMEOUT,
             _ => return None,
         };
@@ -198,6 +203,24 @@ pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Out
         let text = format!("cannot start before {key}, which it depends on");
         found.waiting_on.iter().any(|it| it.on == awaited).then_some(Doubt { patience, outcome, text })
     })
+}
+
+/// Returns the doubt about a replica that has missed its deadline during the wait, and for which the rollout waits because
+/// of `awaitUpgrades`. A wait that begins later continues, so that users can wait for the end of a long upgrade.
+pub fn slow_upgrade(found: &ServiceView, wait: RangeInclusive<Timestamp>) -> Option<Doubt> {
+    let (update, phase) = (&found.service.spec.update, &found.service.rollout.phase);
+    let is_overdue = |waiting: &&Waiting| matches!(&waiting.on, WaitingOn::Readiness { deadline, .. } if wait.contains(deadline));
+    let waits = update.await_upgrades
+        && update.on_failure != OnFailure::Continue
+        && *phase == RolloutPhase::Progressing;
+    let overdue = found.waiting_on.iter().find(is_overdue).filter(|_| waits)?;
+    let key = &found.service.key;
+    let text = format!(
+        "is late: {}; the rollout continues when it is ready. `wharf rollout status {key} --wait` waits for that, and \
+         another deploy replaces it",
+        overdue.text
+    );
+    Some(Doubt { patience: SLOW_UPGRADE_TIMEOUT, outcome: Outcome::DeadlinePassed, text })
 }
 
 /// Returns the result and a description of the last rollout; `None` while it is in progress.

@@ -13,8 +13,16 @@ use crate::{Node, Value};
 pub(super) const KEY: &str = "x-wharf";
 
 /// The lists whose items are added to those of the translation.
-const EXTENDED_LISTS: [&str; 7] =
-    ["ports", "mounts", "aliases", "dependsOn", "dependsOnStart", "sidecars", "initContainers"];
+const EXTENDED_LISTS: [&str; 8] = [
+    "ports",
+    "mounts",
+    "aliases",
+    "dependsOn",
+    "dependsOnStart",
+    "dependsOnOptional",
+    "sidecars",
+    "initContainers",
+];
 
 /// The fields whose scalars are texts even if they look like numbers or booleans.
 const TEXTS: [&str; 9] =

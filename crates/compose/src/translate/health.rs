@@ -1,13 +1,13 @@
 //! `healthcheck` as probes. As under Compose, a failing check restarts nothing; it only keeps traffic away.
 //!
-//! Nodes run a probe after short pauses until its first success, so a long `interval` does not delay a rollout.
+//! Nodes run a probe after short pauses until its first success, so a long `interval` does not delay an update.
+//! `checkTiming` gives a container that initializes Docker's times instead. It is not part of the template.
 
 use serde_json::json;
 
 use super::draft::Draft;
 use super::environment::Environment;
 use super::field::Field;
-use super::lifecycle::DEADLINE_MS;
 
 /// Docker's defaults.
 const INTERVAL_MS: u64 = 30_000;
@@ -51,21 +51,13 @@ pub(super) fn translate<'a>(
                 .refuse("`test` must begin with `CMD`, `CMD-SHELL` or `NONE`, and name a command", help);
             return None;
         }
-        None => {
-            if ["interval", "timeout", "retries"].iter().any(|key| check.get(key).is_some()) {
-                check.warn_at_key(
-                    "without `test`, the image's HEALTHCHECK runs with its own timing",
-                    "repeat its `test` here",
-                );
-            }
-            return Some(start_limit.max(DEADLINE_MS));
-        }
+        None => return Some(start_limit),
     };
     let probe = |interval: u64, failures: u64| {
         let (interval, timeout) = (format!("{interval}ms"), format!("{timeout}ms"));
         json!({ "exec": { "command": command }, "interval": interval, "timeout": timeout, "failures": failures })
     };
-    // A startup probe that fails restarts the container, so it must outlast that time.
+    // Nodes of earlier versions restart the container if this probe fails, so it must outlast that time.
     let is_faster = |pause: &u64| *pause < interval.min(EAGER_PAUSE_MS);
     if let Some(pause) =
         span("start_interval").map(|pause| pause.max(start_limit.div_ceil(MAX_FAILURES))).filter(is_faster)
@@ -73,7 +65,26 @@ pub(super) fn translate<'a>(
         container.set("health.startup", probe(pause.max(SPAN_MS.0), MAX_FAILURES), check);
     }
     container.set("health.readiness", probe(interval, retries), check);
-    // A check that fails hardly ever takes the default timeout.
-    let unused = if span("timeout").is_some() { 0 } else { TIMEOUT_MS - EAGER_PAUSE_MS };
-    Some(start_limit - unused)
+    Some(start_limit)
+}
+
+/// Returns the entry of a container in `checkTiming`. `None` if `x-wharf` has a startup probe, which may restart it.
+pub(super) fn timing(service: Field<'_>) -> Option<Draft<'_>> {
+    let mut timing = Draft::new(service);
+    let has_test = service.get("healthcheck").is_some_and(|check| check.list("test").next().is_some());
+    let of_image = [("interval", "interval"), ("timeout", "timeout")].into_iter().filter(|_| !has_test);
+    for (key, name) in of_image.chain([("start_period", "startPeriod"), ("start_interval", "startInterval")])
+    {
+        if let Some(field) = service.get(&format!("healthcheck.{key}"))
+            && let Some(ms) = field.milliseconds().filter(|ms| *ms > 0)
+        {
+            timing.set(name, format!("{}ms", ms.clamp(SPAN_MS.0, SPAN_MS.1)), field);
+        }
+    }
+    if let Some(field) = service.get("healthcheck.retries").filter(|_| !has_test)
+        && let Some(retries) = field.integer().filter(|retries| *retries > 0)
+    {
+        timing.set("failures", retries.unsigned_abs().min(MAX_FAILURES), field);
+    }
+    service.get("x-wharf.health.startup").is_none().then_some(timing)
 }

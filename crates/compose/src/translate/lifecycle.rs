@@ -18,9 +18,7 @@ const MIN_READY_CHECKED_MS: u64 = 1_000;
 const MIN_READY_UNCHECKED_MS: u64 = 2_000;
 
 /// The default of `healthyDeadline`, which is also the distance to that of `progressDeadline`.
-pub(super) const DEADLINE_MS: u64 = 300_000;
-/// The shortest `healthyDeadline` that a health check causes.
-const MIN_DEADLINE_MS: u64 = 10_000;
+const DEADLINE_MS: u64 = 300_000;
 const HOUR_MS: u64 = 3_600_000;
 
 /// The annotation with the dependencies that `compose restart` takes a service along with, separated by commas.
@@ -163,12 +161,13 @@ pub(super) fn dependencies<'a>(entries: &[(Field<'a>, &Workload<'a>)], spec: &mu
     for (entry, other) in entries {
         spec.add("dependsOn", other.name.as_str(), *entry);
         // Sidecars can name the same workload with other conditions.
-        let mut conditions = entries
-            .iter()
-            .filter(|(_, named)| named.name == other.name)
-            .filter_map(|(entry, _)| entry.text_at("condition"));
+        let mut same = entries.iter().filter(|(_, named)| named.name == other.name).map(|(entry, _)| entry);
+        let mut conditions = same.clone().filter_map(|entry| entry.text_at("condition"));
         if other.mode != Mode::Job && conditions.all(|condition| condition == "service_started") {
             spec.add("dependsOnStart", other.name.as_str(), *entry);
+        }
+        if same.all(|entry| entry.flag("required").is_none()) {
+            spec.add("dependsOnOptional", other.name.as_str(), *entry);
         }
     }
 }
@@ -195,18 +194,33 @@ pub(super) fn restarts_with<'a>(
     }
 }
 
+/// Reports the exits of a dependency at once if Docker would not restart it.
+pub(super) fn fail_fast<'a>(context: &Context<'_>, workload: &Workload<'a>, spec: &mut Draft<'a>) {
+    if is_dependency(context, workload.owner) && is_restarted_unasked(workload.owner, spec) {
+        spec.set("update.failFast", true, workload.owner);
+    }
+}
+
+fn is_dependency(context: &Context<'_>, service: Field<'_>) -> bool {
+    let mut entries = context.root.map("services").flat_map(|other| other.map("depends_on"));
+    entries.any(|entry| entry.key == service.key)
+}
+
+/// Whether a service is restarted after failures although it has no restart policy.
+fn is_restarted_unasked(service: Field<'_>, spec: &Draft<'_>) -> bool {
+    spec.get("restart.policy") == "on-failure"
+        && ["restart", "deploy.restart_policy", "x-wharf.restart"]
+            .iter()
+            .all(|key| service.get(key).is_none())
+}
+
 /// Warns about the services without a restart policy that may be scripts: nothing connects to them or depends on them.
 pub(super) fn warn_about_one_shots(context: &Context<'_>, specs: &[Draft<'_>]) {
-    let dependencies = context.root.map("services").flat_map(|service| service.map("depends_on"));
-    let needed: BTreeSet<&str> = dependencies.map(|entry| entry.key).collect();
     for (workload, spec) in context.workloads.all.iter().zip(specs) {
         let service = workload.owner;
-        let is_default = ["restart", "deploy.restart_policy", "x-wharf.restart"]
-            .iter()
-            .all(|key| service.get(key).is_none());
         let is_server =
-            needed.contains(service.key) || ["ports", "health"].iter().any(|key| !spec.get(key).is_null());
-        if spec.get("restart.policy") == "on-failure" && is_default && !is_server {
+            is_dependency(context, service) || ["ports", "health"].iter().any(|key| !spec.get(key).is_null());
+        if is_restarted_unasked(service, spec) && !is_server {
             service.warn_at_key(
                 "without `restart`, the program runs again after each failure, unlike under Docker",
                 "write `restart: \"no\"` for a script that must not be repeated, or `restart: on-failure` to confirm",
@@ -297,17 +311,12 @@ pub(super) fn update<'a>(workload: &Workload<'a>, start_limit_ms: Option<u64>, s
     let span = |key: &str| config?.get(key)?.milliseconds();
     let usual = if start_limit_ms.is_some() { MIN_READY_CHECKED_MS } else { MIN_READY_UNCHECKED_MS };
     let min_ready = span("monitor").unwrap_or(usual).max(span("delay").unwrap_or(0)).min(HOUR_MS);
-    // The deadline also covers the containers that start before the checked one.
-    let is_alone = spec.get("initContainers").is_null() && spec.get("sidecars").is_null();
-    let shortest = if is_alone { MIN_DEADLINE_MS } else { DEADLINE_MS };
-    let deadline = start_limit_ms.unwrap_or(DEADLINE_MS).clamp(shortest, 12 * HOUR_MS);
+    let deadline = start_limit_ms.unwrap_or(0).clamp(DEADLINE_MS, 12 * HOUR_MS);
     spec.set("update.minReady", format!("{min_ready}ms"), origin);
     spec.set("update.healthyDeadline", format!("{deadline}ms"), origin);
-    spec.set(
-        "update.progressDeadline",
-        format!("{}ms", deadline.max(DEADLINE_MS) + DEADLINE_MS.max(2 * min_ready)),
-        origin,
-    );
+    spec.set("update.progressDeadline", format!("{}ms", deadline + DEADLINE_MS.max(2 * min_ready)), origin);
+    // Docker never ends a program because it starts slowly. The volumes of the image are not known here.
+    spec.set("update.awaitUpgrades", true, origin);
     if let Some((field, action)) = config.and_then(|config| config.word("failure_action")) {
         spec.set("update.onFailure", action, field);
     }

@@ -95,6 +95,7 @@ impl<'a> Assembler<'a> {
             self.aliases.translate(context, workload, &mut spec);
             self.traefik.translate(context, workload, &mut self.sets, &mut spec);
             lifecycle::update(workload, start_limit_ms, &mut spec);
+            lifecycle::fail_fast(context, workload, &mut spec);
         }
         lifecycle::treat_as_script(workload, &mut spec);
         // Stages and overlapping runs need two replicas in a slot, and scheduled jobs have no model under Docker.
@@ -107,6 +108,7 @@ impl<'a> Assembler<'a> {
         extension::merge(owner, &mut spec);
         if spec.list("dependsOn").is_empty() {
             spec.remove(&["dependsOnStart".to_owned()]);
+            spec.remove(&["dependsOnOptional".to_owned()]);
         }
         routes::complete(workload, &mut spec);
         lifecycle::warn_about_gap(workload, &spec);
@@ -122,6 +124,7 @@ impl<'a> Assembler<'a> {
         let (main, sidecars) = start_order(workload);
         let Member { container: mut spec, steps, mut start_limit_ms } = self.member(workload, main);
         let mut all_steps = Vec::new();
+        let mut timings = vec![("main".to_owned(), main)];
         let mut taken = vec![names::label_or_unnamed("main")];
         let mut named = |wanted: &str, mut container: Draft<'a>| {
             let name: Name = names::unique(wanted, |name| taken.contains(name));
@@ -134,7 +137,14 @@ impl<'a> Assembler<'a> {
             lifecycle::restart_sidecar(workload, service, &mut member.container, &mut spec);
             start_limit_ms = start_limit_ms.max(member.start_limit_ms);
             all_steps.push(member.steps);
-            spec.push("sidecars", named(service.key, member.container));
+            let sidecar = named(service.key, member.container);
+            timings.extend(sidecar.get("name").as_str().map(|name| (name.to_owned(), service)));
+            spec.push("sidecars", sidecar);
+        }
+        for (name, service) in timings.into_iter().filter(|_| workload.mode != Mode::Job) {
+            if let Some(timing) = health::timing(service) {
+                spec.put(vec!["checkTiming".to_owned(), name], timing);
+            }
         }
         for steps in all_steps.into_iter().chain([steps]) {
             match steps {

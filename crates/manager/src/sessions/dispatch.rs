@@ -13,8 +13,8 @@ use std::{
 
 use consensus::Index;
 use model::{
-    Assignment, ContainerFiles, Desired, Dispatch, Instruction, NodeId, Replica, ReplicaId, RestartWhen,
-    Restriction, RolloutPhase, Service, Timestamp, UpdateOrder,
+    Assignment, CheckTimings, ContainerFiles, Desired, Dispatch, Instruction, NodeId, Replica, ReplicaId,
+    RestartWhen, Restriction, RevisionStatus, RolloutPhase, Service, Timestamp, UpdateOrder, VolumeUse,
 };
 use store::State;
 
@@ -115,13 +115,17 @@ impl Session {
             Some((*id, Arc::new(state.restriction(&replica.service, replica.revision)?)))
         };
         let restrictions: Restrictions = wanted.keys().filter_map(restriction).collect();
+        let timing = |id: &ReplicaId| Some((*id, check_timing(state, state.replica(*id)?)?.clone()));
+        let timings: BTreeMap<_, _> = wanted.keys().filter_map(timing).collect();
         let assignment = |(id, wanted): (&ReplicaId, &Wanted)| assignment(state, *id, *wanted, &restrictions);
         let sequence = self.sequence + 1;
         let dispatch = match &self.sent {
             None => Dispatch::Full { sequence, assignments: wanted.iter().filter_map(assignment).collect() },
             Some(sent) => {
                 let differs = |(id, wanted): &(&ReplicaId, &Wanted)| {
-                    sent.get(id) != Some(wanted) || restrictions.get(id) != self.sent_restrictions.get(id)
+                    sent.get(id) != Some(wanted)
+                        || restrictions.get(id) != self.sent_restrictions.get(id)
+                        || timings.get(id) != self.sent_timings.get(id)
                 };
                 let changed: Vec<Assignment> = wanted.iter().filter(differs).filter_map(assignment).collect();
                 let removed: Vec<ReplicaId> =
@@ -135,6 +139,7 @@ impl Session {
         self.sequence = sequence;
         self.sent = Some(wanted);
         self.sent_restrictions = restrictions;
+        self.sent_timings = timings;
         Some(dispatch)
     }
 }
@@ -152,6 +157,8 @@ fn assignment(
     let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
     Some(Assignment {
         skips_scripts: has_script && !is_being_deployed(state, replica),
+        check_timing: check_timing(state, replica).cloned().unwrap_or_default(),
+        initializes: check_timing(state, replica).is_some() && initializes(state, replica),
         replica: id,
         service: replica.service.clone(),
         slot: replica.slot,
@@ -165,6 +172,25 @@ fn assignment(
         is_stop_first: is_stop_first(state, replica),
         restriction: restrictions.get(&id).cloned(),
     })
+}
+
+/// `None` if no container of the replica has a timing.
+fn check_timing<'a>(state: &'a State, replica: &Replica) -> Option<&'a CheckTimings> {
+    let timing = &state.service(&replica.service)?.spec.check_timing;
+    (replica.run.is_none() && !timing.is_empty()).then_some(timing)
+}
+
+/// A volume is also new if an earlier replica of the same rollout has created it.
+fn initializes(state: &State, replica: &Replica) -> bool {
+    let Some(service) = state.service(&replica.service) else { return false };
+    let since = match service.rollout.phase.is_over() {
+        true => replica.created_at,
+        false => replica.created_at.min(service.rollout.started_at),
+    };
+    let is_new =
+        |used: &VolumeUse| state.volumes().get(&used.key).is_some_and(|volume| volume.created_at >= since);
+    state.revisions(&service.key).all(|revision| revision.status != RevisionStatus::Stable)
+        || state.volume_uses(replica).iter().any(is_new)
 }
 
 fn is_being_deployed(state: &State, replica: &Replica) -> bool {

@@ -90,7 +90,8 @@ impl<C: Codec> Manager<C> {
             let (is_first, had_ended) = (seen.is_none(), seen.is_some_and(|seen| seen.has_ended()));
             let seen_listens = seen.map(|seen| seen.listens);
             let progress = |seen: &Observed| {
-                (seen.timeline.started.is_some(), seen.ready_since.is_some(), seen.instruction)
+                let processes: Vec<_> = seen.containers.iter().map(|container| container.pid()).collect();
+                (seen.timeline.started.is_some(), seen.ready_since.is_some(), seen.instruction, processes)
             };
             if seen.map(|seen| progress(seen)) != Some(progress(&one)) {
                 self.mark_dependents_dirty(&service);

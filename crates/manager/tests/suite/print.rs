@@ -249,7 +249,15 @@ impl Printer {
     fn dispatch(&self, dispatch: &Dispatch) -> String {
         let one = |a: &Assignment| {
             let instruction = (a.instruction.number > 0).then(|| format!("+{}", a.instruction.operation));
-            format!("{}={}{}", self.label(a.replica), a.desired.as_str(), instruction.unwrap_or_default())
+            let periods = a.check_timing.values().filter_map(|timing| timing.start_period);
+            let periods: String = periods.map(|period| format!(" with start period {period}")).collect();
+            let initializes = if a.initializes { " initializes" } else { "" };
+            format!(
+                "{}={}{}{initializes}{periods}",
+                self.label(a.replica),
+                a.desired.as_str(),
+                instruction.unwrap_or_default()
+            )
         };
         // Sorted by label, because ids are random.
         let sorted = |assignments: &[Assignment]| {

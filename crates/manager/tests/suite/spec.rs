@@ -106,6 +106,12 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
         "from" => declaration.spec.allow_from = Some(rules(value)),
         "prefer-local" => declaration.spec.prefer_local = value.parse().ok()?,
         "serve-unready" => declaration.spec.serve_unready = value.parse().ok()?,
+        "await-upgrades" => declaration.spec.update.await_upgrades = value.parse().ok()?,
+        "start-period" => {
+            let start_period = Some(Millis::from_secs(value.strip_suffix('s')?.parse().ok()?));
+            let timing = model::CheckTiming { start_period, ..Default::default() };
+            declaration.spec.check_timing = [(template.main.name.clone(), timing)].into();
+        }
         "dual-stack" => declaration.spec.dual_stack = value.parse().ok()?,
         "affinity" => {
             declaration.spec.session_affinity = match value {

@@ -3,7 +3,7 @@
 //! The default interval of startup and readiness probes is one second, so that rollouts continue as soon as a replica
 //! is ready. Liveness probes run every ten seconds, because restarts are less urgent.
 
-use model::{Health, Millis, Probe, ProbeAction, probe::ProbePort};
+use model::{CheckTiming, CheckTimings, Health, Millis, Name, Probe, ProbeAction, probe::ProbePort};
 
 use super::container::words;
 use super::template::DAY;
@@ -11,9 +11,9 @@ use crate::leaf::Int;
 use crate::leaf::amount::Span;
 use crate::leaf::path::URL_PATH;
 use crate::leaf::word::PROBE_PORT;
-use crate::shape::Via;
 use crate::shape::or_word::OrWord;
 use crate::shape::record::{Fields, Record, lens};
+use crate::shape::{Shape, Table, Via};
 
 /// The value of `health: none`.
 const NONE: Health = Health { startup: None, readiness: None, liveness: None, ignore_image: true };
@@ -45,6 +45,38 @@ fn probes() -> Record<Health> {
     let about = "The health probes of a container. Without a readiness probe and a HEALTHCHECK in its image, a running container is \
                  ready.";
     Record::new("Health", about, Health::default(), fields)
+}
+
+pub(super) fn check_timings() -> impl Shape<Value = CheckTimings> {
+    let span = || Span { min: Millis(10), max: DAY };
+    let fields = Fields::<CheckTiming>::new()
+        .optional(
+            "startPeriod",
+            "The time after the start in which `startInterval` applies. By default that of the image, or none.",
+            span(),
+            lens!(start_period),
+        )
+        .optional("startInterval", "By default that of the image, or `5s`.", span(), lens!(start_interval))
+        .optional("interval", "Replaces the interval of the image's HEALTHCHECK.", span(), lens!(interval))
+        .optional("timeout", "Replaces its timeout.", span(), lens!(timeout))
+        .optional("failures", "Replaces its retries.", Int { min: 1u32, max: 1_000_000 }, lens!(failures));
+    let about = "At the first deploy and on a new volume, the container is probed only after a whole interval, so that it \
+                 can initialize. This lasts until the first success, and at most two minutes. Its startup probe never \
+                 restarts it.";
+    Via {
+        shape: Table {
+            key_what: "the name of a container",
+            key_pattern: "^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$",
+            key_is_good: |name| Name::new(name).is_ok(),
+            value: Record::new("CheckTiming", about, CheckTiming::default(), fields),
+        },
+        into: |table| {
+            table.into_iter().map(|(name, timing)| Some((Name::new(&name).ok()?, timing))).collect()
+        },
+        from: |timings: &CheckTimings, _| {
+            timings.iter().map(|(name, timing)| (name.to_string(), *timing)).collect()
+        },
+    }
 }
 
 fn defaults(interval_s: u64, failures: u32) -> Probe {

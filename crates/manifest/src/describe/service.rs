@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use model::{ContainerFiles, ImagePolicy, ImageVolumes, Mode, PlacementRules, ServiceSpec, SessionAffinity};
 
-use super::{allow_from, backup, job, placement, route, template};
+use super::{allow_from, backup, job, placement, probe, route, template};
 use crate::leaf::system::ALIAS;
 use crate::leaf::word::NAME;
 use crate::leaf::{BOOLEAN, Int, OneOf};
@@ -116,6 +116,13 @@ pub(super) fn shared_settings(placement: Record<PlacementRules>) -> Fields<Servi
             lens!(depends_on_start),
         )
         .field(
+            "dependsOnOptional",
+            "The services and jobs in `dependsOn` that may fail. New replicas wait only until such a one has failed, \
+             has exited, or has been unready for longer than its readiness probe tolerates.",
+            List { item: NAME, min: 0, max: 256 },
+            lens!(depends_on_optional),
+        )
+        .field(
             "imagePolicy",
             "`always`: each apply looks up which image a tag stands for, and a moved tag is a new revision. `keep`: the tag is \
              looked up only when `image` changes. `missing`: an apply takes the image that was last pushed, loaded or \
@@ -196,5 +203,12 @@ fn settings() -> Fields<ServiceSpec> {
              they outlast crashes and reboots, until the replica is replaced. A change replaces no replica.",
             OneOf(&[("discard", ContainerFiles::Discard), ("keep", ContainerFiles::Keep)]),
             lens!(container_files),
+        )
+        .field(
+            "checkTiming",
+            "The containers whose probes follow Docker's schedule, by name; the main container is `main`. A change \
+             replaces no replica.",
+            probe::check_timings(),
+            lens!(check_timing),
         )
 }

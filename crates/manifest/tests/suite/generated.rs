@@ -52,6 +52,7 @@ pub(crate) fn declaration() -> BoxedStrategy<Declaration> {
                 others.retain(|other| *other != name);
             }
             spec.depends_on_start.retain(|other| *other != name);
+            spec.depends_on_optional.retain(|other| *other != name);
             Declaration {
                 key: ServiceKey { namespace, name },
                 labels,
@@ -150,6 +151,8 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
                 node_loss,
                 depends_on: depends_on.clone(),
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
+                depends_on_optional: depends_on.iter().take(1).cloned().collect(),
+                check_timing: check_timing(&template, replicas),
                 image_policy,
                 allow_from,
                 on_drain,
@@ -171,6 +174,18 @@ fn spec() -> BoxedStrategy<ServiceSpec> {
             })
         })
         .boxed()
+}
+
+fn check_timing(template: &ReplicaTemplate, pick: u32) -> model::CheckTimings {
+    let span = |divisor: u32| pick.is_multiple_of(divisor).then_some(Millis::from_secs(divisor.into()));
+    let timing = model::CheckTiming {
+        start_period: span(2),
+        start_interval: span(3),
+        interval: span(4),
+        timeout: span(5),
+        failures: span(6).map(|_| 6),
+    };
+    template.containers().skip(pick as usize % 3).map(|container| (container.name.clone(), timing)).collect()
 }
 
 /// Generates rules about callers. `ports` are those of the service.
@@ -256,6 +271,8 @@ fn update(replicas: u32, only_stop_first: bool) -> BoxedStrategy<UpdatePolicy> {
                     healthy_deadline,
                     progress_deadline,
                     on_failure,
+                    await_upgrades: min_ready.0 % 3 == 0,
+                    fail_fast: min_ready.0 % 7 < 3,
                     strategy: model::Strategy::Rolling,
                 }
             },

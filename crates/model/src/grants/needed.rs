@@ -60,6 +60,8 @@ impl ServiceSpec {
             node_loss: NodeLoss { replace_after: _ },
             depends_on: _, // Here and in `placement`, names are those of the own namespace.
             depends_on_start: _,
+            depends_on_optional: _,
+            check_timing: _,
             image_policy: _,
             image_volumes: _,
             container_files: _,
@@ -116,6 +118,8 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
         healthy_deadline: _,
         progress_deadline: _,
         on_failure: _,
+        await_upgrades: _,
+        fail_fast: _,
         strategy: _,
     } = update;
     for AllowRule { from: _, ports: _ } in rules {}

@@ -6,7 +6,8 @@
 //! ```text
 //! apply web template=2 [replicas= surge= unavailable= order= min-ready= healthy-deadline= progress-deadline=
 //!       on-failure= loss=30s on-partition= needs=disk:ssd after=db after-start=db restart=2 secret=2 route=a.test
-//!       steps=10:5m,50:manual steps=none blue-green=manual:5m]
+//!       steps=10:5m,50:manual steps=none blue-green=manual:5m after-optional=db await-upgrades=true
+//!       fail-fast=true writes=/data probe=5s]
 //!                         omitted fields keep their values, except after: a service that this one depends on
 //! service db              selects the service of the following lines
 //! scale web 5 | undo web 1 | delete web
@@ -192,6 +193,7 @@ impl Script {
         let mut spec = self.spec.take().unwrap_or_else(|| crate::support::spec(1));
         spec.depends_on.clear();
         spec.depends_on_start.clear();
+        spec.depends_on_optional.clear();
         for field in fields {
             read::field(&mut spec, field).unwrap_or_else(|| panic!("{place}: {field:?} is no field"));
         }

@@ -61,6 +61,19 @@ pub struct ServiceSpec {
     pub backup: ::core::option::Option<BackupPolicy>,
     #[prost(enumeration = "ContainerFiles", tag = "23")]
     pub container_files: i32,
+    /// Those in `depends_on` that are awaited only until they fail or become unhealthy. Since feature level 23.
+    #[prost(string, repeated, tag = "26")]
+    pub depends_on_optional: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The containers whose probes follow Docker's schedule, by name. Since feature level 23.
+    #[prost(btree_map = "string, message", tag = "27")]
+    pub check_timing: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        CheckTiming,
+    >,
+    /// With IMAGE_POLICY_KEEP: an apply takes the image that was last pushed, loaded or pulled under the name. Since feature
+    /// level 23. It is no value of the enum, because earlier clients cannot read a service with an unknown one.
+    #[prost(bool, tag = "28")]
+    pub takes_last_image: bool,
     /// Absent: a replicated service. Otherwise `replicas` is 0.
     #[prost(oneof = "service_spec::Mode", tags = "14, 15")]
     pub mode: ::core::option::Option<service_spec::Mode>,
@@ -238,6 +251,12 @@ pub struct UpdatePolicy {
     pub progress_deadline_ms: u64,
     #[prost(enumeration = "OnFailure", tag = "7")]
     pub on_failure: i32,
+    /// No deadline applies while a running program may be upgrading its data. Since feature level 23.
+    #[prost(bool, tag = "10")]
+    pub await_upgrades: bool,
+    /// A second exit also fails the first rollout. Since feature level 23.
+    #[prost(bool, tag = "11")]
+    pub fail_fast: bool,
     /// Absent: a rolling update.
     #[prost(oneof = "update_policy::Strategy", tags = "8, 9")]
     pub strategy: ::core::option::Option<update_policy::Strategy>,
@@ -777,6 +796,21 @@ pub mod probe {
         Exec(super::ExecProbe),
     }
 }
+/// The schedule of Docker's health checks. Absent values are those of the image.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckTiming {
+    #[prost(uint64, optional, tag = "1")]
+    pub start_period_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub start_interval_ms: ::core::option::Option<u64>,
+    /// These three apply to the health check of the image only.
+    #[prost(uint64, optional, tag = "3")]
+    pub interval_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub timeout_ms: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "5")]
+    pub failures: ::core::option::Option<u32>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HttpProbe {
     #[prost(message, optional, tag = "1")]
@@ -1068,8 +1102,6 @@ pub enum ImagePolicy {
     Always = 0,
     /// Only if the manifest contains another image name than before.
     Keep = 1,
-    /// Only if the cluster has no pushed, loaded or pulled image under the name.
-    Missing = 2,
 }
 impl ImagePolicy {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1080,7 +1112,6 @@ impl ImagePolicy {
         match self {
             Self::Always => "IMAGE_POLICY_ALWAYS",
             Self::Keep => "IMAGE_POLICY_KEEP",
-            Self::Missing => "IMAGE_POLICY_MISSING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1088,7 +1119,6 @@ impl ImagePolicy {
         match value {
             "IMAGE_POLICY_ALWAYS" => Some(Self::Always),
             "IMAGE_POLICY_KEEP" => Some(Self::Keep),
-            "IMAGE_POLICY_MISSING" => Some(Self::Missing),
             _ => None,
         }
     }
@@ -6950,6 +6980,15 @@ pub struct Assignment {
     /// The last instruction of the service.
     #[prost(message, optional, tag = "23")]
     pub instruction: ::core::option::Option<Instruction>,
+    /// See `ServiceSpec.check_timing`.
+    #[prost(btree_map = "string, message", tag = "25")]
+    pub check_timing: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        CheckTiming,
+    >,
+    /// The service was never stable, or a volume of the replica is new.
+    #[prost(bool, tag = "26")]
+    pub initializes: bool,
 }
 /// The rules that a node enforces for a replica of a restricted namespace.
 #[derive(Clone, PartialEq, ::prost::Message)]

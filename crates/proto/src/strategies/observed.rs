@@ -181,6 +181,8 @@ pub(crate) fn assignments() -> impl Strategy<Value = Vec<Assignment>> {
             } else {
                 model::Instruction { number: 3, ..model::Instruction::of(model::Operation::Stop) }
             },
+            check_timing: super::spec::check_timing(pick as u64),
+            initializes: pick % 7 == 0,
         };
         replicas.into_iter().map(assignment).collect()
     })

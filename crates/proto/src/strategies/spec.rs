@@ -50,6 +50,8 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
                 networks: depends_on.iter().take(1).cloned().collect(),
                 image_volumes: if replicas % 7 < 3 { model::ImageVolumes::Keep } else { Default::default() },
                 depends_on_start: depends_on.iter().skip(1).cloned().collect(),
+                depends_on_optional: depends_on.iter().take(1).cloned().collect(),
+                check_timing: check_timing(replicas.into()),
                 depends_on,
                 image_policy,
                 allow_from,
@@ -74,6 +76,18 @@ pub(crate) fn spec() -> impl Strategy<Value = ServiceSpec> {
             }
         },
     )
+}
+
+pub(crate) fn check_timing(pick: u64) -> model::CheckTimings {
+    let span = |divisor: u64| pick.is_multiple_of(divisor).then_some(model::Millis(pick / divisor));
+    let timing = model::CheckTiming {
+        start_period: span(2),
+        start_interval: span(3),
+        interval: span(4),
+        timeout: span(5),
+        failures: span(6).map(|_| 6),
+    };
+    (pick % 7 < 4).then(|| ("main".parse().unwrap(), timing)).into_iter().collect()
 }
 
 pub(crate) fn allow_from() -> impl Strategy<Value = Option<Vec<AllowRule>>> {
@@ -118,6 +132,8 @@ fn update_policy() -> impl Strategy<Value = UpdatePolicy> {
                 healthy_deadline,
                 progress_deadline,
                 on_failure,
+                await_upgrades: min_ready.0 % 2 == 0,
+                fail_fast: min_ready.0 % 3 == 0,
                 strategy,
             }
         },

@@ -527,6 +527,8 @@ pub(crate) fn assignments() -> Vec<Assignment> {
         skips_scripts: false,
         keeps_files: false,
         instruction: Default::default(),
+        check_timing: Default::default(),
+        initializes: false,
     };
     let second = Assignment { replica: ReplicaId(2), slot: slot(2), ..first.clone() };
     let other =

@@ -144,7 +144,7 @@ fn draw_policy(random: &mut Random) -> UpdatePolicy {
             OnFailure::Pause,
             OnFailure::Continue,
         ]),
-        strategy: Strategy::Rolling,
+        ..UpdatePolicy::default()
     }
 }
 

@@ -99,8 +99,10 @@ impl State {
         next.advance_generation(revision);
         next.resumes |= resumes;
         let mut changes = self.stop_unreleased(&service, revision, apply.at);
-        if next.spec.container_files != service.spec.container_files {
-            changes.nodes.extend(self.nodes_of(&key));
+        if next.spec.container_files != service.spec.container_files
+            || next.spec.check_timing != service.spec.check_timing
+        {
+            changes.nodes.extend(self.nodes_with_replicas(&key));
         }
         let stages = if service.instruction.halts() { Stages::Skip } else { Stages::Follow };
         next.rollout.stage = self.next_stage(&next, revision, stages);
@@ -328,7 +330,7 @@ impl State {
         }
         let change = instruction.operation.to_string();
         self.record_service_event(at, key, EventKind::Applied { change, slot: instruction.slot });
-        changes.nodes.extend(self.nodes_of(key));
+        changes.nodes.extend(self.nodes_with_replicas(key));
         // A rollout that has completed while the service was halted has not shown whether its revision works.
         let is_untried =
             self.revision(key, next.revision).is_some_and(|target| target.status == RevisionStatus::Untried);
@@ -342,7 +344,7 @@ impl State {
         self.put_service(next);
     }
 
-    fn nodes_of(&self, key: &ServiceKey) -> Vec<NodeId> {
+    fn nodes_with_replicas(&self, key: &ServiceKey) -> Vec<NodeId> {
         self.replicas_of(key).filter_map(|replica| replica.node).collect()
     }
 

@@ -74,6 +74,8 @@ struct ContainerEntry {
     stage: Option<StageEntry>,
     #[prost(message, optional, tag = "10")]
     image_probe: Option<v1::Probe>,
+    #[prost(message, optional, tag = "14")]
+    image_timing: Option<v1::CheckTiming>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Oneof)]
@@ -168,6 +170,10 @@ table::conversions! {
         streak: same,
         last_exit: named("", optional),
         image_probe: named("", optional),
+        image_timing: with(
+            |timing| Some(timing.into()),
+            |wire| model::CheckTiming::try_from(wire.unwrap_or_default())?,
+        ),
         stage: oneof,
     }
 }
@@ -223,6 +229,8 @@ pub(super) mod tests {
             skips_scripts: false,
             keeps_files: false,
             instruction: Default::default(),
+            check_timing: Default::default(),
+            initializes: false,
         };
         let mut record = Record::new(assignment, Timestamp(5));
         record.listed_revision = RevisionNumber(1);
@@ -245,6 +253,7 @@ pub(super) mod tests {
                 successes: 3,
                 failures: 4,
             }),
+            image_timing: model::CheckTiming { start_period: Some(Millis(5)), ..Default::default() },
             stage: Stage::Running { pid: 77, since: Timestamp(8), started_up: true, ready: false },
         };
         record.containers[1].stage = Stage::Ended;

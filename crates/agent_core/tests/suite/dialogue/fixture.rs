@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
-    Assignment, AttemptRules, Backoff, Bytes, ContainerSpec, CopyId, Desired, Health, ImageRef, Instruction,
-    ListedService, MilliCpu, Millis, Mount, Name, OnPartition, Operation, Port, Probe, ProbeAction,
-    ReplicaId, ReplicaTemplate, Resources, RestartWhen, RevisionNumber, ServiceKey, Slot, Split,
+    Assignment, AttemptRules, Backoff, Bytes, CheckTiming, ContainerSpec, CopyId, Desired, Health, ImageRef,
+    Instruction, ListedService, MilliCpu, Millis, Mount, Name, OnPartition, Operation, Port, Probe,
+    ProbeAction, ReplicaId, ReplicaTemplate, Resources, RestartWhen, RevisionNumber, ServiceKey, Slot, Split,
     probe::ProbePort,
 };
 
@@ -15,6 +15,8 @@ pub(super) struct Templates(
     BTreeMap<String, AttemptRules>,
     Vec<String>,
     Vec<String>,
+    /// The timing of the main container, and whether it initializes.
+    BTreeMap<String, (CheckTiming, bool)>,
 );
 
 impl Templates {
@@ -28,6 +30,17 @@ impl Templates {
                 self.0.insert(name.to_string(), template(options));
             }
             ("keeps-files", [name]) => self.3.push(name.to_string()),
+            ("timing", [name, options @ ..]) => {
+                let span = |key| {
+                    options.iter().find_map(|option| Some(Millis(option.strip_prefix(key)?.parse().ok()?)))
+                };
+                let timing = CheckTiming {
+                    start_period: span("period="),
+                    interval: span("interval="),
+                    ..CheckTiming::default()
+                };
+                self.4.insert(name.to_string(), (timing, options.contains(&"initializes")));
+            }
             ("attempts", [name, options @ ..]) => {
                 let timeout = options.iter().find_map(|option| option.strip_prefix("timeout="));
                 let rules = AttemptRules {
@@ -72,6 +85,13 @@ impl Templates {
             skips_scripts: false,
             keeps_files: self.3.iter().any(|name| name == template),
             instruction: Default::default(),
+            check_timing: self
+                .4
+                .get(template)
+                .map(|(timing, _)| (name("main"), *timing))
+                .into_iter()
+                .collect(),
+            initializes: self.4.get(template).is_some_and(|(_, initializes)| *initializes),
         }
     }
 }
@@ -191,8 +211,9 @@ fn container(container_name: &str, options: &[&str]) -> ContainerSpec {
 }
 
 /// Returns a health check that an image declares.
-pub(super) fn healthcheck() -> Probe {
-    probe("30000/1/3", ProbeAction::Exec { command: vec!["check".into()] })
+pub(super) fn healthcheck() -> (Probe, CheckTiming) {
+    let timing = CheckTiming { start_interval: Some(Millis(2_000)), ..CheckTiming::default() };
+    (probe("30000/1/3", ProbeAction::Exec { command: vec!["check".into()] }), timing)
 }
 
 fn probe(text: &str, action: ProbeAction) -> Probe {

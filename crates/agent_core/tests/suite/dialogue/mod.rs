@@ -53,8 +53,9 @@ impl Dialogue {
         match *command {
             // template NAME key=value..., container NAME ROLE CONTAINER key=value...
             // attempts NAME [timeout=MILLISECONDS] [attached] [may-have-started]: its replicas are attempts of runs.
+            // timing NAME [initializes] [period=MILLISECONDS] [interval=MILLISECONDS]
             // keeps-files NAME
-            "template" | "container" | "attempts" | "keeps-files" => {
+            "template" | "container" | "attempts" | "keeps-files" | "timing" => {
                 self.templates.define(command, rest);
                 vec![]
             }

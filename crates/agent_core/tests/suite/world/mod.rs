@@ -548,6 +548,8 @@ fn assignment(replica: ReplicaId, kind: usize, desired: Desired) -> Assignment {
         skips_scripts: false,
         keeps_files: false,
         instruction: Default::default(),
+        check_timing: Default::default(),
+        initializes: false,
     }
 }
 

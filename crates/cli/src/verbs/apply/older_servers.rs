@@ -1,9 +1,9 @@
-//! Lets Compose projects be deployed to servers below feature level 22, without the settings that these lack.
+//! Lets Compose projects be deployed to servers of earlier versions, without the settings that these lack.
 
 use std::collections::BTreeSet;
 
 use client::{Error, levels::unsupported};
-use model::{ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
+use model::{ContainerFiles, ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
 
 use super::deployed::Deployed;
 use crate::manifests::Input;
@@ -68,6 +68,17 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
     let warning = "the servers are of an earlier version, which loses the files in the VOLUME paths of images, \
         does not keep services with their folders of hosts, and mounts the files of the project read-only; upgrade them";
     Ok(warning.to_owned())
+}
+
+/// Removes the settings that need feature level 23.
+pub(super) fn omit_container_settings(input: &mut Input) {
+    for (_, service) in input.translated_mut() {
+        let spec = &mut service.spec;
+        (spec.update.await_upgrades, spec.update.fail_fast) = (false, false);
+        spec.depends_on_optional.clear();
+        spec.check_timing.clear();
+        spec.container_files = ContainerFiles::Discard;
+    }
 }
 
 fn used_sets(input: &Input) -> BTreeSet<ObjectKey> {

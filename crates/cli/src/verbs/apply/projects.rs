@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path, process::Command};
 
 use client::{Client, deploy::Deployment, levels::server_level, text::lines};
 use compose::Translation;
-use model::{ContainerFiles, Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
+use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
@@ -139,9 +139,7 @@ async fn adapt(
         warnings.push(older_servers::omit_settings(input, &deployed)?);
     }
     if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::COMPOSE_SEMANTICS {
-        input
-            .translated_mut()
-            .for_each(|(_, service)| service.spec.container_files = ContainerFiles::Discard);
+        older_servers::omit_container_settings(input);
     }
     sharing::keep_shared(input, &deployed);
     let commits = BTreeMap::from_iter(

@@ -79,7 +79,7 @@ async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey,
             (job.trigger, job.follow_secrets, job.follow_dependencies) = (Trigger::Request, false, false);
         }
         if args.no_deps {
-            (spec.depends_on, spec.depends_on_start) = Default::default();
+            (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
         }
     }
     input.select(named)?;

@@ -98,13 +98,12 @@ pub(super) const SECTIONS: &[Section] = &[
     ] },
     Section { title: "depends_on", paths: &["services.*.depends_on.*"], rows: &[
         ("condition", Translated("`service_started`, the default: `dependsOnStart`. `service_healthy`: new replicas start when the other service is ready; in an update, when its rollout has ended. `service_completed_successfully` makes the other one a job, which runs once for each change")),
-        ("required", Translated("a dependency outside of the active profiles is left out")),
+        ("required", Translated("`false`: `dependsOnOptional`. The service starts when the other one has failed, exits or is unhealthy. A dependency outside of the active profiles is left out")),
         ("restart", Translated("`true` is a warning: replicas keep running, and the address of the other service stays the same")),
     ] },
     Section { title: "healthcheck", paths: &["services.*.healthcheck"], rows: &[
-        ("test interval timeout retries", Translated("the readiness probe. A replica that fails it is not restarted. It gets no requests of routes, and other connections only while no replica is ready (`serveUnready`)")),
-        ("start_period", Translated("part of `update.healthyDeadline`: a deploy fails after this time, `retries` intervals and one `timeout`")),
-        ("start_interval", Translated("a startup probe, if it is below 5 seconds. Nodes check at least that often until the first success")),
+        ("test interval timeout retries", Translated("the readiness probe; without `test`, that of the image. A replica that fails it is not restarted. It gets no requests of routes, and other connections only while no replica is ready (`serveUnready`)")),
+        ("start_period start_interval", Translated("`checkTiming`: at the first deploy and on a new volume, checks follow Docker's schedule for up to two minutes. Otherwise nodes check at least every 5 seconds until the first success. A replica has five minutes to pass, or `start_period`, `retries` intervals and one `timeout` if that is longer")),
         ("disable", Translated("`health: none`")),
     ] },
     Section { title: "pre_start", paths: &["services.*.pre_start"], rows: &[

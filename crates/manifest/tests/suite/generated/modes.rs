@@ -71,6 +71,8 @@ pub(super) fn with_mode(mut spec: ServiceSpec, mut mode: Mode) -> ServiceSpec {
             spec.placement.rebalance = false;
             spec.aliases.clear();
             spec.serve_unready = false;
+            spec.check_timing.clear();
+            spec.container_files = Default::default();
             let template = &mut spec.template;
             template.pre_deploy.clear();
             unpublish(&mut template.ports);

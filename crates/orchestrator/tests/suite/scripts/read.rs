@@ -32,6 +32,22 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
             spec.depends_on.push(model::Name::new(value).ok()?);
             spec.depends_on_start.push(model::Name::new(value).ok()?);
         }
+        "after-optional" => {
+            spec.depends_on.push(model::Name::new(value).ok()?);
+            spec.depends_on_optional.push(model::Name::new(value).ok()?);
+        }
+        "await-upgrades" => update.await_upgrades = value.parse().ok()?,
+        "fail-fast" => update.fail_fast = value.parse().ok()?,
+        "writes" => {
+            let (source, target) = (value.to_owned(), value.to_owned());
+            let mount = model::Mount::HostPath { source, target, read_only: false, create: false, pin: None };
+            spec.template.main.mounts.push(mount);
+        }
+        "probe" => {
+            let (action, interval) = (model::ProbeAction::Exec { command: Vec::new() }, millis(value));
+            let probe = model::Probe { action, interval, timeout: interval, successes: 1, failures: 3 };
+            spec.template.main.health.readiness = Some(probe);
+        }
         "after" => spec.depends_on.push(model::Name::new(value).ok()?),
         "on-failure" => update.on_failure = on_failure(value)?,
         "restart" => spec.template.restart_nonce = value.parse().ok()?,

@@ -171,6 +171,8 @@ pub(crate) fn spec(nonce: u64) -> ServiceSpec {
         healthy_deadline: Millis::from_secs(30),
         progress_deadline: Millis::from_secs(600),
         on_failure: OnFailure::Rollback,
+        await_upgrades: false,
+        fail_fast: false,
         strategy: Strategy::Rolling,
     };
     ServiceSpec { replicas: 3, update, ..ServiceSpec::new(template(nonce)) }
