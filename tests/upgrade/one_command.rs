@@ -1,4 +1,4 @@
-//! `wharf cluster upgrade` of the last release, with a published dashboard.
+//! `wharf cluster upgrade` of the release b0025df5, with a published dashboard.
 
 use std::fs;
 

@@ -72,15 +72,46 @@ fn backup_of_b29c28ed_is_restored() {
 
 #[test]
 fn disk_of_b0025df5_is_opened() {
-    check("b0025df5", Server::Kept, ALL_CHECKS);
+    check("b0025df5", Server::Kept, CHECKS_OF_B0025DF5);
 }
 
 #[test]
 fn backup_of_b0025df5_is_restored() {
-    check("b0025df5", Server::Restored, ALL_CHECKS);
+    check("b0025df5", Server::Restored, CHECKS_OF_B0025DF5);
 }
 
-const ALL_CHECKS: &[fn(&Host)] = &[check_services, check_routes, check_jobs, check_project, check_receiver];
+#[test]
+fn disk_of_588be823_is_opened() {
+    check("588be823", Server::Kept, &[CHECKS_OF_B0025DF5, &[check_wiki, check_off_site_backups]].concat());
+}
+
+#[test]
+fn backup_of_588be823_is_restored() {
+    check("588be823", Server::Restored, &[CHECKS_OF_B0025DF5, &[check_wiki]].concat());
+}
+
+#[test]
+fn off_site_backup_of_588be823_is_recovered_by_a_new_cluster() {
+    let hosts = host_with("588be823", &["data.tar.gz"], AFTER_RECORDING);
+    let host = hosts.host(1);
+    host.sh("tar -xf /srv/data.tar.gz srv/offsite srv/recovery.key && mkdir /srv/journal");
+    host.found_cluster();
+    host.ok(&["node", "label", "host-1", "disk=ssd"]);
+    host.sh("wharf backup recover-cluster /srv/offsite --key /srv/recovery.key --yes");
+    wait_for_answer(8080, "/", "second, a secret, a config, pushed image\n");
+    wait_for_answer(8082, "/data/posts", "a post\n");
+    wait_for_answer(8083, "/pages/start", "a page of the project\n");
+    wait_for_answer(8084, "/wiki.conf", "a setting\n");
+    for path in WRITTEN_BY_THE_WIKI {
+        wait_for_answer(8083, path, "in the backup\n");
+    }
+    hosts.end();
+}
+
+const CHECKS_OF_B0025DF5: &[fn(&Host)] =
+    &[check_services, check_routes, check_jobs, check_project, check_receiver];
+/// A file in a folder of the project, in a folder of the host, and in the `VOLUME` of the image.
+const WRITTEN_BY_THE_WIKI: [&str; 3] = ["/pages/new", "/media/new", "/uploads/new"];
 
 /// The origin of the server's state. The agent always keeps its files.
 enum Server {
@@ -195,6 +226,36 @@ fn check_project(host: &Host) {
     wait_for_answer(8082, "/title", "edited\n");
     wait_for_answer(8082, "/data/posts", "a post\n");
     check_unchanged(host, "/srv/blog/compose.yaml");
+}
+
+/// Checks that written files survive two deploys, that edits of the project arrive, and that only deploys run scripts.
+fn check_wiki(host: &Host) {
+    let check_written_files = || {
+        for path in WRITTEN_BY_THE_WIKI {
+            wait_for_answer(8083, path, "in the backup\nafter the backup\n");
+        }
+    };
+    check_written_files();
+    wait_for_answer(8084, "/wiki.conf", "a setting\n");
+    assert_eq!(host.sh("cat /srv/runs/migrate /srv/runs/seed"), "migrate\nseed\n");
+
+    host.ok(&["apply", "--wait", "-f", "/srv/wiki/compose.yaml"]);
+    check_unchanged(host, "/srv/wiki/compose.yaml");
+    check_written_files();
+    wait_for_answer(8083, "/pages/help/index", "another page of the project\n");
+
+    host.sh("cd /srv/wiki && echo edited | tee wiki.conf pages/start && wharf apply --wait -f compose.yaml");
+    wait_for_answer(8083, "/pages/start", "edited\n");
+    wait_for_answer(8084, "/wiki.conf", "edited\n");
+    check_written_files();
+}
+
+/// Restores a volume from the release's backup, and adds a backup to its repository.
+fn check_off_site_backups(host: &Host) {
+    host.sh("wharf backup restore blog/posts --as copy/posts");
+    assert_eq!(host.sh("wharf volume cp copy/posts posts /srv/copy >&2 && cat /srv/copy/posts"), "a post\n");
+    host.ok(&["backup", "now"]);
+    host.ok(&["backup", "check"]);
 }
 
 /// Checks the two secrets of the webhook: its address and the key of its signatures.
