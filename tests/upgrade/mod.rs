@@ -11,6 +11,7 @@ mod routes;
 mod runbook;
 mod state;
 mod stored;
+mod unchanged;
 
 use std::{
     collections::BTreeMap,
