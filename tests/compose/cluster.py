@@ -24,7 +24,9 @@ class Failure(Exception):
 
 def run(*command, check=True, **options) -> subprocess.CompletedProcess[str]:
     words = [str(word) for word in command]
-    options |= {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": 3 * PATIENCE_S}
+    options |= {"capture_output": True, "text": True, "timeout": 3 * PATIENCE_S}
+    if "input" not in options:
+        options["stdin"] = subprocess.DEVNULL
     try:
         result = subprocess.run(words, check=False, **options)
     except subprocess.TimeoutExpired as error:

@@ -1,6 +1,7 @@
 """A generated project under Docker Compose and under wharf. Each has its own checkout."""
 
 import os
+import shlex
 import socketserver
 import subprocess
 import threading
@@ -11,17 +12,34 @@ from cluster import HOST, PATIENCE_S, Cluster, expect, path_on, run, wait_for
 from generated import REPORTS, SCRIPT, File, Project, Step
 
 DOCKER_HOST = 4
-WAIT = ["--wait", "--timeout", f"{PATIENCE_S}s"]
 
 
-def start_docker(folder: Path) -> None:
-    """Starts an engine on a fourth host, and directs all clients to it. Its data is in memory, for speed."""
-    address = os.environ["DOCKER_HOST"] = f"unix://{folder}/docker.sock"
+class DockerDaemon:
+    """The engine on the fourth host. Its data is in memory, for speed."""
+
+    def __init__(self, folder: Path):
+        self.folder = folder
+        self.start()
+
+    def start(self) -> None:
+        address = os.environ["DOCKER_HOST"]
+        options = [f"--host={address}", "--data-root=/run/docker-data", "--bridge=none", "--iptables=false"]
+        with open(self.folder / "docker.log", "a") as log:
+            self.process = subprocess.Popen([HOST, "on", str(DOCKER_HOST), "dockerd", *options], stdout=log, stderr=log)
+        wait_for("dockerd", lambda: run("docker", "version"))
+
+    def reboot(self) -> None:
+        """Stops the daemon with all its containers, and starts it again."""
+        self.process.terminate()
+        self.process.wait(PATIENCE_S)
+        self.start()
+
+
+def start_docker(folder: Path) -> DockerDaemon:
+    """Boots a fourth host with an engine, and directs all clients to it."""
+    os.environ["DOCKER_HOST"] = f"unix://{folder}/docker.sock"
     run(HOST, "boot", DOCKER_HOST)
-    options = [f"--host={address}", "--data-root=/run/docker-data", "--bridge=none", "--iptables=false"]
-    with open(folder / "docker.log", "w") as log:
-        subprocess.Popen([HOST, "on", str(DOCKER_HOST), "dockerd", *options], stdout=log, stderr=log)
-    wait_for("dockerd", lambda: run("docker", "version"))
+    return DockerDaemon(folder)
 
 
 class Reports(socketserver.ThreadingTCPServer):
@@ -59,10 +77,20 @@ class Checkout:
             if mount.tracked and mount.files != ("",):
                 self.create_folder(self.folder / mount.source)
         self.write({path: file for path, file in self.project.files.items() if path.startswith(".")})
+        if self.project.uses_git:
+            self.git("init")
+            self.git("remote", "add", "origin", f"https://git.test/{self.project.name}")
+            ignored = [mount.source[1:] for mount in self.project.mounts if self.project.is_ignored(mount.source)]
+            (self.folder / ".gitignore").write_text("".join(f"{path}\n" for path in ignored))
+
+    def git(self, *words: str) -> None:
+        run("git", "-c", "user.name=Test", "-c", "user.email=test@git.test", *words, cwd=self.folder)
 
     def create_folder(self, path: Path) -> None:
         path.mkdir(parents=True, exist_ok=True)
-        os.chown(path, self.project.user, self.project.user)
+        # Git refuses a checkout of another user.
+        if path != self.folder:
+            os.chown(path, self.project.user, self.project.user)
 
     def write(self, files: dict[str, File | None]) -> None:
         for name, file in files.items():
@@ -80,6 +108,9 @@ class Checkout:
             self.renew()
         self.write(step.files)
         (self.folder / "compose.yaml").write_text(self.project.compose_file(self.additions))
+        if self.project.uses_git:
+            self.git("add", "--all")
+            self.git("commit", "--allow-empty", "--message", step.kind)
 
 
 class Docker:
@@ -87,12 +118,12 @@ class Docker:
         self.project, self.program, self.log = project, program, log
         self.checkout = Checkout(project, DOCKER_HOST, {"network_mode": "host"})
 
-    def compose(self, verb: str, *words: str) -> str:
-        options = ["--no-deps"] if verb in ("restart", "scale", "run") else []
-        command = [self.program, "--progress", "quiet", verb, *options, *words]
-        result = run(*command, cwd=self.checkout.folder, check=not self.project.is_blocked())
-        self.log.append(f"$ docker-compose {verb}: exit code {result.returncode}\n{result.stderr}")
-        return result.stdout
+    def compose(self, words: list[str], text: str = "") -> subprocess.CompletedProcess[str]:
+        """Runs a command line with this text as its input."""
+        result = run(self.program, *words, cwd=self.checkout.folder, input=text, check=False)
+        errors = result.stderr if result.returncode else ""
+        self.log.append(f"$ docker-compose {shlex.join(words)}: exit code {result.returncode}\n{errors}".strip())
+        return result
 
     def replicas(self) -> dict[str, list[str]]:
         """Returns the running containers of each service in order. Fails while the script runs."""
@@ -110,30 +141,28 @@ class Wharf:
         self.project, self.cluster, self.log = project, cluster, log
         self.checkout = Checkout(project, project.host_with_content, {})
 
-    def compose(self, verb: str, *words: str) -> subprocess.CompletedProcess[str]:
-        command = ["compose", verb, *words, *(WAIT if verb in ("restart", "scale") else WAIT[1:] * (verb == "up"))]
-        if verb == "restart" and words == (SCRIPT,) and self.cluster.get("jobs", self.project.name):
-            command = ["job", "run", f"{self.project.name}/{SCRIPT}", *WAIT]
-        elif verb == "run" and "\n  run " not in self.cluster.wharf("compose", "--help").stdout:
-            # The release b0025df5 has no `compose run`.
-            _remove, _no_terminal, service, *program = words
-            command = ["run", "--from", service, "--", *program]
-        result = self.cluster.wharf(*command, cwd=self.checkout.folder, check=False)
+    def compose(self, words: list[str], text: str = "") -> subprocess.CompletedProcess[str]:
+        """Runs a command line with this text as its input."""
+        result = self.cluster.wharf("compose", *words, cwd=self.checkout.folder, input=text, check=False)
         lines = [line for line in (result.stdout + result.stderr).splitlines() if " up to date, " not in line]
-        self.log.append("\n".join([f"$ wharf {' '.join(command)}: exit code {result.returncode}", *lines]))
+        self.log.append("\n".join([f"$ wharf compose {shlex.join(words)}: exit code {result.returncode}", *lines]))
         return result
 
     def replicas(self) -> dict[str, list[str]]:
-        """Returns the running replicas of each service in order. Fails while any starts or stops, or the script runs."""
+        """Returns the running replicas of each service in order. Fails while the script starts or runs."""
         running = {service: [] for service in self.project.servers}
-        for it in sorted(self.cluster.get("replicas", self.project.name), key=lambda it: it["slot"]):
-            service, name = it["service"].split("/")[1], it["metadata"]["name"]
-            if it["state"] == it["desired"] == "running" and service in running:
+        for replica in sorted(self.cluster.get("replicas", self.project.name), key=lambda replica: replica["slot"]):
+            service, name = replica["service"].split("/")[1], replica["metadata"]["name"]
+            if service == SCRIPT:
+                has_ended = replica["state"] in ("completed", "failed", "removed", "stopped")
+                expect(has_ended, f"{name} is {replica['state']} on {replica['node']}: {replica['message']}")
+            elif replica["state"] == replica["desired"] == "running":
                 running[service].append(name)
-            elif service == SCRIPT or not self.project.is_blocked():
-                has_ended = it["state"] in ("completed", "failed", "removed")
-                expect(has_ended, f"{name} is {it['state']} on {it['node']}: {it['message']}")
         return running
+
+    def services_on(self, host: int) -> set[str]:
+        replicas = self.cluster.get("replicas", self.project.name)
+        return {replica["service"].split("/")[1] for replica in replicas if replica["node"] == f"host-{host}"}
 
     def shell(self, replica: str, script: str) -> str:
         return self.cluster.wharf("exec", f"{self.project.name}/{replica}", "--", "sh", "-c", script).stdout

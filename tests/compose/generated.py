@@ -1,6 +1,7 @@
 """Random Compose projects, and the steps that a user takes with them. The seed alone decides both.
 
-All mounts are below /m. Each line that a container writes begins with `written`, which tells data from project files.
+All mounts are below /m, and so is a folder of the container's own files. Each line that a container writes begins with
+`written`, which tells data from project files.
 """
 
 import json
@@ -14,6 +15,9 @@ LIST = (
     "find /m -type f -exec stat -c '%n:%u:%g %a' {} +; find /m -type f -size -99 -exec grep -H . {} +; "
     "find /m -type f -size +98 -exec md5sum {} + | while read sum path; do echo $path:$sum; done"
 )
+# Prints the time at which the container's program has started: field 22 in proc_pid_stat(5).
+START_TIME = "set -- $(cat /proc/1/stat); echo ${22}"
+CRASH = "kill -USR1 1"
 
 
 @dataclass(frozen=True)
@@ -35,6 +39,8 @@ class File:
 
 
 IMAGE_VOLUME = Mount("", "/m/image")
+# A folder of the image, which is in no volume.
+OWN_FILES = Mount("", "/m/own")
 # The mounts of a group overlap, by their sources or their targets.
 GROUPS = [
     [Mount("store", "/m/named")],
@@ -73,6 +79,8 @@ class Step:
     service: str = ""
     # The changed files of the project. `None` deletes one.
     files: dict[str, File | None] = field(default_factory=dict)
+    # The words after `compose` of each command line. Both programs get them as they are.
+    commands: list[list[str]] = field(default_factory=list)
 
 
 class Project:
@@ -94,6 +102,7 @@ class Project:
             # With the other policies, a failing script repeats without end, so its runs cannot be counted.
             self.can_fail = script.restart == "no" or (self.awaited and script.restart is None)
             self.failing = self.can_fail and chance.random() < 0.15
+        self.uses_git = chance.random() < 0.75
 
     def new_service(self, policies: list[str | None], share: float) -> Service:
         mounts = [mount for mount in self.mounts if self.random.random() < share]
@@ -108,10 +117,11 @@ class Project:
     def is_blocked(self) -> bool:
         return self.awaited and self.failing
 
-    def next_step(self) -> Step:
-        """Chooses a step, and changes the project accordingly."""
+    def next_step(self, tag: str) -> Step:
+        """Chooses a step, and changes the project accordingly. The tag marks the lines that its commands write."""
         chance = self.random
         kinds = ["up", "remount", "restart", "run", "down", "down -v", "checkout", *["edit", "scale"] * 2]
+        kinds += ["recreate", "stop", "kill", "pause", "rm", "down SERVICE", "exec", "crash"]
         kinds += ["files"] * 3 * any(it.tracked for it in self.mounts) + ["script"] * 3 * (SCRIPT in self.services)
         kind = chance.choice(["up", "script", "script"] if self.is_blocked() else kinds)
         name = SCRIPT if kind == "script" else chance.choice(list(self.services) if kind == "restart" else self.servers)
@@ -129,7 +139,53 @@ class Project:
         elif kind == "checkout":
             step.files = {path: None for path in self.files if self.is_ignored(path)}
         self.files = {path: file for path, file in (self.files | step.files).items() if file}
+        step.commands = self.commands(kind, name, tag)
         return step
+
+    def commands(self, kind: str, name: str, tag: str) -> list[list[str]]:
+        """Returns the command lines of a step. After the last one, all servers run, unless the script blocks them."""
+        chance = self.random
+
+        def maybe(*words: str) -> list[str]:
+            return chance.choice([[], list(words)])
+
+        # Docker's `--wait` fails if it sees the end of a script for which no service waits.
+        up = ["up", "-d", *(maybe("--wait") if self.awaited or SCRIPT not in self.services else [])]
+        # The status shows that the exit code is the program's.
+        reads_input = f"cat >{OWN_FILES.target}/{tag}-input; {LIST}; exit {chance.choice([0, 0, 3])}"
+        run = ["run", "--rm", *maybe("-T"), *maybe("--no-deps"), name, "sh", "-c"]
+        selection = maybe(name)
+        # wharf refuses to create a job without running it.
+        in_two_steps = [up] if self.awaited else [["create"], ["start"]]
+        match kind:
+            case "run":
+                return [[*run, self.writes(name, f"{tag}-run", appends=chance.random() < 0.35) + reads_input]]
+            case "exec":
+                return [["exec", *maybe("-T"), "--index", "1", name, "sh", "-c", reads_input]]
+            case "files" if chance.random() < 0.3:
+                return [[*run, LIST], up]
+            case "restart":
+                return [["restart", *maybe("--no-deps"), name]]
+            case "scale":
+                return [["scale", *maybe("--no-deps"), f"{name}={self.services[name].scale}"]]
+            case "recreate":
+                return [[*up, "--force-recreate", *maybe("--renew-anon-volumes"), *maybe("--no-deps", name)]]
+            case "stop":
+                return [["stop", *maybe("-t", "5"), *selection], chance.choice([["start", *selection], up])]
+            case "kill":
+                return [["kill", name], ["start", name]]
+            case "pause":
+                return [["pause", name], ["unpause", name]]
+            case "rm":
+                return [["rm", "--force", "--stop", *maybe("--volumes"), name], up]
+            case "down SERVICE":
+                return [["down", name], up]
+            case "down" | "down -v":
+                return [kind.split(), *chance.choice([[up], [up], in_two_steps])]
+            case "crash":
+                return [["start", name]] if self.services[name].restart in ("no", None) else []
+            case _:
+                return [up]
 
     def is_ignored(self, path: str) -> bool:
         return any(not it.tracked and it.source[:1] == "." and path.startswith(it.source) for it in self.mounts)
@@ -152,8 +208,9 @@ class Project:
         return changes
 
     def writes(self, name: str, tag: str, appends: bool) -> str:
-        """Returns commands that try to create a file in each mount, and optionally to append to an initial file."""
-        service, commands = self.services[name], []
+        """Returns commands that try to create a file in each mount and outside, and optionally to append to a file."""
+        service = self.services[name]
+        commands = [f"echo written-{tag} >{OWN_FILES.target}/{tag}"] * (name != SCRIPT)
         for mount in service.mounts + [IMAGE_VOLUME] * (service.image == "volume:1"):
             # Docker creates the other folders for root, whereas wharf gives them to the container's user.
             if self.user and not (mount.tracked or mount.target in ("/m/named", "/m/image", "/m/host-old")):
@@ -167,7 +224,7 @@ class Project:
 
     def command(self, name: str) -> str:
         if name != SCRIPT:
-            return "trap exit TERM; sleep 99999 & wait"
+            return "trap exit TERM; trap 'exit 1' USR1; sleep 99999 & wait"
         version = self.services[name].version
         report = f"{{ echo {self.name} {version}; {LIST}; echo end; }} | nc {REPORTS[0]} {REPORTS[1]}"
         return f"{self.writes(name, f'{name}-{version}', appends=False)}{report}; exit {int(self.failing)}"

@@ -29,8 +29,8 @@ def write_image(archive: Path, name: str, layer: Path, config: dict) -> Path:
 def write_busybox(folder: Path) -> list[Path]:
     """Returns the archives of `plain:1` and `volume:1`. The latter declares /m/image, which has a file."""
     root, layer = folder / "busybox", folder / "busybox.tar"
-    script = """mkdir -p bin etc m/image m/named && cp /bin/busybox bin
-        for name in sh sleep find stat md5sum grep nc; do ln -s busybox bin/$name; done
+    script = """mkdir -p bin etc m/image m/named m/own && cp /bin/busybox bin
+        for name in sh cat sleep find stat md5sum grep nc; do ln -s busybox bin/$name; done
         echo image | tee m/image/initial >m/named/initial && chown -R 1000:1000 m/*"""
     root.mkdir()
     run("sh", "-ec", script, cwd=root)

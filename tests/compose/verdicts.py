@@ -1,13 +1,14 @@
 """Decides whether wharf has announced a difference from Docker.
 
-A message excuses only the kind of difference that it is about, and only if it names the path, volume or script. Otherwise
-the note that each writable folder gets would excuse everything in it.
+A message excuses a difference only in the step that prints it, only if it is about that kind of difference, and only if it
+names the path, volume or service. Otherwise the note that each writable folder gets would excuse everything in it. An
+excused difference may then last, but not grow.
 """
 
 import re
 from collections import defaultdict
 
-from generated import IMAGE_VOLUME, SCRIPT, Mount, Project
+from generated import IMAGE_VOLUME, OWN_FILES, SCRIPT, Mount, Project, Step
 
 # The owner and mode of a file, followed by its lines. The list is empty if the file is missing.
 Entry = list[str]
@@ -44,48 +45,85 @@ def names(message: str, mount: Mount, service: str) -> bool:
 class Verdicts:
     def __init__(self, project: Project):
         self.project = project
+        self.step = Step("")
+        # The messages of the current step.
         self.messages: list[str] = []
-        self.has_new_checkout = False
-        # The folders of the project that have been without files.
-        self.emptied: set[str] = set()
+        # The services that had a replica on the node that the current step drains.
+        self.drained: set[str] = set()
+        # The excused differences: a path, the lines that only Docker has, and those that only wharf has.
+        self.lasting: set[tuple[str, frozenset[str], frozenset[str]]] = set()
         self.versions_run: set[int] = set()
         # Pairs of a kind and a subject, so that a lasting difference counts once.
         self.excused: set[tuple[str, str]] = set()
         self.faults: list[tuple[str, str]] = []
         self.compared = 0
 
-    def read(self, kind: str, output: str) -> None:
-        """Records the output of a command in a step of this kind."""
-        self.messages += messages(output)
-        self.has_new_checkout |= kind == "checkout"
-        sources = [it.source for it in self.project.mounts if it.source.startswith(".")]
-        self.emptied |= {it for it in sources if not any(path.startswith(it) for path in self.project.files)}
+    def begin(self, step: Step) -> None:
+        self.step, self.messages, self.drained = step, [], set()
+        if step.kind == "down -v":
+            anonymous = (IMAGE_VOLUME.target, "/m/anonymous")
+            self.lasting = {difference for difference in self.lasting if not difference[0].startswith(anonymous)}
 
-    def forget_kept_volumes(self) -> None:
-        self.messages = [it for it in self.messages if not ("anon--" in it and "kept" in it)]
+    def read(self, output: str) -> None:
+        self.messages += messages(output)
 
     def refused_mounts(self, output: str) -> list[str]:
         errors = "\n".join(it for it in messages(output) if it.startswith("error"))
         services = self.project.services.items()
         return [mount.target for name, it in services for mount in it.mounts if names(errors, mount, name)]
 
+    def replacement(self, service: str) -> str | None:
+        """Returns the reason for which wharf may replace containers of a service that Docker keeps."""
+        if service in self.drained:
+            return "drain replaces a container (needs no message)"
+        has_revision = any(re.search(rf"\b{service}\b.*\(revision \d", message) for message in self.messages)
+        if has_revision and self.step.kind in ("files", "checkout", "remount"):
+            return "changed files of the project replace a container"
+        return None
+
+    def retention(self, service: str) -> str | None:
+        """Returns the reason for which wharf may keep containers of a service that Docker replaces."""
+        is_unchanged = any(f"/{service} unchanged" in message for message in self.messages)
+        # For Docker, the paths of the mounted files have changed.
+        return "new checkout keeps a container" if is_unchanged and self.step.kind == "checkout" else None
+
+    def compare_starts(self, service: str, *, by_docker: bool, by_wharf: bool) -> None:
+        """Compares whether the step has started the program of a container again."""
+        if by_docker == by_wharf:
+            return
+        if reason := self.retention(service) if by_docker else self.replacement(service):
+            self.excused.add((reason, service))
+        else:
+            self.faults.append(("missing restart" if by_docker else "unrequested restart", service))
+
     def compare_files(self, service: str, viewer: str, of_docker: str, of_wharf: str) -> None:
+        """Compares two listings. The viewer is a replica, the script, `run` or `exec`."""
         wanted, got = parse(of_docker), parse(of_wharf)
         for path in sorted(wanted.keys() | got.keys()):
             self.compared += 1
-            if wanted[path] == got[path]:
+            difference = path, frozenset(wanted[path]) - set(got[path]), frozenset(got[path]) - set(wanted[path])
+            if wanted[path] == got[path] or difference in self.lasting:
                 continue
             mounts = [it for it in self.project.services[service].mounts if f"{path}/".startswith(f"{it.target}/")]
             mount = max(mounts, key=lambda it: len(it.target), default=IMAGE_VOLUME)
             details = f"{viewer} {path}: Docker has {wanted[path]}, wharf has {got[path]}"
-            if viewer == "run" and any(f"without an anonymous volume at {mount.target}" in it for it in self.messages):
+            if path.startswith(OWN_FILES.target) and not wanted[path]:
+                kind, fault = self.retention(service), "own file outlives its container"
+            elif path.startswith(OWN_FILES.target):
+                kind, fault = None if got[path] or viewer == "run" else self.replacement(service), "lost own file"
+            elif viewer == "run" and any(f"without an anonymous volume at {mount.target}" in it for it in self.messages):
                 self.excused.add(("run has no anonymous volume", path))
+                continue
             elif written(wanted[path]) - written(got[path]):
-                self.faults.append((f"lost data in {mount.target}", details))
-            elif kind := self.excuse(service, mount, path, wanted[path], got[path]):
-                self.excused.add((kind, path))
+                kind, fault = None, f"lost data in {mount.target}"
             else:
-                self.faults.append((f"unannounced difference in {mount.target}", details))
+                kind = self.excuse(service, mount, path, wanted[path], got[path])
+                fault = f"unannounced difference in {mount.target}"
+            if kind:
+                self.excused.add((kind, path))
+                self.lasting.add(difference)
+            else:
+                self.faults.append((fault, details))
 
     def excuse(self, service: str, mount: Mount, path: str, wanted: Entry, got: Entry) -> str | None:
         user = self.project.user
@@ -103,13 +141,12 @@ class Verdicts:
             return "root's file belongs to the container's user (needs no message)"
         if has_more_data and any(path.rsplit("/")[-1] in it for it in warnings):
             return "file that both sides changed stays"
-        if has_more_data and self.has_new_checkout and any(it.startswith(("note", "warning")) for it in about):
+        is_noted = any(it.startswith(("note", "warning")) for it in about)
+        if has_more_data and self.step.kind == "checkout" and is_noted:
             return "data outlives the checkout"
-        if not wanted and warnings and any(f"{it}/" in mount.source + path[len(mount.target) :] for it in self.emptied):
-            return "files of an emptied folder stay"
-        may_be_data = "/large" in mount.files or "/deep/" in path
-        if not wanted and may_be_data and any(path in it for it in warnings):
-            return "deleted file of a large folder or an emptied subfolder stays"
+        is_code = self.project.uses_git and mount.tracked
+        if not wanted and not is_code and any(path.rsplit("/")[-1] in it for it in warnings):
+            return "deleted file that Git does not track stays"
         return None
 
     def compare_runs(self, of_docker: list[tuple[int, str]], of_wharf: list[tuple[int, str]], output: str) -> None:

@@ -342,7 +342,7 @@ fn passes(script: &str, arguments: &[&str]) {
     assert_eq!(output.code, 0, "{}{}", output.stdout, output.stderr);
 }
 
-/// With these seeds, b0025df5 loses a host folder and a `VOLUME`, and splits a named volume.
+/// These seeds have a folder of a host, a `VOLUME` and a shared named volume.
 #[test]
 fn oracle_finds_no_silent_difference_from_docker_compose() {
     passes("oracle", &["--first", "7059", "--sequences", "4"]);
