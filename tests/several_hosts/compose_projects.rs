@@ -360,6 +360,12 @@ fn wordpress_keeps_a_post_and_an_upload() {
 }
 
 #[test]
+#[ignore = "it needs the packages of PostgreSQL, RabbitMQ and etcd: tests/run long"]
+fn backends_keep_their_data_through_the_commands_of_compose() {
+    passes("backends", &[]);
+}
+
+#[test]
 #[ignore = "it takes half an hour, and needs gunicorn and PostgreSQL: tests/run long"]
 fn outside_client_fails_only_while_wharf_reports_a_problem() {
     passes("outages", &[]);
