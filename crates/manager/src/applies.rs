@@ -71,6 +71,7 @@ impl<C: Codec> Manager<C> {
             facts,
             expects,
             replaces,
+            stays_stopped,
             client_level: _,
         } = declaration;
         let state = self.proposed_state();
@@ -126,6 +127,7 @@ impl<C: Codec> Manager<C> {
             expects,
             release,
             schedule_from,
+            stays_stopped,
             author,
             at: now,
         })

@@ -117,6 +117,7 @@ impl<C: Codec> Manager<C> {
                 annotations: old.annotations.clone(),
                 spec: old.spec.with_template((*earlier.template).clone()),
                 schedule_from: old.spec.schedule().map(|_| self.clock.wall()),
+                stays_stopped: false,
                 ..self.template_change(at, service, (*earlier.template).clone())
             })
         });

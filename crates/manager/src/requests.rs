@@ -308,6 +308,7 @@ impl<C: Codec> Manager<C> {
             hash,
             expects: None,
             schedule_from: None,
+            stays_stopped: false,
             author: self.author(),
             at: now,
             release: None,

@@ -159,6 +159,8 @@ pub struct ServiceDeclaration {
     pub expects: Option<Version>,
     /// A revision that is replaced even if the template is unchanged. Naming it makes the request idempotent.
     pub replaces: Option<RevisionNumber>,
+    /// Whether a new revision stops the service, and a stopped service stays so.
+    pub stays_stopped: bool,
     /// The feature level of the client. If it has read the service and sends it back, all newer fields are missing.
     pub client_level: FeatureLevel,
 }
@@ -182,6 +184,7 @@ impl ServiceDeclaration {
             client_level,
             commit: None,
             replaces: None,
+            stays_stopped: false,
         }
     }
 

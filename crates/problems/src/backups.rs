@@ -92,6 +92,7 @@ mod tests {
             hash: RevisionHash([1; 32]),
             expects: None,
             schedule_from: None,
+            stays_stopped: false,
             author: None,
             release: None,
             at: SETUP,

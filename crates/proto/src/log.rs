@@ -174,6 +174,7 @@ table::conversions! {
         hash: with(|hash| hash.0.to_vec().into(), |wire| field::hash(&wire)?),
         expects: optional_newtype(Version),
         release: same,
+        stays_stopped: same,
         schedule_from as schedule_from_unix_ms: optional_newtype(Timestamp),
         author: optional,
         at as at_unix_ms: newtype(Timestamp),

@@ -58,6 +58,7 @@ impl From<&ServiceDeclaration> for v1::ServiceDeclaration {
             keep_replicas: service.keep_replicas,
             commit: service.commit.clone(),
             replaces_revision: service.replaces.map(|number| number.0),
+            stays_stopped: service.stays_stopped,
             amendment: service.amendment.as_ref().map(amendment),
             client_level: service.is_copy().then_some(service.client_level.0),
         }
@@ -127,6 +128,7 @@ fn read_service(wire: v1::ServiceDeclaration) -> Result<Declaration, String> {
         keep_replicas: wire.keep_replicas,
         commit: wire.commit,
         replaces: wire.replaces_revision.map(RevisionNumber),
+        stays_stopped: wire.stays_stopped,
         amendment: wire
             .amendment
             .map(|change| Amendment { new_images: change.new_images.into_iter().collect() }),

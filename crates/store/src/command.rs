@@ -108,6 +108,7 @@ impl Command {
     /// it.
     pub fn needs(&self) -> FeatureLevel {
         match self {
+            Command::Apply(Apply { stays_stopped: true, .. }) => FeatureLevel::COMPOSE_SEMANTICS,
             Command::Apply(apply) if apply.spec.template.has_platforms() => {
                 apply.spec.needs().max(FeatureLevel::PLATFORMS)
             }
@@ -346,6 +347,8 @@ pub struct Apply {
     pub release: Option<u64>,
     /// The time of day at which a new, changed or resumed schedule begins. `None` without a schedule.
     pub schedule_from: Option<Timestamp>,
+    /// See [`model::ServiceDeclaration::stays_stopped`].
+    pub stays_stopped: bool,
     /// Recorded in the revision, if the command makes it the current one.
     pub author: Option<Author>,
     pub at: Timestamp,

@@ -6038,6 +6038,9 @@ pub mod command {
         /// The number under which the change is recorded for a later undo.
         #[prost(uint64, optional, tag = "10")]
         pub release: ::core::option::Option<u64>,
+        /// The replicas of a new revision are not started.
+        #[prost(bool, tag = "20")]
+        pub stays_stopped: bool,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Delete {
@@ -7723,6 +7726,9 @@ pub struct ServiceDeclaration {
     /// If the service has this revision, it gets a new one even for an unchanged template. Needs feature level 23.
     #[prost(uint64, optional, tag = "20")]
     pub replaces_revision: ::core::option::Option<u64>,
+    /// The replicas of a new revision are not started, and a stopped service stays so. Needs feature level 23.
+    #[prost(bool, tag = "21")]
+    pub stays_stopped: bool,
 }
 /// Nested message and enum types in `ServiceDeclaration`.
 pub mod service_declaration {

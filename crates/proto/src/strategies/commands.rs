@@ -33,6 +33,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
                     hash,
                     expects,
                     schedule_from,
+                    stays_stopped: schedule_from.is_some(),
                     author,
                     at,
                     release: None,

@@ -43,6 +43,7 @@ fn apply() -> Command {
         hash,
         expects,
         schedule_from,
+        stays_stopped: false,
         author: None,
         at: AT,
         release: None,

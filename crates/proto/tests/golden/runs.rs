@@ -22,6 +22,7 @@ fn apply(service: ServiceKey, spec: ServiceSpec) -> Command {
         hash: RevisionHash([1; 32]),
         expects: None,
         schedule_from: Some(AT),
+        stays_stopped: false,
         author: None,
         at: AT,
         release: None,

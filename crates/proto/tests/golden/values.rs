@@ -137,6 +137,7 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         hash: HASH,
         expects: Some(Version(0)),
         schedule_from: None,
+        stays_stopped: false,
         author: None,
         at,
         release: None,

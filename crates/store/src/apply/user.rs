@@ -19,6 +19,22 @@ use crate::{Apply, State};
 
 impl State {
     pub(super) fn apply_service(&mut self, apply: Apply) -> Result<(Outcome, Changes), Rejected> {
+        let (key, at, stays_stopped) = (apply.service.clone(), apply.at, apply.stays_stopped);
+        let (outcome, mut changes) = self.put_spec(apply)?;
+        let has_new_replicas =
+            matches!(outcome, Outcome::Created { .. } | Outcome::Changed { rollout: true, .. });
+        let last = self
+            .services
+            .get(&key)
+            .filter(|service| !service.spec.is_job())
+            .map(|service| service.instruction);
+        if let Some(last) = last.filter(|_| stays_stopped && has_new_replicas) {
+            self.instruct(&key, Instruction::of(Operation::Stop).after(last, at), at, &mut changes);
+        }
+        Ok((outcome, changes))
+    }
+
+    fn put_spec(&mut self, apply: Apply) -> Result<(Outcome, Changes), Rejected> {
         let existing = self.services.get(&apply.service).cloned();
         self.check_expected(&apply, existing.as_deref())?;
         self.check_ports(&apply.service, &apply.spec)?;
@@ -47,7 +63,7 @@ impl State {
         // New values of a config or secret alone start no stopped service.
         let is_deploy = apply.release.is_some()
             || apply.spec.template.restart_nonce > service.spec.template.restart_nonce;
-        let resumes = is_deploy && service.halt().is_some();
+        let resumes = is_deploy && !apply.stays_stopped && service.halt().is_some();
         let is_same = same_spec && service.labels == apply.labels && service.annotations == apply.annotations;
         // Applying the same manifest retries a failed rollout, because the cause may be outside of the manifest. Older
         // servers do not retry, and all servers must reach the same state, so this depends on the feature level.

@@ -69,6 +69,7 @@ impl Cluster {
             hash,
             expects,
             schedule_from: Some(at),
+            stays_stopped: false,
             author: None,
             at,
             release: None,

@@ -47,6 +47,7 @@ pub(crate) fn apply_of(name: &str, spec: ServiceSpec) -> Apply {
         hash: RevisionHash(std::array::from_fn(|i| content.to_be_bytes()[i % 8])),
         expects: None,
         schedule_from: None,
+        stays_stopped: false,
         author: None,
         at: Timestamp(0),
         release: None,
