@@ -268,14 +268,7 @@ volumes: {db: }",
     assert_eq!(shop.ok("wharf compose run --rm migrate cat /sql"), "2\n");
     shop.ok("wharf up -d");
     assert_eq!(shop.ok("wharf compose run tool /db/log"), "1\n2\n");
-    shop.says(
-        "echo 2 >conf; wharf compose run tool /conf",
-        0,
-        &["shop/app has changes that are not deployed"],
-    );
-
-    shop.ok("touch Dockerfile; sed 's/^  app:/&\\n    build: ./' compose.yaml >built.yaml");
-    shop.says("wharf compose -f built.yaml run app id", 0, &["has the deployed image of shop/app"]);
+    assert_eq!(shop.ok("echo 2 >conf; wharf compose run tool /conf"), "2\n");
 
     shop.ok("wharf node drain host-1 --deadline 1s --wait; wharf node uncordon host-1");
     shop.wait_for("wharf status", "wharf restart shop/app");

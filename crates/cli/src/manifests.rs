@@ -27,7 +27,7 @@ use crate::{
 };
 use files::{File, Origin, collect};
 pub use files::{has_manifests, read_limited};
-pub use input::Input;
+pub use input::{Dependencies, Input};
 use projects::Projects;
 
 /// Reads all manifests and Compose files with the files that they name. The errors of all manifests are reported
@@ -87,6 +87,22 @@ pub fn read_project_for(
     check_variables(&project.variables, &projects, &BTreeSet::new())?;
     let namespace = translations.first().map_or(&global.namespace, |only| &only.namespace).clone();
     Ok(Input::new(global, Manifests::default(), translations, namespace))
+}
+
+/// Like [`read_project_for`], for commands that work without the files. Prints nothing.
+pub fn translate_if_valid(global: &Global, project: &ProjectFiles, services: &[Target]) -> Option<Input> {
+    let mut projects = Projects::only(project).ok()?;
+    projects.activate(services);
+    let translation = projects.translate_only(global).ok()?;
+    let namespace = translation.namespace.clone();
+    Some(Input::new(global, Manifests::default(), vec![translation], namespace))
+}
+
+/// Reads one Compose project with the profiles of these services, without translating it.
+pub fn load_project(project: &ProjectFiles, services: &[Target]) -> Result<compose::Project, Failure> {
+    let mut projects = Projects::only(project)?;
+    projects.activate(services);
+    projects.load().map_err(|errors| invalid(&errors, projects::FORMAT))
 }
 
 pub fn print_warnings(input: &Input) {

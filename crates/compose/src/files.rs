@@ -78,7 +78,8 @@ pub struct Request<'a> {
     /// The absolute folder that the other paths here are relative to. Messages name files relative to it.
     pub working_directory: PathBuf,
     /// The files in the order of merging, as with `-f`. A folder stands for the files that Compose finds when it runs
-    /// there, and no path for the project directory or else the working directory.
+    /// there, and no path for the project directory or else the working directory, or the nearest folder above with a
+    /// Compose file.
     pub paths: Vec<PathBuf>,
     /// `--project-directory`. The default is the folder of the first file.
     pub project_directory: Option<PathBuf>,

@@ -8,10 +8,14 @@
 mod load;
 mod translate;
 
+mod canonical;
+
 mod files;
 mod tree;
 
 pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
-pub use load::{FILE_NAMES, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name};
+pub use load::{
+    FILE_NAMES, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name, split_command,
+};
 pub use translate::*;
 pub use tree::{Node, Scalar, Value, Variable};

@@ -39,8 +39,9 @@ use manifest::{Errors, Problem};
 
 pub use inputs::{FILE_NAMES, OVERRIDE_NAMES, default_files};
 pub use recognize::is_compose;
+pub use words::split_command;
 
-use crate::{Node, Request};
+use crate::{Node, Request, Variable};
 use context::Context;
 use documents::Scope;
 use inputs::Inputs;
@@ -59,6 +60,8 @@ pub struct Project {
     /// A map of the services whose profiles are not active, which are not in `root`. As in Compose, their env files
     /// and label files are not read, and the names that they use are not checked.
     pub inactive: Node,
+    /// The variables of the shell and of the env files of the project.
+    pub variables: Vec<Variable>,
     pub warnings: Vec<Problem>,
 }
 
@@ -81,8 +84,10 @@ pub fn load(request: &Request<'_>) -> Result<Project, Errors> {
     context.check()?;
     references::check(&mut root, &inactive, &mut context);
     context.check()?;
-    let Inputs { directory, paths, .. } = inputs;
-    Ok(Project { name, directory, paths, root, inactive, warnings: context.into_warnings() })
+    let Inputs { directory, paths, variables } = inputs;
+    let variable = |(name, node): (String, Node)| Some(Variable { name, value: node.text()?.to_owned() });
+    let variables = variables.into_entries().filter_map(variable).collect();
+    Ok(Project { name, directory, paths, root, inactive, variables, warnings: context.into_warnings() })
 }
 
 /// Returns the name of a project. Unlike [`load`], it does not need the variables and env files of the services.

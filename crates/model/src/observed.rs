@@ -234,6 +234,20 @@ pub enum ExitCause {
 }
 
 impl ExitCause {
+    /// Returns the exit code as a shell or Docker would report it.
+    pub fn code(&self) -> u8 {
+        const KILLED: u8 = 128 + 9;
+        match self {
+            ExitCause::Code(code) => *code,
+            ExitCause::Signal(signal) => signal.saturating_add(128),
+            ExitCause::OutOfMemory { .. }
+            | ExitCause::StorageExceeded { .. }
+            | ExitCause::ProbeFailed { .. } => KILLED,
+            ExitCause::NotStarted { .. } => 127,
+            ExitCause::Unknown => 255,
+        }
+    }
+
     pub fn is_success(&self) -> bool {
         matches!(self, ExitCause::Code(0))
     }

@@ -239,7 +239,7 @@ impl From<Rm> for Delete {
 pub struct Scale {
     /// Name of the service, and its number of replicas
     #[arg(value_name = "SERVICE", required = true, num_args = 1..=3, add = completion::services())]
-    words: Vec<String>,
+    pub words: Vec<String>,
     /// Number of replicas, as an option
     #[arg(short, long, value_name = "N", value_parser = read_replicas)]
     replicas: Option<u32>,
@@ -248,7 +248,7 @@ pub struct Scale {
 }
 
 /// Reads a number of replicas. With a sign, it would look like a change of the present number.
-fn read_replicas(text: &str) -> Result<u32, String> {
+pub(super) fn read_replicas(text: &str) -> Result<u32, String> {
     const MAX: u32 = model::ServiceSpec::MAX_REPLICAS;
     if text.starts_with(['+', '-']) {
         return Err("write how many replicas there should be, without a sign".to_owned());

@@ -1,15 +1,18 @@
-//! Arguments for Compose projects: the options of their files, and the commands that users of Compose expect.
+//! Arguments for Compose projects: the options of their files, and the commands of `docker compose`.
+//!
+//! Each spelling that Docker accepts has Docker's meaning here, or a reason in `foreign::compose`.
 
-use std::{path::PathBuf, time::Duration};
+mod containers;
+mod deploy;
+mod inspect;
+mod lifecycle;
+
+use std::path::PathBuf;
 
 use clap::{ArgAction, Args as ClapArgs, Subcommand, ValueEnum};
 
-use super::{
-    Cp, Exec, Lifecycle, Logs, OutputFormat, Ps, Scale, Variables, completion,
-    container::{Variable, read_variable},
-    target::{Target, read_service},
-    value::read_duration,
-};
+pub use self::{containers::*, deploy::*, inspect::*, lifecycle::*};
+use super::{OutputFormat, Variables, completion, target::Target};
 
 const HEADING: &str = "Options for Compose files";
 
@@ -69,143 +72,116 @@ pub struct Convert {
     pub project: ProjectFiles,
     #[command(flatten)]
     pub format: OutputFormat,
-    /// `wharf compose config --quiet`.
-    #[arg(skip)]
-    pub only_checks: bool,
 }
 
 #[derive(Clone, Debug, ClapArgs)]
-#[command(
-    after_help = "Like `wharf apply --wait -f .`, with the same exit codes. Without -d, it then follows the logs; \
-Ctrl-C ends that, and the services continue to run."
-)]
-pub struct Up {
-    /// Deploy only these services and those that they depend on
-    #[arg(value_name = "SERVICE", value_parser = read_service, add = completion::services())]
-    pub services: Vec<Target>,
-    #[command(flatten)]
-    pub project: ProjectFiles,
-    /// End after the rollouts, without following the logs
-    #[arg(short, long)]
-    pub detach: bool,
-    /// The same as --detach
-    #[arg(long)]
-    pub wait: bool,
-    /// If the deploy fails, take back all its changes (exit code 3), or say why that is not possible (4)
-    #[arg(long)]
-    pub atomic: bool,
-    /// Accepted for users of Compose: images are built in any case
-    #[arg(long, hide = true, conflicts_with = "no_build")]
-    build: bool,
-    /// Build no images, and use those that were pushed before
-    #[arg(long)]
-    pub no_build: bool,
-    /// Accept changed mounts of a Compose project, even if a service loses access to its present volume or files
-    #[arg(long)]
-    pub change_mounts: bool,
-    /// Deploy even if the namespace seems to belong to another Compose project, and take over its services and volumes
-    #[arg(long)]
-    pub take_over: bool,
-    /// always: look up the tags of all images again, also with `imagePolicy: keep`, the default in Compose files
-    #[arg(long, value_name = "WHEN", default_value = "policy")]
-    pub pull: Pull,
-    /// Also delete the objects that the project no longer contains, but no volumes
-    #[arg(long, alias = "prune", conflicts_with = "services")]
-    pub remove_orphans: bool,
-    /// Stop waiting after this time (exit code 5); the change itself continues
-    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = read_duration)]
-    pub timeout: Duration,
-}
-
-#[derive(Clone, Debug, ClapArgs)]
-pub struct Down {
-    #[command(flatten)]
-    pub project: ProjectFiles,
-    /// Also delete the project's named and anonymous volumes with their data. External volumes and those of data
-    /// folders are kept
-    #[arg(short, long)]
-    pub volumes: bool,
-    /// Also delete the services that the project no longer contains
-    #[arg(long)]
-    pub remove_orphans: bool,
-    /// Stop waiting after this time (exit code 5); the deletion continues
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = read_duration)]
-    pub timeout: Duration,
-}
-
-#[derive(Clone, Debug, ClapArgs)]
+#[command(mut_arg("files", |files| files.help("Compose files to merge (default: those of this folder or one above it)")))]
 pub struct Compose {
     #[command(flatten)]
     pub project: ProjectFiles,
+    /// Show what up, create, scale or down would change
+    #[arg(long, global = true)]
+    pub dry_run: bool,
+    /// When to use colours
+    #[arg(long, value_name = "WHEN", default_value = "auto")]
+    pub ansi: clap::ColorChoice,
+    /// The form of the progress
+    #[arg(long, value_name = "FORM", default_value = "auto", global = true, hide = true)]
+    pub progress: Progress,
+    #[arg(long, hide = true)]
+    pub no_ansi: bool,
+    #[arg(short = 'v', long, hide = true)]
+    pub version: bool,
+    /// Accepted for users of Compose: wharf pulls and builds one image at a time
+    #[arg(long, hide = true, allow_negative_numbers = true)]
+    parallel: Option<i32>,
+    /// Accepted for users of Compose: `deploy` always applies, unused resources stay, and all steps are shown
+    #[arg(long = "compatibility", aliases = ["all-resources", "verbose"], hide = true, action = ArgAction::Count)]
+    implied: u8,
     #[command(subcommand)]
-    pub verb: ComposeVerb,
+    pub verb: Option<ComposeVerb>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Progress {
+    #[value(alias = "tty")]
+    Auto,
+    Plain,
+    Quiet,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum ComposeVerb {
     /// Deploy the project, and follow its logs
     Up(Up),
-    /// Delete the services of the project, but not their volumes
+    /// Deploy the project, but start no new container
+    Create(Create),
+    /// Delete services, but not their volumes
     Down(Down),
-    /// Print the project as manifests
-    #[command(alias = "convert")]
-    Config(Convert),
-    /// List the replicas of the project
-    Ps(Ps),
-    /// Print the logs of the project
-    Logs(Logs),
-    /// Run a command in a running container
-    Exec(Exec),
-    /// Run a command in a new container of a service, with its volumes
-    Run(ComposeRun),
-    /// Copy files between a replica and this host
-    Cp(Cp),
+    /// Delete services that have stopped
+    Rm(Remove),
+    /// Set the numbers of replicas of services
+    Scale(Scale),
     #[command(flatten)]
     Lifecycle(Lifecycle),
-    /// Set the number of replicas of a service
-    Scale(Scale),
+    /// Pull images onto the nodes, for the next `up`
+    Pull(PullImages),
+    /// Build images and push them into the cluster, for the next `up`
+    Build(Build),
+    /// Push the images of `build` to the registries in their names
+    Push(Push),
+    /// Run a command in a running container
+    Exec(Exec),
+    /// Run a command in a new container, with the present files, image and volumes of a service
+    Run(Box<Run>),
+    /// Copy files between containers and this host
+    Cp(Cp),
+    /// Print the logs of services
+    Logs(Logs),
+    /// Wait until the containers of services have ended, and return their exit code
+    Wait(Wait),
+    /// List containers
+    Ps(Ps),
+    /// List the main process of each container
+    Top(Services),
+    /// Show the usage of CPU and memory
+    Stats(Stats),
+    /// Print events as they happen
+    Events(Events),
+    /// Print the published port for a port of a service
+    Port(Port),
+    /// List the images of containers
+    Images(Listing),
+    /// List volumes
+    Volumes(Listing),
+    /// List the projects of the cluster
+    Ls(Projects),
+    /// Print the project as one Compose file
+    Config(Config),
+    /// Print the project as manifests
+    Convert(Convert),
+    /// Print the version of Compose whose commands wharf has
+    Version(Version),
 }
 
-#[derive(Clone, Debug, ClapArgs)]
-#[command(
-    after_help = "Missing dependencies are deployed first. If the service is running, the command uses its deployed image \
-                  and settings."
-)]
-pub struct ComposeRun {
-    #[arg(skip)]
-    pub project: ProjectFiles,
-    /// Do not allocate a terminal. By default, the command gets one if wharf runs in a terminal
-    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
-    pub no_tty: bool,
-    /// Set an environment variable. Without a value, the value in the environment of wharf is used
-    #[arg(short, long, value_name = "NAME[=VALUE]", value_parser = read_variable)]
-    pub env: Vec<Variable>,
-    /// User, optionally with a group
-    #[arg(short, long)]
-    pub user: Option<String>,
-    /// Working directory of the command
-    #[arg(short, long, value_name = "DIR")]
-    pub workdir: Option<String>,
-    /// Run this instead of the entrypoint
-    #[arg(long, value_name = "PROGRAM")]
-    pub entrypoint: Option<String>,
-    /// Deploy no dependencies
-    #[arg(long)]
-    pub no_deps: bool,
-    /// Accepted for users of Compose: the container is always removed, and has the standard input
-    #[arg(long = "rm", short = 'i', short_alias = 't', aliases = ["interactive", "tty"])]
-    #[arg(hide = true, action = ArgAction::Count)]
-    pub implied: u8,
-    /// Service or job of the project
-    #[arg(value_parser = read_service, add = completion::services())]
-    pub service: Target,
-    /// Arguments of the entrypoint (default: the command of the service)
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    pub command: Vec<String>,
+#[derive(Clone, Debug, Default, ClapArgs)]
+pub struct Services {
+    /// Services of the project (default: all)
+    #[arg(id = "services", value_name = "SERVICE", value_parser = read_service, add = completion::services())]
+    pub named: Vec<Target>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Pull {
-    Policy,
-    Always,
+/// Parses a service as wharf or a Compose file writes it, such as `shop/web` or `laravel.test`.
+fn read_service(text: &str) -> Result<Target, String> {
+    super::target::read_service(text).or_else(|error| of_file(text).ok_or(error))
+}
+
+/// Like [`read_service`], but `web.2` is a slot.
+pub fn read_slot(text: &str) -> Result<Target, String> {
+    text.parse().or_else(|error| of_file(text).ok_or(error))
+}
+
+fn of_file(text: &str) -> Option<Target> {
+    let is_valid = text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+    compose::service_name(text).filter(|_| is_valid).map(Target::from)
 }

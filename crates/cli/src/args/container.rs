@@ -68,6 +68,11 @@ pub struct Logs {
     /// Print the time of each line
     #[arg(short, long)]
     pub timestamps: bool,
+    /// The options that only `wharf compose` has.
+    #[arg(skip)]
+    pub style: super::compose::LogStyle,
+    #[arg(skip)]
+    pub until: Option<Since>,
     #[command(flatten)]
     pub format: OutputFormat,
 }
@@ -79,11 +84,12 @@ impl Logs {
     }
 
     /// Docker uses `-n 5` for the number of lines, and wharf `-n` for the namespace. A number is not taken as a namespace,
-    /// unless there is also `--tail`.
-    pub fn take_number(&mut self, global: &mut Global) {
+    /// unless there is also `--tail`. Nor is `all` after `wharf compose`.
+    pub fn take_number(&mut self, global: &mut Global, is_compose: bool) {
         let is_given = global.sources.namespace == Some(OptionSource::CommandLine) && self.tail.is_none();
-        let Some(lines) = global.namespace.as_str().parse().ok().filter(|_| is_given) else { return };
-        self.tail = Some(Tail::Last(lines));
+        let is_meant = |tail: &Tail| is_given && (is_compose || tail.limit().is_some());
+        let Some(tail) = Tail::read(global.namespace.as_str()).ok().filter(is_meant) else { return };
+        self.tail = Some(tail);
         let other = std::env::var(NAMESPACE).ok().and_then(|name| name.parse().ok());
         global.sources.namespace = other.as_ref().map(|_| OptionSource::Environment);
         if let Some(namespace) = other.or_else(|| DEFAULT_NAMESPACE.parse().ok()) {
@@ -154,7 +160,7 @@ pub(super) fn read_variable(text: &str) -> Result<Variable, String> {
     }
 }
 
-fn read_absolute(text: &str) -> Result<String, String> {
+pub(super) fn read_absolute(text: &str) -> Result<String, String> {
     match text.starts_with('/') {
         true => Ok(text.to_owned()),
         false => Err("the path must be absolute".to_owned()),

@@ -3,6 +3,7 @@
 //! The table is the one in the manual, `deploy/reference/commands.md`. Most of these commands work as they are, with `wharf` in
 //! place of the other program. For the others, [`improve`] adds the equivalent to the error. Tests check each row.
 
+mod compose;
 mod options;
 
 use clap::{
@@ -108,6 +109,16 @@ fn text(error: &Error, kind: ContextKind) -> Option<String> {
 /// Returns what to do instead of the refused part of a command.
 fn advice(error: &Error, typed: &[String]) -> Option<String> {
     let use_instead = |command| format!("use '{command}'");
+    let invalid = text(error, ContextKind::InvalidArg).unwrap_or_default();
+    let option = invalid.split(['=', ' ']).next().unwrap_or_default();
+    // The advice about wharf's own commands would lead to other results here.
+    if let [first, verb, ..] = typed
+        && first == "compose"
+    {
+        return compose::against_verb(verb)
+            .or_else(|| compose::against_option(verb, option))
+            .map(str::to_owned);
+    }
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
             equivalent(typed, None).or_else(|| outside_job(typed)).map(use_instead)
@@ -120,14 +131,9 @@ fn advice(error: &Error, typed: &[String]) -> Option<String> {
             equivalent(typed, None).map(use_instead)
         }
         ErrorKind::UnknownArgument => {
-            let invalid = text(error, ContextKind::InvalidArg).unwrap_or_default();
-            let option = invalid.split(['=', ' ']).next().unwrap_or_default();
             let verb = typed.first().filter(|verb| ["apply", "diff"].contains(&verb.as_str()));
             match verb {
                 Some(verb) if !invalid.starts_with('-') => Some(format!("use 'wharf {verb} -f {invalid}'")),
-                None if !invalid.starts_with('-') && typed.iter().take(2).any(|word| word == "down") => Some(
-                    format!("use 'wharf delete PROJECT/{invalid}', or 'wharf scale {invalid} 0' to stop it"),
-                ),
                 Some(_) | None => options::advice(typed, option)
                     .map(str::to_owned)
                     .or_else(|| equivalent(typed, Some(option)).map(use_instead)),
@@ -172,7 +178,9 @@ fn without_project_options(mut typed: Vec<String>) -> Vec<String> {
         && first == "compose"
         && option.starts_with('-')
     {
-        let has_value = !option.contains('=') && !["-q", "--quiet"].contains(&option.as_str());
+        let flags =
+            ["-q", "--quiet", "--dry-run", "--compatibility", "--all-resources", "--verbose", "--no-ansi"];
+        let has_value = !option.contains('=') && !flags.contains(&option.as_str());
         typed.drain(1..=1 + usize::from(has_value));
     }
     typed
@@ -281,6 +289,8 @@ mod tests {
             ("wharf apply -k .", "kustomize build FOLDER | wharf apply -f -"),
             ("wharf apply -f . --dry-run=client", "use '--dry-run' without a value"),
             ("wharf get pods --no-headers=false", "omit '--no-headers'"),
+            ("wharf compose -f a.yaml --dry-run --profile=x attach web", "'wharf compose logs -f'"),
+            ("wharf exec -T web ls", "'wharf compose exec'"),
             ("wharf job ls", "use 'wharf get jobs'"),
             ("wharf job logs backup", "use 'wharf logs backup'"),
             ("wharf get svc,pods", "wharf get all"),

@@ -131,6 +131,9 @@ pub struct Top {
     /// Print the list once, also on a terminal
     #[arg(long)]
     pub once: bool,
+    /// Limits a list of replicas to these services.
+    #[arg(skip)]
+    pub only: Option<Vec<model::ServiceKey>>,
     #[command(flatten)]
     pub list: ListOptions,
 }

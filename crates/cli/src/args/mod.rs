@@ -10,8 +10,7 @@ mod change;
 mod cluster;
 mod cluster_selection;
 pub(crate) mod completion;
-mod compose;
-mod compose_lifecycle;
+pub mod compose;
 mod container;
 mod daemon;
 mod edit;
@@ -57,8 +56,7 @@ pub use self::{
     },
     cluster::{Authority, Cluster, ClusterSettings, Init, Join, NewToken, ServerAddress, Token},
     cluster_selection::{CLUSTER_VARIABLE, SelectedCluster, TOKEN_VARIABLE},
-    compose::{Compose, ComposeOptions, ComposeRun, ComposeVerb, Convert, Down, ProjectFiles, Pull, Up},
-    compose_lifecycle::{Lifecycle, RestartTimeout},
+    compose::{Compose, ComposeOptions, ComposeVerb, Convert, Down, ProjectFiles, Pull, Up},
     container::{Cp, Exec, ForwardedPort, Logs, PortForward, Run, Variable},
     daemon::{Agent, Dev, Registries, Server},
     edit::{Condition, Edit, Set, Wait},
@@ -77,7 +75,7 @@ pub use self::{
     recovery::{Backup, BackupKey, DataKeys, LockKeys, Recover, Restore},
     registry::{Registry, RegistryLogin},
     ui::{Publish, Ui, UiVerb},
-    value::Tail,
+    value::{Since, Tail},
     value_set::{SetValues, ValueSet},
     volume::Volume,
 };
@@ -234,10 +232,13 @@ impl Args {
         let mut args = Args::from_arg_matches(&matches)?;
         args.global.complete(&matches);
         args.global.operands = operands::Operands::of(&command, &matches);
-        if let Verb::Logs(logs) | Verb::Compose(Compose { verb: ComposeVerb::Logs(logs), .. }) =
-            &mut args.verb
+        let is_compose = matches!(args.verb, Verb::Compose(_));
+        if let Verb::Logs(logs)
+        | Verb::Compose(Compose {
+            verb: Some(ComposeVerb::Logs(compose::Logs { own: logs, .. })), ..
+        }) = &mut args.verb
         {
-            logs.take_number(&mut args.global);
+            logs.take_number(&mut args.global, is_compose);
         }
         Ok(args)
     }
@@ -267,12 +268,8 @@ pub enum Verb {
     Up(Up),
     /// Delete the services of the Compose project in this folder, but not their volumes
     Down(Down),
-    /// Run a command for a Compose project, in its namespace
+    /// Run a command of `docker compose` on the cluster
     Compose(Compose),
-    #[command(skip)]
-    ComposeRun(ComposeRun),
-    #[command(skip)]
-    Lifecycle(ProjectFiles, Lifecycle),
     /// List services, jobs, runs, replicas, routes, nodes, revisions, configs or secrets
     Get(Get),
     /// List the problems of the cluster and of all namespaces, or of the one in -n
@@ -340,7 +337,7 @@ pub enum Verb {
     /// List who has changed what, and which requests were refused
     Audit(Audit),
     /// Manage configs: named values that services use as variables or files
-    #[command(subcommand, after_help = "The equivalent of `docker compose config` is `wharf convert`.")]
+    #[command(subcommand, after_help = "For Compose files, see `wharf compose config` and `wharf convert`.")]
     Config(ValueSet),
     /// Manage secrets: like configs, but their values are hidden
     #[command(subcommand)]

@@ -189,6 +189,12 @@ pub fn read_service(text: &str) -> Result<Target, String> {
     }
 }
 
+impl From<Name> for Target {
+    fn from(service: Name) -> Target {
+        Target { namespace: None, service, slot: None, may_be_kind: false }
+    }
+}
+
 impl Target {
     /// Returns the key of the service. `namespace` is the default for targets without one.
     pub fn key(&self, namespace: &Name) -> ServiceKey {

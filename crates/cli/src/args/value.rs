@@ -42,7 +42,10 @@ impl Since {
         let local = || {
             text.parse::<DateTime>().ok()?.to_zoned_datetime(zone.clone()).ok().map(|time| time.timestamp())
         };
-        let moment = text.parse::<jiff::Timestamp>().ok().or_else(local).ok_or_else(|| {
+        // Small numbers are more probably durations without a unit than seconds since 1970.
+        let unix =
+            || jiff::Timestamp::from_second(text.parse().ok().filter(|seconds| *seconds > 100_000_000)?).ok();
+        let moment = text.parse::<jiff::Timestamp>().ok().or_else(unix).or_else(local).ok_or_else(|| {
             format!(
                 "{text:?} is neither a duration, such as 10m or 2d, nor a time, such as 2026-01-31, \"2026-01-31 12:00\" or \
                  2026-01-31T12:00:00Z"

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use client::{deploy::needs, query};
 use compose::{Build, LocalFiles, Translation};
 use manifest::{Errors, Manifests, Problem};
-use model::{Declaration, ImagePolicy, Name, ObjectKey, Service, ServiceDeclaration, ServiceKey};
+use model::{Declaration, ImagePolicy, Name, ObjectKey, ServiceDeclaration, ServiceKey};
 
 use super::same_images;
 use crate::{
@@ -27,6 +27,29 @@ pub struct Input {
     pub may_take_over: bool,
     /// The value of `WHARF_NAMESPACE` without `-n`. It does not select the namespace of a project.
     pub ignored_namespace: Option<Name>,
+    /// The images that projects can build, also if their builds are skipped.
+    pub buildable: BTreeSet<String>,
+    /// Whether the images that the cluster already has are not built again.
+    pub builds_only_missing: bool,
+    /// `--quiet-build`.
+    pub hides_builds: bool,
+    /// The services for whose readiness a first deploy does not wait.
+    pub only_started: BTreeSet<ServiceKey>,
+    /// The scripts that the command runs again after the apply.
+    pub started_later: BTreeSet<ServiceKey>,
+}
+
+/// Whether a choice of services extends to those that they depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dependencies {
+    Included,
+    Omitted,
+}
+
+impl Dependencies {
+    pub fn included_if(condition: bool) -> Dependencies {
+        if condition { Dependencies::Included } else { Dependencies::Omitted }
+    }
 }
 
 impl Input {
@@ -43,6 +66,15 @@ impl Input {
         let ignored_namespace =
             global.chosen_namespace().filter(|_| global.named_namespace().is_none()).cloned();
         Input {
+            buildable: projects
+                .iter()
+                .flat_map(|project| &project.builds)
+                .map(|build| build.image.clone())
+                .collect(),
+            builds_only_missing: false,
+            hides_builds: false,
+            only_started: BTreeSet::new(),
+            started_later: BTreeSet::new(),
             manifests,
             projects,
             namespace,
@@ -76,17 +108,6 @@ impl Input {
             .filter_map(|service| Some((self.projects.iter().find(|it| it.declares(&service.key))?, service)))
     }
 
-    /// Removes these services, and the configs and secrets that they use.
-    pub fn leave_out(&mut self, services: &[&Service]) {
-        let before = self.images();
-        let sets =
-            services.iter().flat_map(|it| needs(&it.key, &it.spec)).filter(|key| key.as_service().is_none());
-        let keys: BTreeSet<ObjectKey> =
-            sets.chain(services.iter().map(|it| ObjectKey::Service(it.key.clone()))).collect();
-        self.manifests.objects.retain(|object| !keys.contains(&object.key()));
-        self.skip_unused_builds(&before);
-    }
-
     pub fn obstacles(&self) -> Vec<Problem> {
         self.projects.iter().flat_map(|project| project.obstacles.iter().cloned()).collect()
     }
@@ -100,9 +121,13 @@ impl Input {
     }
 
     pub fn pull(&mut self, pull: Pull) {
-        if pull == Pull::Always {
-            let services = self.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut);
-            services.for_each(|service| service.spec.image_policy = ImagePolicy::Always);
+        for service in self.manifests.objects.iter_mut().filter_map(Declaration::as_service_mut) {
+            let policy = &mut service.spec.image_policy;
+            *policy = match pull {
+                Pull::Policy => *policy,
+                Pull::Always => ImagePolicy::Always,
+                Pull::Missing => ImagePolicy::Missing,
+            };
         }
     }
 
@@ -134,8 +159,8 @@ impl Input {
         }
     }
 
-    /// Keeps only these services, those that they depend on, and their configs, secrets and volumes.
-    pub fn select(&mut self, services: &[Target]) -> Result<(), Failure> {
+    /// Keeps only these services, with their configs, secrets and volumes.
+    pub fn select(&mut self, services: &[Target], dependencies: Dependencies) -> Result<(), Failure> {
         let before = self.images();
         let mut open = services.iter().map(|target| self.declared(target)).collect::<Result<Vec<_>, _>>()?;
         let (mut selected, mut sets, mut volumes) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
@@ -146,7 +171,9 @@ impl Input {
             if selected.insert(key) {
                 for needed in needs(&service.key, &service.spec) {
                     match needed {
-                        ObjectKey::Service(key) => open.push(key),
+                        ObjectKey::Service(key) => {
+                            open.extend((dependencies == Dependencies::Included).then_some(key))
+                        }
                         ObjectKey::ValueSet(key) => drop(sets.insert(key)),
                         ObjectKey::Namespace(_) => {}
                     }
@@ -168,7 +195,7 @@ impl Input {
     }
 
     /// Returns the key of a service, or an error if it is not declared.
-    fn declared(&self, service: &Target) -> Result<ServiceKey, Failure> {
+    pub fn declared(&self, service: &Target) -> Result<ServiceKey, Failure> {
         let key = service.key(&self.namespace);
         if self.manifests.services().any(|manifest| manifest.key == key) {
             return Ok(key);
@@ -184,15 +211,19 @@ impl Input {
         images.map(|image| image.reference.clone()).collect()
     }
 
-    /// Removes the builds of those images in `before` that neither a container nor a later build needs any more.
+    /// Removes the builds of those images in `before` that no container needs any more.
     fn skip_unused_builds(&mut self, before: &BTreeSet<String>) {
         let used = self.images();
+        self.retain_builds(|build| used.contains(&build.image) || !before.contains(&build.image));
+    }
+
+    /// Keeps the wanted builds, and those whose images they build on.
+    pub fn retain_builds(&mut self, is_wanted: impl Fn(&Build) -> bool) {
         for project in &mut self.projects {
             let mut kept: Vec<Build> = Vec::new();
             while let Some(build) = project.builds.pop() {
-                let is_base =
-                    kept.iter().flat_map(|later| &later.options).any(|it| it.ends_with(&build.image));
-                if is_base || used.contains(&build.image) || !before.contains(&build.image) {
+                let mut options = kept.iter().flat_map(|later| &later.options);
+                if is_wanted(&build) || options.any(|option| option.ends_with(&build.image)) {
                     kept.insert(0, build);
                 }
             }

@@ -93,13 +93,27 @@ impl<'a> Projects<'a> {
                 Failure::new(message).help("manifests get variables from `--set` and the environment")
             );
         }
-        let translate = |paths: &Vec<PathBuf>| -> Result<Translation, Errors> {
-            let project = compose::load(&self.request(paths))?;
-            let mut translation = compose::translate(&project, global.named_namespace(), &self.disk)?;
-            translation.warnings.splice(0..0, project.warnings);
-            Ok(translation)
+        let translate = |paths: &Vec<PathBuf>| {
+            self.translate_one(global, paths).map_err(|errors| invalid(&errors, FORMAT))
         };
-        self.paths.iter().map(|paths| translate(paths).map_err(|errors| invalid(&errors, FORMAT))).collect()
+        self.paths.iter().map(translate).collect()
+    }
+
+    /// Translates the only project, and prints no errors.
+    pub fn translate_only(&self, global: &Global) -> Result<Translation, Errors> {
+        self.translate_one(global, &self.paths[0])
+    }
+
+    fn translate_one(&self, global: &Global, paths: &[PathBuf]) -> Result<Translation, Errors> {
+        let project = compose::load(&self.request(paths))?;
+        let mut translation = compose::translate(&project, global.named_namespace(), &self.disk)?;
+        translation.warnings.splice(0..0, project.warnings);
+        Ok(translation)
+    }
+
+    /// Reads the only project.
+    pub fn load(&self) -> Result<compose::Project, Errors> {
+        compose::load(&self.request(&self.paths[0]))
     }
 
     /// Activates the profiles of these services of the only project.
@@ -111,7 +125,7 @@ impl<'a> Projects<'a> {
 
     fn profiles_of(&self, services: &[Target]) -> Vec<String> {
         // The translation reports the errors.
-        let Ok(project) = compose::load(&self.request(&self.paths[0])) else { return Vec::new() };
+        let Ok(project) = self.load() else { return Vec::new() };
         let is_named = |(name, _): &(&str, &Node)| {
             services.iter().any(|target| compose::service_name(name).as_ref() == Some(&target.service))
         };
@@ -180,16 +194,36 @@ pub(super) fn refuse_in_folder(file: &File) -> Failure {
         .code(Code::InvalidManifest)
 }
 
+/// Returns a project for commands that also work without its files, or with invalid ones.
+pub fn load_if_valid(project: &ProjectFiles) -> Option<compose::Project> {
+    Projects::only(project).ok()?.load().ok()
+}
+
+/// Whether a command has files for its project, valid or not.
+pub fn has_files(project: &ProjectFiles) -> bool {
+    let folder = project.variables.compose.project_directory.clone().unwrap_or_else(|| ".".into());
+    let folder = std::path::absolute(folder).unwrap_or_default();
+    !project.files.is_empty()
+        || folder.ancestors().any(|folder| !usual_files(folder).is_empty())
+        || load_if_valid(project).is_some()
+}
+
+/// Returns the name of a project that the command line or the environment gives, and not its files.
+pub fn given_name(project: &ProjectFiles) -> Option<String> {
+    let variable = || std::env::var("COMPOSE_PROJECT_NAME").ok().filter(|name| !name.is_empty());
+    project.variables.compose.project_name.clone().or_else(variable)
+}
+
 /// Returns the namespace of a project, which need not be valid otherwise.
 pub fn namespace_of(project: &ProjectFiles) -> Result<Name, Failure> {
-    let name = match &project.variables.compose.project_name {
-        Some(name) => name.clone(),
+    let name = match given_name(project) {
+        Some(name) => name,
         None => {
             let projects = Projects::only(project)?;
             compose::project_name(&projects.request(&projects.paths[0])).map_err(|errors| {
                 let failure = Failure::new("the name of the Compose project is unknown");
                 let causes = errors.problems().iter().map(|problem| problem.message.clone());
-                causes.fold(failure, Failure::because).help("name its file with -f, or its namespace with -n")
+                causes.fold(failure, Failure::because).help("name its file with -f, or the project with -p")
             })?
         }
     };

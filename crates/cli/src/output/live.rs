@@ -19,7 +19,10 @@ impl Live {
     /// Returns `None` if standard output cannot be overwritten: a pipe, a file or a dumb terminal.
     pub fn on_terminal() -> Option<Live> {
         let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
-        (std::io::stdout().is_terminal() && !is_dumb).then(Live::default)
+        (std::io::stdout().is_terminal()
+            && !is_dumb
+            && !super::PLAIN.load(std::sync::atomic::Ordering::Relaxed))
+        .then(Live::default)
     }
 
     /// Replaces the previous lines.

@@ -16,6 +16,7 @@ pub mod options;
 pub mod plan;
 pub mod ports;
 pub mod progress;
+pub mod records;
 pub mod runs;
 pub mod table;
 pub mod tables;
@@ -47,6 +48,14 @@ static QUIET: AtomicBool = AtomicBool::new(false);
 /// Omits everything but results and errors from now on.
 pub fn be_quiet() {
     QUIET.store(true, Ordering::Relaxed);
+}
+
+/// Set by the options of `wharf compose`, once at the start.
+static PLAIN: AtomicBool = AtomicBool::new(false);
+
+/// Prints progress as lines from now on, also on a terminal.
+pub fn be_plain() {
+    PLAIN.store(true, Ordering::Relaxed);
 }
 
 pub fn is_quiet() -> bool {

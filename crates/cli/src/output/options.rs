@@ -77,7 +77,7 @@ impl Output {
     ];
 
     /// Returns `None` for unknown formats, and an error for invalid parameters.
-    fn read(text: &str) -> Option<Result<Output, String>> {
+    pub fn read(text: &str) -> Option<Result<Output, String>> {
         if let Some(template) = text.strip_prefix(JSON_PATH) {
             return Some(Template::read(template).map(Output::JsonPath));
         }

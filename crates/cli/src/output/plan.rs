@@ -11,7 +11,7 @@ use client::{
     views::{self, Metadata, to_json},
 };
 use manifest::{Change, Style};
-use model::{Mode, ObjectKey, ServiceSpec, VolumeKey};
+use model::{Mode, Name, ObjectKey, ServiceSpec, VolumeKey};
 use owo_colors::OwoColorize;
 use proto::v1::{self, apply_result::Outcome};
 use serde::Serialize;
@@ -60,9 +60,16 @@ pub fn notes(Deployment { application, known, pruning, .. }: &Deployment) -> Str
 /// Returns the note about a volume that outlives its services.
 pub fn kept_volume(key: &VolumeKey) -> String {
     match compose::is_folder_volume(&key.name) {
-        true => format!("volume {key} is kept; it has the data of a folder of the project"),
+        true => format!("volume {key} is kept; {}", folder_data(&key.namespace, &key.name)),
         false => format!("volume {key} is kept; delete it with `wharf volume rm {key}`"),
     }
+}
+
+/// Returns a note for scripts that stop a project in order to save its local folders.
+pub fn folder_data(namespace: &Name, volume: &Name) -> String {
+    format!(
+        "local folders lack what containers have written: `wharf volume cp {namespace}/{volume} . FOLDER` fetches it"
+    )
 }
 
 /// Describes the planned change of one service or job, with the fields that differ.

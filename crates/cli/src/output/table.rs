@@ -29,6 +29,19 @@ impl Table {
         Table { headings: headings.iter().map(|&heading| heading.to_owned()).collect(), rows: rows.collect() }
     }
 
+    /// Appends a row that has only its first cells.
+    pub fn push(&mut self, first: impl IntoIterator<Item = String>) {
+        let rest = std::iter::repeat(client::display::NOTHING.to_owned());
+        self.rows.push(first.into_iter().chain(rest).take(self.headings.len()).collect());
+    }
+
+    /// Appends a column, which has a cell for each row.
+    pub fn with_column(mut self, heading: &str, cells: impl IntoIterator<Item = String>) -> Table {
+        self.headings.push(heading.to_owned());
+        self.rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push(on_one_line(&cell)));
+        self
+    }
+
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

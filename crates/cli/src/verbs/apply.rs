@@ -9,7 +9,7 @@ mod projects;
 mod running_mounts;
 mod sharing;
 
-use std::{fmt::Display, time::Instant};
+use std::{collections::BTreeSet, fmt::Display, time::Instant};
 
 use client::{
     Client,
@@ -21,6 +21,7 @@ pub use client::{
     deploy::{ANNOTATION, Ownership},
 };
 use manifest::Manifests;
+use model::ServiceKey;
 use owo_colors::OwoColorize;
 use proto::v1;
 
@@ -41,7 +42,7 @@ use crate::{
 
 pub use deployed::Deployed;
 
-pub use projects::{deploy, orphan_warning, preview, start};
+pub use projects::{deploy, orphan_warning, prepare, preview, start};
 
 pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
     let ownership = Ownership { is_atomic: args.atomic, ..Ownership::from(&args.manifests) };
@@ -56,7 +57,16 @@ pub async fn run(global: &Global, args: args::Apply) -> Result<Code, Failure> {
         )
         .await;
     }
-    let deployment = preview(client, input, &ownership).await?;
+    dry_run(client, input, &ownership).await
+}
+
+/// Prints the changes of an apply without making them.
+pub async fn dry_run(
+    client: &mut Client,
+    input: manifests::Input,
+    ownership: &Ownership,
+) -> Result<Code, Failure> {
+    let deployment = preview(client, input, ownership).await?;
     say(plan::describe(&deployment, Detail::Fields).trim_end());
     print_warnings(&deployment)?;
     say("dry run: nothing was changed".dimmed());
@@ -98,10 +108,17 @@ async fn execute(
     mut deployment: Deployment,
     ownership: &Ownership,
     waiting: &Waiting,
+    only_started: &BTreeSet<ServiceKey>,
 ) -> Result<Code, Failure> {
     let done = show_and_apply(client, &mut deployment).await?;
     let began = Instant::now();
-    let result = wait::if_requested(client, done.targets(), waiting).await;
+    let targets = done.targets().into_iter().map(|target| match target {
+        WaitTarget::Runs { service, generation, revision } if only_started.contains(&service) => {
+            WaitTarget::Starts { service, generation, revision }
+        }
+        target => target,
+    });
+    let result = wait::if_requested(client, targets.collect(), waiting).await;
     match result {
         Ok(code) if release::has_failed(code) && ownership.is_atomic => {
             return release::take_back(client, &done, code, waiting).await;
@@ -132,9 +149,10 @@ async fn execute(
     wait::if_requested(client, targets, &Waiting { timeout, ..*waiting }).await
 }
 
-pub fn print_warnings(Deployment { plan, warnings, .. }: &Deployment) -> Result<(), Failure> {
+pub fn print_warnings(Deployment { plan, warnings, started_later, .. }: &Deployment) -> Result<(), Failure> {
     for service in plan.declared_services() {
-        eprint(&lines(service.notes()));
+        let of_script = service.script_note().filter(|_| !started_later.contains(&service.key));
+        eprint(&lines(service.notes().into_iter().chain(of_script)));
         warn_of(&Vec::from_iter(service.result.warnings.iter().map(|it| format!("{}: {it}", service.key))));
     }
     let results: Vec<v1::ApplyResult> = plan.declared_services().map(|it| it.result.clone()).collect();

@@ -13,14 +13,17 @@ use crate::{
     verbs::apply::{local_data, warn_of},
 };
 
-pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
-    let mut input = manifests::read_project(global, &args.project)?;
+/// Translates a project, and prints all that would differ from Docker or prevent a deploy.
+pub fn check(global: &Global, project: &args::ProjectFiles) -> Result<Input, Failure> {
+    let mut input = manifests::read_project(global, project)?;
     let obstacles = input.obstacles();
     input.manifests.warnings.extend(obstacles);
     manifests::print_warnings(&input);
-    if args.only_checks {
-        return Ok(Code::Done);
-    }
+    Ok(input)
+}
+
+pub fn run(global: &Global, args: &args::Convert) -> Result<Code, Failure> {
+    let input = check(global, &args.project)?;
     let objects = &input.manifests.objects;
     let documents: Vec<Json> = objects.iter().map(document).collect();
     let text = match &args.format.output {

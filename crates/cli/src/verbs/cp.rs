@@ -65,7 +65,7 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Cp) -> Result
             Container::of(client, global, target, container).await?.copy_out(client, &path, to).await?;
         }
         (Place::Local(from), Place::Replica(target, path)) => {
-            Container::of(client, global, target, container).await?.copy_in(client, from, &path).await?;
+            Container::of(client, global, target, container).await?.copy_in(client, &from, &path).await?;
         }
         (Place::Local(_), Place::Local(_)) => {
             let failure = Failure::new("neither path is in a replica");
@@ -79,7 +79,7 @@ pub async fn run(client: &mut Client, global: &Global, args: args::Cp) -> Result
     Ok(Code::Done)
 }
 
-struct Container {
+pub(super) struct Container {
     start: v1::ExecStart,
 }
 
@@ -97,7 +97,7 @@ impl Ended {
 
 impl Container {
     /// Selects a container. A service with several replicas is ambiguous.
-    async fn of(
+    pub(super) async fn of(
         client: &mut Client,
         global: &Global,
         target: Target,
@@ -132,6 +132,11 @@ impl Container {
         Ok(Container { start: v1::ExecStart { container, ..exec_stream::start(&key, replica) } })
     }
 
+    /// Returns the container in which a command would run.
+    pub(super) fn of_command(start: &v1::ExecStart) -> Container {
+        Container { start: v1::ExecStart { tty: false, attach: false, ..start.clone() } }
+    }
+
     /// Performs an operation as root, which can read and set all owners.
     async fn exec(&self, client: &mut Client, operation: Operation) -> Result<ExecStream, Failure> {
         let command: &[&str] = match &operation {
@@ -147,10 +152,9 @@ impl Container {
         Ok(exec_stream::open(client, proto::exec::first(start, settings)).await?)
     }
 
-    async fn copy_out(&self, client: &mut Client, path: &str, to: PathBuf) -> Result<(), Failure> {
-        let (parent, name) = split(path);
+    pub(super) async fn copy_out(&self, client: &mut Client, path: &str, to: PathBuf) -> Result<(), Failure> {
         // Only a folder can get the content of a folder.
-        let is_created = name == "." && !to.exists();
+        let is_created = split(path).1 == "." && !to.exists();
         if is_created {
             std::fs::create_dir(&to).or_cannot("write", &to)?;
         }
@@ -158,7 +162,7 @@ impl Container {
         if !renamed.folder.is_dir() {
             return Err(Failure::new(format!("the folder {} does not exist", renamed.folder.display())));
         }
-        let copied = self.unpack_into(client, [&parent, &name], path, renamed).await;
+        let copied = self.read_archive(client, path, move |archive| unpack(archive, &renamed)).await;
         if is_created && copied.is_err() {
             // Fails if some files have been copied.
             let _ = std::fs::remove_dir(&to);
@@ -166,48 +170,69 @@ impl Container {
         copied?.or_cannot("write", &to)
     }
 
-    /// Copies a file or folder with this parent and name. The inner result is that of writing the copy.
-    async fn unpack_into(
+    /// Passes a tar archive of a file or folder to `read`, and returns its result.
+    pub(super) async fn read_archive<T: Send + 'static>(
         &self,
         client: &mut Client,
-        [parent, name]: [&str; 2],
         path: &str,
-        renamed: Renamed,
-    ) -> Result<std::io::Result<()>, Failure> {
-        let pack = Pack { directory: parent.to_owned(), name: name.to_owned() };
-        let ExecStream { input, output } = self.exec(client, Operation::Pack(pack)).await?;
+        read: impl FnOnce(Chunks) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (directory, name) = split(path);
+        let ExecStream { input, output } =
+            self.exec(client, Operation::Pack(Pack { directory, name })).await?;
         let (send, receive) = mpsc::channel(16);
-        let unpacking = tokio::task::spawn_blocking(move || unpack(Chunks::new(receive), &renamed));
+        let reading = tokio::task::spawn_blocking(move || read(Chunks::new(receive)));
         let ended = finish(output, Some(send)).await?;
         drop(input);
-        let unpacked = unpacking.await.or_fail("copying has failed")?;
+        let result = reading.await.or_fail("copying has failed")?;
         check(&ended, path)?;
-        Ok(unpacked)
+        Ok(result)
     }
 
-    async fn copy_in(&self, client: &mut Client, from: PathBuf, path: &str) -> Result<(), Failure> {
-        std::fs::symlink_metadata(&from).or_cannot("read", &from)?;
-        let is_folder = self.exec(client, Operation::TestDirectory(path.to_owned())).await?;
-        let is_folder = match finish(is_folder.output, None).await? {
-            Ended { code: 0, .. } => true,
-            Ended { code: 1, .. } => false,
-            ended => return check(&ended, path),
-        };
-        let Renamed { folder, name } = rename(Path::new(path), is_folder)?;
-        let own_name = match names_content(&from) {
+    pub(super) async fn is_folder(&self, client: &mut Client, path: &str) -> Result<bool, Failure> {
+        let test = self.exec(client, Operation::TestDirectory(path.to_owned())).await?;
+        match finish(test.output, None).await? {
+            Ended { code: 1, .. } => Ok(false),
+            ended => check(&ended, path).map(|()| true),
+        }
+    }
+
+    pub(super) async fn copy_in(&self, client: &mut Client, from: &Path, path: &str) -> Result<(), Failure> {
+        std::fs::symlink_metadata(from).or_cannot("read", from)?;
+        let Renamed { folder, name } = rename(Path::new(path), self.is_folder(client, path).await?)?;
+        let own_name = match names_content(from) {
             true => Some(PathBuf::new()),
-            false => std::path::absolute(&from).or_cannot("read", &from)?.file_name().map(PathBuf::from),
+            false => std::path::absolute(from).or_cannot("read", from)?.file_name().map(PathBuf::from),
         };
         let name = name.or(own_name).ok_or_else(|| Failure::new("a file system cannot be copied"))?;
-        let folder = folder.to_string_lossy().into_owned();
+        self.write_archive(client, folder.to_string_lossy().into_owned(), from, name).await
+    }
+
+    /// Copies a local file or folder into a folder of the container, under a relative path.
+    pub(super) async fn write_archive(
+        &self,
+        client: &mut Client,
+        folder: String,
+        from: &Path,
+        name: PathBuf,
+    ) -> Result<(), Failure> {
+        let path = Path::new(&folder).join(&name);
         let ExecStream { input, output } = self.exec(client, Operation::Unpack(folder)).await?;
-        let source = from.clone();
+        let source = from.to_owned();
         let packing = tokio::task::spawn_blocking(move || pack(&source, &name, input));
         let ended = finish(output, None).await?;
         let packed = packing.await.or_fail("copying has failed")?;
         // After a failure, the container has also stopped to read.
-        check(&ended, path)?;
-        packed.or_cannot("read", &from)
+        check(&ended, &path.to_string_lossy())?;
+        packed.or_cannot("read", from)
+    }
+
+    /// Unpacks the tar archive of the standard input in a folder.
+    pub(super) async fn unpack_input(&self, client: &mut Client, folder: &str) -> Result<(), Failure> {
+        let ExecStream { input, output } = self.exec(client, Operation::Unpack(folder.to_owned())).await?;
+        let sender = input.clone();
+        tokio::spawn(async move { sender.send_all(tokio::io::stdin()).await });
+        check(&finish(output, None).await?, folder)
     }
 }
 

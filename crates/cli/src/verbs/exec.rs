@@ -75,19 +75,37 @@ pub(super) async fn connect_streams(
     settings: v1::ExecSettings,
 ) -> Result<ExitCode, Failure> {
     let (tty, interactive) = (start.tty, start.stdin);
-    // Before the size is read, so that no change is missed.
-    let resized = tty.then(|| signal(SignalKind::window_change()).ok()).flatten();
-    let first =
-        proto::exec::first(v1::ExecStart { size: if tty { size() } else { None }, ..start }, settings);
+    let mut stream = open(client, key, start, settings).await?;
+    forward(&mut stream, tty, interactive).await
+}
+
+pub(super) async fn open(
+    client: &mut Client,
+    key: ServiceKey,
+    start: v1::ExecStart,
+    settings: v1::ExecSettings,
+) -> Result<ExecStream, Failure> {
+    let size = if start.tty { size() } else { None };
+    let first = proto::exec::first(v1::ExecStart { size, ..start }, settings);
     let has_settings = matches!(first, Input::StartWith(_));
-    let ExecStream { input, mut output } = match exec_stream::open(client, first).await {
-        Ok(stream) => stream,
+    match exec_stream::open(client, first).await {
+        Ok(stream) => Ok(stream),
         Err(status) if has_settings && proto::reason::reason(&status) == Some(Reason::Invalid) => {
             let help = "--user, --env and --workdir require servers and agents with this version: see `wharf version`";
-            return Err(Failure::from(status).help(help));
+            Err(Failure::from(status).help(help))
         }
-        Err(status) => return Err(query::explain_refusal(client, &[key], status).await.into()),
-    };
+        Err(status) => Err(query::explain_refusal(client, &[key], status).await.into()),
+    }
+}
+
+/// Connects a started command with the standard streams of this program, and returns its exit code.
+pub(super) async fn forward(
+    stream: &mut ExecStream,
+    tty: bool,
+    interactive: bool,
+) -> Result<ExitCode, Failure> {
+    let ExecStream { input, output } = stream;
+    let resized = tty.then(|| signal(SignalKind::window_change()).ok()).flatten();
     // Without --interactive, Ctrl-C is not passed to the command: it ends this program, and with it the command.
     let raw = if tty && interactive { Some(RawTerminal::enter()?) } else { None };
     if interactive {
@@ -98,12 +116,11 @@ pub(super) async fn connect_streams(
         tokio::spawn(send_resizes(resized, input.clone()));
     }
     let ended = tokio::select! {
-        ended = receive_output(&mut output, std::io::stdout()) => ended.map(ExitCode::from),
+        ended = receive_output(output, std::io::stdout()) => ended.map(ExitCode::from),
         // In raw mode, Ctrl-C is an ordinary key. Other signals must restore the terminal before the program ends.
         code = async { Ok(signals::termination()?.await) }, if raw.is_some() => code,
     };
     drop(raw);
-    drop(input);
     ended
 }
 
@@ -121,7 +138,7 @@ pub(super) fn environment(variables: &[args::Variable]) -> Result<Vec<String>, F
 }
 
 /// Returns the value of a variable in this program's environment; `None` if it is not set.
-fn local_value(name: &str) -> Result<Option<String>, Failure> {
+pub(super) fn local_value(name: &str) -> Result<Option<String>, Failure> {
     match std::env::var(name) {
         Ok(value) => Ok(Some(value)),
         Err(VarError::NotPresent) => Ok(None),
@@ -159,9 +176,13 @@ pub(super) async fn receive_output(
 }
 
 async fn send_resizes(mut resized: Signal, input: ExecInput) {
-    while resized.recv().await.is_some() {
+    // The size can have changed since the start of the command.
+    loop {
         if let Some(size) = size() {
             input.send(Input::Resize(size)).await;
+        }
+        if resized.recv().await.is_none() {
+            return;
         }
     }
 }

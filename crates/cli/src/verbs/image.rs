@@ -5,7 +5,7 @@ mod builder;
 mod exported;
 mod files;
 mod platforms;
-mod push;
+pub mod push;
 mod running;
 mod store;
 
@@ -54,10 +54,7 @@ pub async fn run(global: &Global, image: Image) -> Result<Code, Failure> {
             let client = &mut connect(global).await?;
             nodes::wait_until_known(client).await?;
             for reference in references {
-                let (namespace, name) = (global.namespace.to_string(), reference.clone());
-                let pulling = client.pull_image(v1::PullImageRequest { namespace, reference });
-                let pulled = transfer::show(&name, || "pulling on the nodes".to_owned(), pulling).await;
-                for image in pulled?.into_inner().images {
+                for image in pull(client, &global.namespace, reference, None).await? {
                     say(format_args!(
                         "pulled {} ({}) on node {}",
                         image.reference, image.digest, image.node_name
@@ -88,6 +85,19 @@ pub async fn run(global: &Global, image: Image) -> Result<Code, Failure> {
             Ok(Code::Done)
         }
     }
+}
+
+/// Pulls an image onto the nodes, and returns it for each of them. The namespace then has it under `name`.
+pub async fn pull(
+    client: &mut Client,
+    namespace: &model::Name,
+    reference: String,
+    name: Option<String>,
+) -> Result<Vec<v1::Image>, Failure> {
+    let shown = reference.clone();
+    let pulling =
+        client.pull_image(v1::PullImageRequest { namespace: namespace.to_string(), reference, name });
+    Ok(transfer::show(&shown, || "pulling on the nodes".to_owned(), pulling).await?.into_inner().images)
 }
 
 async fn load(client: &mut Client, path: PathBuf, name: Option<String>) -> Result<Code, Failure> {

@@ -64,7 +64,7 @@ use crate::{
 /// Runs a command of a user. Commands that read manifests connect after reading them, so that errors in
 /// files are reported without a server.
 pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
-    if matches!(verb, Verb::Run(_) | Verb::ComposeRun(_)) {
+    if matches!(verb, Verb::Run(_)) {
         // The output belongs to the command.
         be_quiet();
     }
@@ -75,12 +75,9 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Apply(args) => apply::run(global, args).await?,
         Verb::Diff(args) => diff::run(global, args).await?,
         Verb::Convert(args) => convert::run(global, &args)?,
-        Verb::Up(args) => project::up(global, args).await?,
+        Verb::Up(args) => return project::up(global, args).await,
         Verb::Down(args) => project::down(global, args).await?,
-        Verb::Compose(args) => {
-            let (global, verb) = project::resolve(global, args)?;
-            return Box::pin(run(&global, verb)).await;
-        }
+        Verb::Compose(args) => return Box::pin(project::compose(global, args)).await,
         Verb::Get(args) => {
             let args::Get { kind: KindName { kind, name }, mut objects } = args;
             objects.names.splice(0..0, name);
@@ -110,8 +107,6 @@ pub async fn run(global: &Global, verb: Verb) -> Result<ExitCode, Failure> {
         Verb::Logs(args) => logs::run(&mut connect(global).await?, global, args).await?,
         Verb::Exec(args) => return exec::run(global, args).await,
         Verb::Run(args) => return run::run(global, args).await,
-        Verb::ComposeRun(args) => return project::run::run(global, args).await,
-        Verb::Lifecycle(files, verb) => project::lifecycle::run(global, &files, verb).await?,
         Verb::Job(verb) => job::run(&mut connect(global).await?, global, verb).await?,
         Verb::Cp(args) => cp::run(&mut connect(global).await?, global, args).await?,
         Verb::PortForward(args) => port_forward::run(&mut connect(global).await?, global, args).await?,

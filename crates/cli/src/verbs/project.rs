@@ -1,150 +1,267 @@
-//! The commands for a whole Compose project: `up`, `down` and `compose`.
+//! The commands for a Compose project: `up`, `down`, and all of `wharf compose`. Start at [`compose`].
+//!
+//! Docker's words have Docker's meaning here. Where a cluster cannot give them that, the command says so or fails.
+//! Commands that deploy read the files. All others need only the namespace, and use the files for names if there are any.
 
+mod down;
+mod up;
+
+mod command;
+mod images;
+mod lifecycle;
+mod run;
+mod transfer;
+
+mod config;
+mod follow;
+mod lists;
+
+mod containers;
 pub mod folder;
-pub mod lifecycle;
-pub mod run;
+mod mounted;
 
-use std::time::Instant;
+use std::{collections::BTreeSet, process::ExitCode};
 
-use client::volumes;
-use compose::Translation;
-use model::{Declaration, Mode, Name, Service, ServiceDeclaration, ServiceKey};
+use clap::CommandFactory as _;
+use client::{
+    Client,
+    query::{self, StatusQuery},
+    status::ServiceView,
+};
+use model::{Name, Service, ServiceKey, Trigger};
 
+use self::up::Dialect;
+use super::{apply::origin::Origin, convert, previews};
 use crate::{
-    args::{self, ComposeVerb, Global, Verb, Waiting},
+    args::{
+        self, ComposeVerb, Global, OptionSource, ProjectFiles,
+        compose::{Create, Progress, Version},
+        target::Target,
+    },
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, projects},
-    output::{eprint, plan::kept_volume, say},
-    signals::Signals,
-    verbs::{
-        apply::{self, Deployed, Ownership, deployed::is_anonymous_of, origin},
-        delete, logs, volume,
-    },
+    output::{be_plain, be_quiet, print},
 };
 
-pub async fn up(global: &Global, mut args: args::Up) -> Result<Code, Failure> {
-    let mut input = manifests::read_project_for(global, &args.project, &args.services)?;
-    manifests::print_warnings(&input);
-    if !args.services.is_empty() {
-        args.services.iter_mut().for_each(|target| input.resolve_member(target));
-        input.select(&args.services)?;
-    }
-    input.pull(args.pull);
-    input.may_change_mounts = args.change_mounts;
-    input.may_take_over = args.take_over;
-    if args.no_build {
-        input.skip_builds();
-    }
-    let (global, began) = (global.in_namespace(input.namespace.clone()), Instant::now());
-    let client = &mut connect(&global).await?;
-    let ownership = Ownership { prune: args.remove_orphans, is_atomic: args.atomic, ..Ownership::default() };
-    let code =
-        apply::deploy(client, input, &ownership, &Waiting { wait: true, timeout: args.timeout }).await?;
-    if args.detach || args.wait || !code.is_deployed() {
-        return Ok(code);
-    }
-    let mut ctrl_c = Signals::ctrl_c()?;
-    eprint("following the logs until Ctrl-C\n");
-    tokio::select! {
-        ended = logs::run(client, &global, args::Logs::following(args.services, began.elapsed())) => {
-            ended.map(|_| code)
-        }
-        () = ctrl_c.next() => {
-            eprint("\nthe services continue to run; `wharf down` deletes them\n");
-            Ok(Code::Interrupted)
-        }
-    }
+/// The version of Compose whose commands `wharf compose` has. Scripts compare it with the one that they need.
+const COMPOSE_VERSION: &str = "5.0.0";
+
+/// Whether a command makes its changes, or only shows them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Apply,
+    DryRun,
+}
+
+pub async fn up(global: &Global, args: args::Up) -> Result<ExitCode, Failure> {
+    up::run(global, args, Dialect::Wharf, Mode::Apply).await
 }
 
 pub async fn down(global: &Global, args: args::Down) -> Result<Code, Failure> {
-    let mut input = manifests::read_project(global, &args.project)?;
-    let client = &mut connect(global).await?;
-    let (deployed, mut own) = (Deployed::read(client, &input.projects).await?, Vec::new());
-    for project in &input.projects {
-        apply::warn_of(&origin::Origin::new(project, &input).check(project, &input, &deployed)?);
-        own.extend(own_volumes(project, &deployed).into_iter().filter(|_| args.volumes));
-        let (orphans, staying): (Vec<_>, Vec<_>) =
-            deployed.orphans(project).into_iter().partition(|_| args.remove_orphans);
-        apply::warn_of(&Vec::from_iter(staying.iter().map(|it| apply::orphan_warning(&it.key))));
-        // `compose run` declares the services of inactive profiles without replicas.
-        let key = |name: &Name| ServiceKey { namespace: project.namespace.clone(), name: name.clone() };
-        let idle = project
-            .inactive
-            .iter()
-            .filter_map(|name| deployed.service(&key(name)))
-            .filter(|it| it.spec.mode == Mode::Replicated && it.spec.replicas == 0);
-        let declare =
-            |it: &Service| Declaration::Service(ServiceDeclaration::new(it.key.clone(), it.spec.clone()));
-        input.manifests.objects.extend(idle.chain(orphans).map(declare));
-    }
-    let code = delete::delete(global, args::Delete::of_existing(args.timeout), input.manifests).await?;
-    if code != Code::Done {
-        return Ok(code);
-    }
-    for found in volumes::list_again(client, Some(&input.namespace)).await?.volumes {
-        let key = &found.volume.key;
-        match (own.contains(&key.name), found.users().first()) {
-            (true, None) => volume::remove_volume(client, &found).await?,
-            (true, Some(user)) => say(format_args!("volume {key} is kept, because service {user} uses it")),
-            (false, None) => say(kept_volume(key)),
-            (false, Some(_)) => {}
-        }
-    }
-    Ok(code)
+    down::run(global, args, Mode::Apply).await
 }
 
-/// Returns the volumes that Compose would delete, unless they may be those of another project.
-///
-/// Projects in one namespace can have volumes and services with the same names. So in a namespace that is not named
-/// after the project, a volume counts only if the project's services mount it, and their application has no others.
-fn own_volumes(project: &Translation, deployed: &Deployed) -> Vec<Name> {
-    let named = project.named_volumes.iter().filter(|named| !named.is_external);
-    let mut names: Vec<Name> = named.map(|named| named.volume.clone()).collect();
-    let existing = deployed.volumes_in(&project.namespace).map(|found| &found.volume.key.name);
-    names.extend(existing.filter(|name| is_anonymous_of(project, name)).cloned());
-    if project.owns_namespace {
-        return names;
-    }
-    let services = deployed.services.iter().map(|found| found.service.clone());
-    let (declared, others): (Vec<Service>, Vec<Service>) =
-        services.partition(|it| project.knows(it.key.name.as_str()));
-    let application = |service: &Service| service.annotations.get(apply::ANNOTATION).cloned();
-    let is_alone = |service: &&Service| others.iter().all(|other| application(other) != application(service));
-    names.retain(|name| {
-        declared.iter().filter(is_alone).any(|own| own.spec.template.volumes().contains(name))
-    });
-    names
-}
-
-/// Returns the command that `wharf compose` stands for, with its global options.
-pub fn resolve(global: &Global, args: args::Compose) -> Result<(Global, Verb), Failure> {
-    let args::Compose { project, verb } = args;
-    let mut verb = match verb {
-        ComposeVerb::Up(args) => Verb::Up(args),
-        ComposeVerb::Down(args) => Verb::Down(args),
-        ComposeVerb::Config(args) => Verb::Convert(args::Convert { only_checks: global.quiet, ..args }),
-        ComposeVerb::Ps(mut args) => {
-            // In Compose, `-a` adds containers that have ended, and no other projects.
-            args.objects.all_namespaces = false;
-            Verb::Ps(args)
-        }
-        ComposeVerb::Logs(args) => Verb::Logs(args),
-        ComposeVerb::Run(args) => Verb::ComposeRun(args::ComposeRun { project: project.clone(), ..args }),
-        ComposeVerb::Exec(args) => Verb::Exec(args),
-        ComposeVerb::Cp(args) => Verb::Cp(args),
-        ComposeVerb::Lifecycle(verb) => Verb::Lifecycle(project.clone(), verb),
-        ComposeVerb::Scale(args) => Verb::Scale(args),
+pub async fn compose(global: &Global, args: args::Compose) -> Result<ExitCode, Failure> {
+    set_output(&args);
+    let args::Compose { project: files, dry_run, version, verb, .. } = args;
+    let mode = if dry_run { Mode::DryRun } else { Mode::Apply };
+    let Some(verb) = verb.or(version.then(|| ComposeVerb::Version(Version::default()))) else {
+        return print_help();
     };
-    let mut global = global.clone();
-    if let Verb::Up(args::Up { project: own, .. })
-    | Verb::Down(args::Down { project: own, .. })
-    | Verb::Convert(args::Convert { project: own, .. }) = &mut verb
-    {
-        own.follow(project);
-    } else if global.named_namespace().is_none() && !matches!(verb, Verb::ComposeRun(_)) {
-        global.namespace = projects::namespace_of(&project)?;
-        global.sources.namespace = Some(args::OptionSource::CommandLine);
+    let code = match verb {
+        ComposeVerb::Up(mut args) => {
+            args.project.follow(files);
+            return up::run(global, args, Dialect::Compose, mode).await;
+        }
+        ComposeVerb::Create(Create { services, creation }) => {
+            let args = args::Up { services, creation, project: files, no_start: true, ..Default::default() };
+            return up::run(global, args, Dialect::Compose, mode).await;
+        }
+        ComposeVerb::Scale(args) => return up::scale(global, files, args, mode).await,
+        ComposeVerb::Down(mut args) => {
+            args.project.follow(files);
+            down::run(global, args, mode).await?
+        }
+        ComposeVerb::Config(mut args) => {
+            args.project.follow(files);
+            config::run(global, args)?
+        }
+        ComposeVerb::Convert(mut args) => {
+            args.project.follow(files);
+            convert::run(global, &args)?
+        }
+        ComposeVerb::Version(args) => print_version(&args)?,
+        ComposeVerb::Ls(args) => lists::projects(&mut connect(global).await?, global, args).await?,
+        ComposeVerb::Ps(args) => lists::ps(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Top(args) => lists::top(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Stats(args) => lists::stats(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Port(args) => lists::port(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Images(args) => lists::images(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Volumes(args) => lists::volumes(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Logs(args) => follow::logs(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Events(args) => follow::events(Project::open(global, files).await?, args).await?,
+        _ if mode == Mode::DryRun => {
+            return Err(Failure::new("only up, create, scale and down have a dry run; nothing was changed"));
+        }
+        ComposeVerb::Pull(args) => images::pull(global, &files, args).await?,
+        ComposeVerb::Build(args) => images::build(global, &files, args).await?,
+        ComposeVerb::Push(args) => images::push(global, &files, args).await?,
+        ComposeVerb::Run(args) => return run::run(global, files, *args).await,
+        ComposeVerb::Exec(args) => return command::exec(Project::open(global, files).await?, args).await,
+        ComposeVerb::Wait(args) => return follow::wait(Project::open(global, files).await?, args).await,
+        ComposeVerb::Cp(args) => transfer::cp(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Rm(args) => down::remove(Project::open(global, files).await?, args).await?,
+        ComposeVerb::Lifecycle(verb) => lifecycle::run(Project::open(global, files).await?, verb).await?,
+    };
+    Ok(code.into())
+}
+
+fn set_output(args: &args::Compose) {
+    match if args.no_ansi { clap::ColorChoice::Never } else { args.ansi } {
+        clap::ColorChoice::Auto => {}
+        clap::ColorChoice::Always => anstream::ColorChoice::Always.write_global(),
+        clap::ColorChoice::Never => {
+            anstream::ColorChoice::Never.write_global();
+            be_plain();
+        }
     }
-    Ok((global, verb))
+    match args.progress {
+        Progress::Auto => {}
+        Progress::Plain => be_plain(),
+        Progress::Quiet => be_quiet(),
+    }
+}
+
+/// Scripts call `docker compose` without a command to find out whether it exists.
+fn print_help() -> Result<ExitCode, Failure> {
+    let mut grammar = args::Args::command();
+    grammar.build();
+    let help = grammar.find_subcommand_mut("compose").map(|command| command.render_help().to_string());
+    print(&help.unwrap_or_default()).map(|()| ExitCode::SUCCESS)
+}
+
+fn print_version(args: &Version) -> Result<Code, Failure> {
+    print(&match args.format.as_deref() {
+        _ if args.short => format!("{COMPOSE_VERSION}\n"),
+        Some("json") => format!("{}\n", serde_json::json!({ "version": format!("v{COMPOSE_VERSION}") })),
+        Some(_) | None => {
+            format!("Docker Compose version v{COMPOSE_VERSION}, as implemented by wharf {}\n", version::get())
+        }
+    })?;
+    Ok(Code::Done)
+}
+
+/// A project as the cluster has it when a command begins.
+struct Project {
+    /// The options, with the namespace of the project.
+    global: Global,
+    files: ProjectFiles,
+    /// `None` without files, or with invalid ones.
+    loaded: Option<compose::Project>,
+    client: Client,
+    services: Vec<ServiceView>,
+    now: model::Timestamp,
+}
+
+impl Project {
+    async fn open(global: &Global, files: ProjectFiles) -> Result<Project, Failure> {
+        let mut global = global.clone();
+        let loaded = projects::load_if_valid(&files);
+        if global.named_namespace().is_none() {
+            // Standard input can be read only once.
+            let of_files = loaded.as_ref().and_then(|project| compose::namespace_name(&project.name));
+            global.namespace = of_files.map_or_else(|| projects::namespace_of(&files), Ok)?;
+            global.sources.namespace = Some(OptionSource::CommandLine);
+        }
+        let mut client = connect(&global).await?;
+        let status = query::status(&mut client, StatusQuery::namespace(&global.namespace)).await?;
+        previews::note_expiry(&mut client, [global.namespace.clone()].into()).await;
+        Ok(Project { global, files, loaded, client, services: status.services, now: status.now })
+    }
+
+    /// Iterates over the names of the services in the files, in all profiles.
+    fn written_names(&self) -> impl Iterator<Item = &str> {
+        let maps = self
+            .loaded
+            .iter()
+            .flat_map(|project| project.root.get("services").into_iter().chain([&project.inactive]));
+        maps.flat_map(compose::Node::entries).map(|(name, _)| name)
+    }
+
+    /// Returns the name in the files, such as `my_db` for `my-db`.
+    fn written_name(&self, name: &Name) -> Option<&str> {
+        self.written_names().find(|written| compose::service_name(written).as_ref() == Some(name))
+    }
+
+    /// Returns the deployed service that has a name, and the container if the name is that of a sidecar.
+    fn find(&self, target: &Target) -> Option<(&ServiceView, Option<Name>)> {
+        let (key, name) = (target.key(&self.global.namespace), &target.service);
+        let neighbours = || self.services.iter().filter(|found| found.service.key.namespace == key.namespace);
+        let named = neighbours().find(|found| found.service.key == key);
+        let found =
+            named.or_else(|| neighbours().find(|found| query::has_member(&found.service.spec, name)))?;
+        let is_sidecar = found.service.spec.template.sidecars.iter().any(|sidecar| sidecar.name == *name);
+        Some((found, is_sidecar.then(|| name.clone())))
+    }
+
+    /// Returns the target with the name of its service in wharf, and its container if that is a sidecar.
+    fn resolve(&self, target: Target) -> (Target, Option<String>) {
+        match self.find(&target) {
+            Some((found, sidecar)) => (
+                Target { service: found.service.key.name.clone(), ..target },
+                sidecar.map(|name| name.to_string()),
+            ),
+            None => (target, None),
+        }
+    }
+
+    /// Refuses names that neither the cluster nor the files have.
+    async fn check_names(&mut self, targets: &[Target]) -> Result<(), Failure> {
+        let is_unknown =
+            |target: &&Target| self.find(target).is_none() && self.written_name(&target.service).is_none();
+        match targets.iter().find(is_unknown) {
+            Some(target) => {
+                Err(query::unknown_service(&mut self.client, &target.key(&self.global.namespace))
+                    .await
+                    .into())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the services that a command without names changes: those of the active profiles, and the jobs that
+    /// deploys run. Without files, or with `orphans`, the origins that deploys have recorded decide.
+    fn whole(&self, orphans: bool) -> Result<BTreeSet<ServiceKey>, Failure> {
+        let given = projects::given_name(&self.files).filter(|_| self.files.files.is_empty());
+        let name = match self.loaded.as_ref().map(|project| project.name.clone()).or(given) {
+            Some(name) => name,
+            None => manifests::load_project(&self.files, &[])?.name,
+        };
+        let active = self.loaded.as_ref().and_then(|project| project.root.get("services"));
+        let is_meant = |service: &&Service| {
+            let mut written = active.into_iter().flat_map(compose::Node::entries);
+            let is_member = written
+                .any(|(name, _)| compose::service_name(name).as_ref() == Some(&service.key.name))
+                || (orphans || active.is_none())
+                    && Origin::of(service).is_some_and(|origin| origin.project == name);
+            is_member
+                && service.run_of().is_none()
+                && service.deleting_since.is_none()
+                && service.spec.mode.as_job().is_none_or(|job| job.trigger == Trigger::Change)
+        };
+        let services = self.services.iter().map(|found| &found.service);
+        Ok(services.filter(is_meant).map(|service| service.key.clone()).collect())
+    }
+
+    /// Returns the deployed ones of these services, or all for no names.
+    fn select(&self, targets: &[Target]) -> Vec<&ServiceView> {
+        let named =
+            Vec::from_iter(targets.iter().filter_map(|target| Some(&self.find(target)?.0.service.key)));
+        let is_named = |found: &ServiceView| {
+            named.contains(&&found.service.key)
+                || found.service.run_of().is_some_and(|key| named.contains(&&key))
+        };
+        self.services.iter().filter(|found| targets.is_empty() || is_named(found)).collect()
+    }
 }

@@ -1,10 +1,11 @@
 //! `wharf run`: runs a command in a container of its own.
 //!
-//! The container is the attempt of an attached run: of a temporary job for an image, or of the service or job in
+//! The container is the attempt of an attached run: of a temporary job, or of the service or job in
 //! `--from`. It waits until this program adds the command as `wharf exec` does, and ends with that command or its
 //! connection. The cluster also ends a run to which nobody attaches, so nothing stays behind if this program is killed.
 
-mod start;
+pub(super) mod binds;
+pub(super) mod start;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -14,14 +15,15 @@ use client::{
     query::{self, StatusQuery},
 };
 use model::{
-    Declaration, Halt, Mode, Mount, Name, RunCause, RunNumber, Service, ServiceKey, Trigger,
+    Declaration, Halt, Mode, Mount, Name, ObjectKey, RunCause, RunNumber, ServiceKey, ServiceSpec, Trigger,
     volume_names::is_anonymous,
 };
-use proto::v1::{self, replica_selector::Replica};
+use proto::v1::{self, exec_settings::Lifetime, replica_selector::Replica};
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{apply, exec};
+use self::binds::Bind;
+use super::{apply, cp, exec};
 use crate::{
     args::{self, Global},
     connect::connect,
@@ -37,24 +39,26 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The job or run that this command has created in the cluster, and removes at its end.
 enum Created {
     Nothing,
-    Job(ServiceKey),
+    /// A job with its own configs and secrets.
+    Job(Vec<ObjectKey>),
     /// A run with this idempotency key, also while its request is not answered yet.
     Run(ServiceKey, u64),
 }
 
 /// A command with the container in which it runs.
-pub(super) struct Attached<'a> {
-    pub source: Source<'a>,
+pub(super) struct Attached {
+    pub source: Source,
     pub command: Vec<String>,
     pub settings: v1::ExecSettings,
     pub tty: bool,
     pub stdin: bool,
+    pub binds: Vec<Bind>,
 }
 
-pub(super) enum Source<'a> {
+pub(super) enum Source {
     Service(ServiceKey),
-    /// The image and the limits of the command line, in a namespace.
-    Image(&'a args::Run, &'a Name),
+    /// A job with [`Trigger::Attach`], and its declarations.
+    Job(ServiceKey, Vec<Declaration>),
 }
 
 pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> {
@@ -64,21 +68,19 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
         v1::ExecSettings { env: exec::environment(&args.env).map_err(exec::not_run)?, ..Default::default() };
     let source = match &args.from {
         Some(target) => Source::Service(lookup::key(client, global, target).await),
-        None => Source::Image(&args, &global.namespace),
+        None => temporary_job(&global.namespace, &args).map_err(exec::not_run)?,
     };
-    attach(
-        client,
-        Attached { source, command: args.command(), settings, tty: args.tty, stdin: args.interactive },
-    )
-    .await
+    let (command, binds) = (args.command(), Vec::new());
+    let wanted = Attached { source, command, settings, tty: args.tty, stdin: args.interactive, binds };
+    attach(client, wanted).await.map_err(exec::not_run)
 }
 
-pub(super) async fn attach(client: &mut Client, wanted: Attached<'_>) -> Result<ExitCode, Failure> {
+pub(super) async fn attach(client: &mut Client, wanted: Attached) -> Result<ExitCode, Failure> {
     let mut interrupt = Signals::ctrl_c()?;
     let terminated = signals::termination()?;
     let mut created = Created::Nothing;
     let ended = tokio::select! {
-        ended = run_attached(client, wanted, &mut created) => ended.map_err(exec::not_run),
+        ended = run_attached(client, wanted, &mut created) => ended,
         () = interrupt.next() => Ok(Code::Interrupted.into()),
         code = terminated => Ok(code),
     };
@@ -89,26 +91,24 @@ pub(super) async fn attach(client: &mut Client, wanted: Attached<'_>) -> Result<
 
 async fn run_attached(
     client: &mut Client,
-    wanted: Attached<'_>,
+    wanted: Attached,
     created: &mut Created,
 ) -> Result<ExitCode, Failure> {
-    let Attached { source, command, settings, tty, stdin } = wanted;
-    let random = super::job::random_key()?;
+    let Attached { source, command, mut settings, tty, stdin, binds } = wanted;
     let (key, run) = match &source {
         Source::Service(key) => {
-            let key = key.clone();
+            let random = super::job::random_key()?;
             *created = Created::Run(key.clone(), random);
-            let run = start_run(client, &key, random).await?;
-            warn_of_own_volumes(&query::service(client, &key).await?.service);
-            (key, run)
+            let run = start_run(client, key, random).await?;
+            let service = query::service(client, key).await?.service;
+            warn_of_own_volumes(key, &service.spec);
+            (key.clone(), run)
         }
-        Source::Image(args, namespace) => {
-            let name = format!("run-{:012x}", random >> 16).parse().or_fail("the job has no valid name")?;
-            let key = ServiceKey { namespace: (*namespace).clone(), name };
-            let job = temporary_job(&key, args)?;
-            *created = Created::Job(key.clone());
-            declare(client, &job).await?;
-            (key, RunNumber(1))
+        Source::Job(key, declarations) => {
+            // A refused job may have the name of another one, which must not be removed.
+            declare(client, declarations).await?;
+            *created = Created::Job(declarations.iter().map(Declaration::key).collect());
+            (key.clone(), RunNumber(1))
         }
     };
     let replica = start::wait(client, &key, run).await?;
@@ -119,7 +119,15 @@ async fn run_attached(
         attach: true,
         ..exec_stream::start(&key, Some(v1::ReplicaSelector { replica: Some(Replica::Id(replica.0)) }))
     };
-    let code = exec::connect_streams(client, key.clone(), start, settings).await?;
+    if !binds.is_empty() {
+        settings.set_lifetime(Lifetime::Staged);
+    }
+    let container = cp::Container::of_command(&start);
+    let mut stream = exec::open(client, key.clone(), start, settings).await?;
+    let copied = binds::copy_in(client, &container, &mut stream, binds).await?;
+    let code = exec::forward(&mut stream, tty, stdin).await?;
+    binds::copy_back(client, &container, copied).await?;
+    drop(stream);
     // The run has ended with its command. A cancellation could replace its result.
     if let Created::Run(..) = created {
         *created = Created::Nothing;
@@ -133,7 +141,7 @@ async fn run_attached(
 }
 
 /// Names the volumes that a run lacks. As under Docker, it is no surprise for anonymous ones.
-fn warn_of_own_volumes(Service { key, spec, .. }: &Service) {
+pub(super) fn warn_of_own_volumes(key: &ServiceKey, spec: &ServiceSpec) {
     for mount in &spec.template.main.mounts {
         if let Mount::Volume { name, target, shared: false, .. } = mount
             && !is_anonymous(name)
@@ -151,7 +159,7 @@ async fn stop_reason(
     client: &mut Client,
     key: &ServiceKey,
     run: RunNumber,
-    source: &Source<'_>,
+    source: &Source,
 ) -> Option<String> {
     let answer = query::status(client, StatusQuery::named([key])).await.ok()?;
     match answer.service(key).filter(|found| found.service.deleting_since.is_none()) {
@@ -173,7 +181,10 @@ async fn start_run(client: &mut Client, key: &ServiceKey, random: u64) -> Result
 }
 
 /// Returns a job that gets one attached run, and is then removed.
-fn temporary_job(key: &ServiceKey, args: &args::Run) -> Result<Vec<Declaration>, Failure> {
+fn temporary_job(namespace: &Name, args: &args::Run) -> Result<Source, Failure> {
+    let name = format!("run-{:012x}", super::job::random_key()? >> 16);
+    let key =
+        ServiceKey { namespace: namespace.clone(), name: name.parse().or_fail("the job has no valid name")? };
     let image = args.image();
     let limits = [("cpu", &args.cpus), ("memory", &args.memory)];
     let resources: serde_json::Map<_, _> = limits
@@ -195,10 +206,10 @@ fn temporary_job(key: &ServiceKey, args: &args::Run) -> Result<Vec<Declaration>,
             job.trigger = Trigger::Attach;
         }
     }
-    Ok(manifests.objects)
+    Ok(Source::Job(key, manifests.objects))
 }
 
-async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure> {
+pub(super) async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure> {
     let request: v1::ApplyRequest = job.iter().collect();
     let results = client.apply(request).await?.into_inner().results;
     // A server of an earlier version stores a service without replicas instead.
@@ -209,8 +220,8 @@ async fn declare(client: &mut Client, job: &[Declaration]) -> Result<(), Failure
 async fn remove(client: &mut Client, created: Created) -> Result<(), Failure> {
     match created {
         Created::Nothing => {}
-        Created::Job(key) => {
-            client.delete(v1::DeleteRequest { services: vec![(&key).into()], ..Default::default() }).await?;
+        Created::Job(objects) => {
+            client.delete(v1::DeleteRequest::from_iter(&objects)).await?;
         }
         Created::Run(service, key) => {
             let runs = query::service(client, &service).await?.service.runs;

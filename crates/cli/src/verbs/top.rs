@@ -55,7 +55,11 @@ async fn render(client: &mut Client, global: &Global, args: &args::Top) -> Resul
             };
             let measured = client.measure(v1::MeasureRequest { namespaces }).await?.into_inner().replicas;
             let used = measured.into_iter().map(|used| (ReplicaId(used.replica), used)).collect();
-            replicas(&query::status(client, query).await?, &used, &args.list)?
+            let mut answer = query::status(client, query).await?;
+            answer
+                .services
+                .retain(|found| args.only.as_ref().is_none_or(|only| only.contains(&found.service.key)));
+            replicas(&answer, &used, &args.list)?
         }
         TopKind::Routes => return routes::render(client, global, args).await,
     };

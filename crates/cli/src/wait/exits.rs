@@ -135,11 +135,16 @@ impl ExitReporter {
         let Some(found) = answer.service(service) else { return Vec::new() };
         let rollout = &found.service.rollout;
         let revision = match target {
-            WaitTarget::Runs { generation, revision, .. } if rollout.generation >= *generation => {
+            WaitTarget::Runs { generation, revision, .. }
+            | WaitTarget::Starts { generation, revision, .. }
+                if rollout.generation >= *generation =>
+            {
                 Some(*revision)
             }
             WaitTarget::Available { .. } => None,
-            WaitTarget::Runs { .. } | WaitTarget::Gone { .. } => return Vec::new(),
+            WaitTarget::Runs { .. } | WaitTarget::Starts { .. } | WaitTarget::Gone { .. } => {
+                return Vec::new();
+            }
         };
         self.awaited.insert(service.clone(), revision.unwrap_or(found.service.revision));
         let since = match rollout.phase {

@@ -16,7 +16,7 @@ mod dry_run;
 mod hidden_domains;
 mod moved_routes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use manifest::Manifests;
 use model::{Declaration, ObjectKey, ServiceKey, Volume};
@@ -48,6 +48,8 @@ pub struct Deployment {
     expected: Option<Expected>,
     /// The warnings of the caller, which follow those of the plan.
     pub warnings: Vec<String>,
+    /// The scripts that the caller runs again after the apply.
+    pub started_later: BTreeSet<ServiceKey>,
 }
 
 impl Deployment {
@@ -80,7 +82,16 @@ impl Deployment {
         let plan = plan.map_err(|failure| pruning.iter().fold(failure, |failure, it| it.explain(failure)))?;
         let (mut origins, changed) = (options.origins.clone(), plan.changed_services());
         origins.retain(|key, _| options.takes_over || changed.contains(key));
-        Ok(Deployment { plan, origins, application, known, pruning, expected, warnings: Vec::new() })
+        Ok(Deployment {
+            plan,
+            origins,
+            application,
+            known,
+            pruning,
+            expected,
+            warnings: Vec::new(),
+            started_later: BTreeSet::new(),
+        })
     }
 
     /// Iterates over the objects that [`Deployment::prune`] is to delete.

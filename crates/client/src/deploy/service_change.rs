@@ -180,10 +180,11 @@ impl ServiceChange {
                 self.declared.as_ref().is_some_and(|new| !new.stays_stopped) && self.has_changes()
             });
         let resumed = halt.map(|halt| format!("note: {key} is {halt}, and the deploy ends that"));
-        mounts.filter_map(note).chain(self.script_note()).chain(resumed).collect()
+        mounts.filter_map(note).chain(resumed).collect()
     }
 
-    fn script_note(&self) -> Option<String> {
+    /// Returns a note if the apply does not run an ended script or job again.
+    pub fn script_note(&self) -> Option<String> {
         let is_left = !self.result.rollout && self.result.paused_revision.is_none();
         let (key, spent) = (&self.key, self.previous.as_ref().filter(|_| is_left)?.spent_slots());
         let command = match self.resolved.as_ref()?.mode.as_job() {

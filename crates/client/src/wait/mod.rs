@@ -41,7 +41,7 @@ pub enum Outcome {
     RouteFailed,
 }
 
-/// A failure that becomes the result if it lasts for `patience`.
+/// A state, usually a failure, that becomes the result if it lasts for `patience`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Doubt {
     pub patience: Duration,
@@ -72,6 +72,9 @@ impl Step {
 pub enum WaitTarget {
     /// The spec of this generation is running.
     Runs { service: ServiceKey, generation: Generation, revision: RevisionNumber },
+    /// Like `Runs`, but the replicas of a first deploy only have to keep running for `minReady`, ready or not. Scripts
+    /// initialize programs whose health checks pass only afterwards.
+    Starts { service: ServiceKey, generation: Generation, revision: RevisionNumber },
     /// All replicas are available, of any revision. A rollout that awaits a decision does not end the wait.
     Available { service: ServiceKey },
     /// The service is deleted.
@@ -87,6 +90,7 @@ impl WaitTarget {
     pub fn service(&self) -> &ServiceKey {
         match self {
             WaitTarget::Runs { service, .. }
+            | WaitTarget::Starts { service, .. }
             | WaitTarget::Available { service }
             | WaitTarget::Gone { service } => service,
         }
@@ -95,7 +99,7 @@ impl WaitTarget {
     /// Suggests a command with which users can continue to watch the target.
     pub fn follow_up_advice(&self) -> String {
         match self {
-            WaitTarget::Runs { service, .. } => {
+            WaitTarget::Runs { service, .. } | WaitTarget::Starts { service, .. } => {
                 format!("follow the rollout with `wharf rollout status {service} --wait`")
             }
             WaitTarget::Available { .. } => "`wharf get services -A` shows the ready replicas".to_owned(),

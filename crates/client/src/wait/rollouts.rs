@@ -16,7 +16,7 @@ use model::{
 use super::{Doubt, Outcome, Step, Verdict, WaitTarget, leftovers, runs};
 use crate::{
     display,
-    status::{ClusterStatus, NodeView, ServiceView, Waiting},
+    status::{ClusterStatus, NodeView, ReplicaView, ServiceView, Waiting},
     text::{count, lines},
 };
 
@@ -42,8 +42,14 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
         (WaitTarget::Gone { .. }, None) => Verdict::Ended(Outcome::Done, "deleted".to_owned()),
         (WaitTarget::Gone { .. }, Some(found)) => evaluate_deletion(found),
         (WaitTarget::Available { .. }, Some(found)) => evaluate_availability(found),
-        (WaitTarget::Runs { .. } | WaitTarget::Available { .. }, None) => {
+        (WaitTarget::Runs { .. } | WaitTarget::Starts { .. } | WaitTarget::Available { .. }, None) => {
             Verdict::Ended(Outcome::Superseded, "was deleted in the meantime".to_owned())
+        }
+        (WaitTarget::Starts { service, generation, revision }, Some(found)) => {
+            match evaluate(&WaitTarget::runs(service.clone(), generation.0, revision.0), Some(found), nodes) {
+                Verdict::Open(step, None) => Verdict::Open(step, first_start(found, *revision)),
+                verdict => verdict,
+            }
         }
         (WaitTarget::Runs { generation, revision, .. }, Some(found)) => {
             let service = &found.service;
@@ -79,6 +85,23 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             }
         }
     }
+}
+
+/// Returns a success for a first deploy whose programs all run and have never exited, but are not all ready.
+fn first_start(found: &ServiceView, revision: RevisionNumber) -> Option<Doubt> {
+    let Service { spec, rollout, .. } = &found.service;
+    let runs = |view: &&ReplicaView| {
+        let main = view.observed.as_ref().and_then(display::main_container);
+        view.replica.revision == revision
+            && main.is_some_and(|main| main.pid().is_some() && main.restarts == 0)
+    };
+    let is_first = rollout.from.is_none_or(|from| from == revision) && rollout.to == revision;
+    let have_started = found.replicas.iter().filter(runs).count() as u32 >= found.wanted;
+    (is_first && have_started && found.ready < found.wanted).then(|| Doubt {
+        patience: Duration::from_millis(spec.update.min_ready.0),
+        outcome: Outcome::Done,
+        text: "has started, and is not ready yet; --wait waits for that".to_owned(),
+    })
 }
 
 fn evaluate_availability(found: &ServiceView) -> Verdict {

@@ -70,7 +70,9 @@ impl Inputs {
             }
             context.check()?;
             let listed = listed_files(&path, &variables).filter(|_| paths.is_empty());
-            paths.extend(listed.map_or_else(|| usual_files(&path, context), Ok)?);
+            let has_files = |folder: &&Path| !default_files(folder, request.files).is_empty();
+            let enclosing = request.paths.is_empty().then(|| path.ancestors().find(has_files)).flatten();
+            paths.extend(listed.map_or_else(|| usual_files(enclosing.unwrap_or(&path), context), Ok)?);
         }
         let directory = project_directory.unwrap_or_else(|| paths::folder(&paths[0]).to_owned());
         if uses_dot_env {

@@ -36,6 +36,11 @@ pub(super) fn expand(command: &mut Node, context: &mut Context<'_>) {
     command.value = words.iter().map(word).collect::<Option<_>>().map_or(Value::Null, Value::List);
 }
 
+/// Returns the words of a command, or the reason why it has none, which continues "this command".
+pub fn split_command(text: &str) -> Result<Vec<String>, &'static str> {
+    split(text).map(|(words, _)| words)
+}
+
 /// Whether a word contains a piece of a value between the characters that splitting removes.
 fn has_piece(word: &str, value: &str) -> bool {
     let mut pieces = value.split(|c: char| c.is_whitespace() || "\"'\\;&|<>".contains(c));

@@ -66,18 +66,16 @@ impl<'a> Images<'a> {
         container.set("image", self.built.get(&with_tag(&written)).unwrap_or(&written).as_str(), origin);
     }
 
-    /// Like Compose, an apply keeps the image that a service has. Swarm looks up the tag, and a build needs that too.
+    /// Like Compose, an apply takes the image that was last pulled or built. Swarm looks up the tag.
     pub(super) fn set_policy(&self, workload: &Workload<'a>, spec: &mut Draft<'a>) {
         let service = workload.owner;
-        let steps = workload.members().flat_map(|member| member.list("pre_start"));
-        let of_steps = steps.filter_map(|step| step.text_at("image")).map(str::to_owned);
-        let mut images = workload.members().map(|member| self.written_name(member)).chain(of_steps);
         match service.word("pull_policy") {
-            _ if images.any(|image| self.built.contains_key(&with_tag(&image))) => {}
             None if self.context.is_stack => {}
-            None => spec.set("imagePolicy", "keep", service),
+            None => spec.set("imagePolicy", "missing", service),
             Some((_, "always" | "build")) => {}
-            Some((field, "missing" | "if_not_present" | "never")) => spec.set("imagePolicy", "keep", field),
+            Some((field, "missing" | "if_not_present" | "never")) => {
+                spec.set("imagePolicy", "missing", field)
+            }
             Some((field, _)) => {
                 field.warn("each apply looks up the tag, and nothing is pulled between applies", "")
             }
@@ -143,8 +141,21 @@ fn read(context: &Context<'_>, service: Field<'_>, build: Field<'_>, image: Stri
                 .warn(format!("the build does not get `{source}`, which has no value on this machine"), ""),
         }
     }
+    let published = service.text_at("image").map(with_tag);
+    let is_always_built = service.text_at("pull_policy") == Some("build");
     let (service, at) = (service.key.to_owned(), build.node.key_place());
-    Build { service, image, context: folder, dockerfile, args, options, environment, at }
+    Build {
+        service,
+        image,
+        published,
+        is_always_built,
+        context: folder,
+        dockerfile,
+        args,
+        options,
+        environment,
+        at,
+    }
 }
 
 /// Returns the options that Docker, Podman and Buildah have in common.

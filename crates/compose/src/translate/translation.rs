@@ -69,6 +69,10 @@ pub struct Build {
     pub service: String,
     /// The reference that the objects use: in the cluster's registry, or without a registry.
     pub image: String,
+    /// The name in the `image` of the service, which `pull` and `push` look for in a registry.
+    pub published: Option<String>,
+    /// Whether the file asks for a build in each deploy, and not only for a missing image.
+    pub is_always_built: bool,
     /// An absolute folder, or a URL.
     pub context: String,
     pub dockerfile: Dockerfile,

@@ -163,7 +163,10 @@ authorized_calls! {
         async fn get_version(&self, request: Request<v1::GetVersionRequest>) -> Answer<v1::GetVersionResponse> {
             self.authorizer.read(request)?;
             let server_version = version::get().to_owned();
-            let feature_level = self.event_loop.local_view().level_of_requests().0;
+            let view = self.event_loop.local_view();
+            // Clients give Compose services the settings of level 23 unasked, which need all servers.
+            let usable = view.state.level().max(model::FeatureLevel::KEPT_FILES);
+            let feature_level = view.level_of_requests().min(usable).0;
             Ok(Response::new(v1::GetVersionResponse { server_version, feature_level }))
         }
     }

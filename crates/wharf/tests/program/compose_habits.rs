@@ -126,7 +126,8 @@ fn a_sidecar_is_found_by_its_name_and_can_become_a_service() {
     let joined = format!("{WEB}  side: {{image: 'app:1', volumes: [/own], network_mode: 'service:web'}}");
     let running = vec![changed(service("shop", completed()), |it| it.spec = translated(&joined))];
     let together = project(running.clone(), &joined);
-    together.check("compose ps side", 1, "it is a container of shop/web");
+    together.check("ps side", 1, "it is a container of shop/web");
+    together.check("compose ps side", 0, "STATUS");
     together.check("up -d side", 0, "shop/web runs");
     together.fake.stop();
     for (side, code, expected) in
@@ -153,9 +154,9 @@ fn tips_work_in_the_folder_and_a_quiet_config_prints_nothing() {
     for (line, code, expected) in [
         ("scale web 0", 0, "service shop/web scaled"),
         ("restart web", 0, "restarting service shop/web"),
-        ("compose pull", 1, "'wharf up -d --pull always'"),
-        ("compose down web", 1, "'wharf delete PROJECT/web'"),
-        ("compose logs --no-color", 1, "NO_COLOR"),
+        ("compose watch", 1, "'wharf compose up -d --build'"),
+        ("compose --dry-run stop", 1, "nothing was changed"),
+        ("compose version --short", 0, "5."),
         ("convert -q", 0, "kind: Service"),
     ] {
         project.check(line, code, expected);
@@ -163,6 +164,19 @@ fn tips_work_in_the_folder_and_a_quiet_config_prints_nothing() {
     let checked = project.run("compose config -q");
     assert_eq!((checked.code, checked.stdout.as_str()), (0, ""));
     project.fake.stop();
+}
+
+#[test]
+fn config_prints_a_compose_file_with_the_same_meaning() {
+    let file = "services: {web: {image: 'app:${TAG:-1}', command: echo $$HOME, environment: [N=1], ports: ['80:8']}}";
+    let original = project(Vec::new(), file);
+    let printed = original.run("compose config").stdout;
+    assert!(printed.contains("app:1") && printed.contains("target: 8"), "{printed}");
+    // The network has a name now, by which other projects can join it.
+    assert_eq!(ServiceSpec { networks: Vec::new(), ..translated(&printed) }, translated(file));
+    assert_eq!(original.run("compose config --services").stdout, "web\n");
+    assert_eq!(original.run("compose config --images").stdout, "app:1\n");
+    original.fake.stop();
 }
 
 #[test]

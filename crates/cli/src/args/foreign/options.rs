@@ -1,7 +1,7 @@
 //! Options of other tools that do not exist here, and what to do instead.
 
 /// A command, its options that are not accepted, and the advice about them.
-const OPTIONS: [(&str, &[&str], &str); 24] = [
+const OPTIONS: [(&str, &[&str], &str); 18] = [
     ("apply", &["-k", "--kustomize"], "use 'kustomize build FOLDER | wharf apply -f -'"),
     ("apply", &["-o", "--output"], "use 'wharf diff -f FILE -o json' before, or 'wharf get' afterwards"),
     ("apply", &["--prune"], "delete objects that have no manifest any more with 'wharf delete'"),
@@ -24,22 +24,16 @@ const OPTIONS: [(&str, &[&str], &str); 24] = [
         &["-d", "--detach", "-p", "--publish", "-v", "--volume"],
         "declare a service with 'wharf apply -f FILE'",
     ),
-    ("run", &["--build"], "omit it: only a service that runs keeps its image, until 'wharf up'"),
-    ("run", &["--service-ports"], "omit it: only services publish ports"),
-    ("up", &["--force-recreate"], "omit it, and use 'wharf restart SERVICE' afterwards"),
-    ("logs", &["--no-color"], "omit it: only terminals get colours, and none with NO_COLOR=1"),
-    ("up", &["--no-deps", "--no-recreate"], "omit it: services that have not changed are left alone"),
-    ("up", &["--scale"], "omit it, and use 'wharf scale SERVICE N' afterwards"),
-    ("down", &["--remove-orphans"], "omit it, and delete other services with 'wharf delete SERVICE'"),
-    ("down", &["--rmi"], "omit it, and use 'wharf image prune' afterwards"),
+    ("run", &["--build", "--no-deps", "-T"], "use 'wharf compose run'"),
+    ("logs", &["--no-color", "--no-log-prefix", "--until"], "use 'wharf compose logs'"),
     (
         "config",
         &["-f", "--format", "--profile", "--env-file"],
         "print a Compose project with 'wharf convert'",
     ),
-    ("config", &["--services", "--volumes", "--images"], "use 'wharf convert -o name'"),
+    ("config", &["--services", "--volumes", "--images"], "use 'wharf compose config'"),
     ("ps", &["-f", "--file"], "use 'wharf compose -f FILE ps'"),
-    ("exec", &["-T"], "omit it: there is a terminal only with -t"),
+    ("exec", &["-T"], "use 'wharf compose exec', or -i to pass the standard input"),
     ("run", &["--name"], "omit it: the container is removed after the command"),
     ("run", &["--entrypoint"], "write the program after the image"),
 ];

@@ -25,8 +25,15 @@ pub struct Deployed {
 
 impl Deployed {
     pub async fn read(client: &mut Client, projects: &[Translation]) -> Result<Deployed, Failure> {
+        Deployed::of_namespaces(client, projects.iter().map(|project| &project.namespace).collect()).await
+    }
+
+    pub async fn of_namespaces(
+        client: &mut Client,
+        namespaces: BTreeSet<&Name>,
+    ) -> Result<Deployed, Failure> {
         let mut all = Deployed::default();
-        for namespace in projects.iter().map(|project| &project.namespace).collect::<BTreeSet<_>>() {
+        for namespace in namespaces {
             let status = query::status(client, StatusQuery::namespace(namespace)).await?;
             all.now = status.now;
             all.services
@@ -36,8 +43,12 @@ impl Deployed {
         Ok(all)
     }
 
+    pub fn view(&self, key: &ServiceKey) -> Option<&ServiceView> {
+        self.services.iter().find(|found| found.service.key == *key)
+    }
+
     pub fn service(&self, key: &ServiceKey) -> Option<&Service> {
-        self.services.iter().map(|found| &found.service).find(|service| service.key == *key)
+        self.view(key).map(|found| &found.service)
     }
 
     pub fn volumes_in(&self, namespace: &Name) -> impl Iterator<Item = &VolumeView> + Clone {
@@ -50,7 +61,7 @@ impl Deployed {
             .services
             .iter()
             .map(|found| &found.service)
-            .filter(|it| it.key.namespace == project.namespace);
+            .filter(|it| it.key.namespace == project.namespace && it.run_of().is_none());
         let (known, others): (Vec<_>, Vec<_>) = all.partition(|it| project.knows(it.key.name.as_str()));
         let is_orphan = |other: &&Service| {
             let application = other.annotations.get(ANNOTATION);

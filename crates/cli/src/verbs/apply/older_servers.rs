@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::{Error, levels::unsupported};
-use model::{ContainerFiles, ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
+use model::{ContainerFiles, ImagePolicy, ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
 
 use super::deployed::Deployed;
 use crate::manifests::Input;
@@ -72,8 +72,13 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
 
 /// Removes the settings that need feature level 23.
 pub(super) fn omit_container_settings(input: &mut Input) {
+    let buildable = input.buildable.clone();
     for (_, service) in input.translated_mut() {
         let spec = &mut service.spec;
+        if spec.image_policy == ImagePolicy::Missing {
+            let is_built = spec.template.images().any(|image| buildable.contains(&image.reference));
+            spec.image_policy = if is_built { ImagePolicy::Always } else { ImagePolicy::Keep };
+        }
         (spec.update.await_upgrades, spec.update.fail_fast) = (false, false);
         spec.depends_on_optional.clear();
         spec.check_timing.clear();

@@ -27,7 +27,7 @@ const MAX_UNTRACKED: usize = 10;
 pub struct Origin {
     pub project: String,
     service: String,
-    folder: PathBuf,
+    pub folder: PathBuf,
     /// The path of the Git remote, followed by that of the folder in the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     repository: Option<String>,
@@ -37,6 +37,9 @@ pub struct Origin {
     /// Some of the mounted paths that Git does not track, relative to the folder. Another checkout may lack them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) untracked: Vec<String>,
+    /// The named volumes of the service that are not external, for a `down -v` without the files.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -54,6 +57,7 @@ impl Origin {
             project: project.name.clone(),
             service: String::new(),
             untracked: Vec::new(),
+            volumes: Vec::new(),
             folder: project.directory.to_string_lossy().into_owned().into(),
             repository: remote.map(|(url, folder)| format!("{}/{folder}", repository_name(&url))),
             environment: input
@@ -76,7 +80,14 @@ impl Origin {
         let listed: String = sources.filter_map(|(_, source)| list(&source.path)).collect();
         let paths = listed.split_terminator('\0').filter(|path| path.len() <= 200 && is_content(path));
         let untracked = paths.take(MAX_UNTRACKED).map(str::to_owned).collect();
-        serde_json::to_string(&Origin { service: service.to_string(), untracked, ..self.clone() })
+        let own = project.services().filter(|declared| declared.key.name == *service);
+        let mounted = Vec::from_iter(own.flat_map(|declared| declared.spec.template.volumes()));
+        let named = project
+            .named_volumes
+            .iter()
+            .filter(|named| !named.is_external && mounted.contains(&&named.volume));
+        let volumes = named.map(|named| named.volume.to_string()).collect();
+        serde_json::to_string(&Origin { service: service.to_string(), untracked, volumes, ..self.clone() })
             .unwrap_or_default()
     }
 

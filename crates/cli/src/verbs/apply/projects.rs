@@ -1,10 +1,14 @@
 //! Deployments of what a command has read, with the additional steps for Compose projects: builds, and their volumes.
 
-use std::{collections::BTreeMap, path::Path, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    process::Command,
+};
 
 use client::{Client, deploy::Deployment, levels::server_level, text::lines};
 use compose::Translation;
-use model::{Declaration, FeatureLevel, Kind, ObjectKey, ServiceKey};
+use model::{Declaration, Digest, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
@@ -18,7 +22,6 @@ use crate::{
     exit::{Code, Failure},
     manifests::Input,
     output::eprint,
-    signals,
     verbs::image::build,
     wait::WaitTarget,
 };
@@ -30,22 +33,52 @@ pub async fn deploy(
     ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let (ownership, warnings) = adapt(client, &mut input, ownership, Mode::Apply).await?;
-    let unpushed = unpushed(&input);
-    if !unpushed.is_empty() {
-        // All refusals come before a build, which can take minutes.
-        plan(client, input.clone(), &ownership, &unpushed).await?;
-        let interrupted = || Failure::new("interrupted; no service was changed").code(Code::Interrupted);
-        signals::with_cleanup(build::push_all(client, &input)).await?.ok_or_else(interrupted)??;
-    }
+    let (ownership, warnings) = prepare(client, &mut input, ownership).await?;
+    let only_started = std::mem::take(&mut input.only_started);
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     // They are the last lines of the output, and also precede a wait, which may be long or be killed.
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
     }
-    let result = super::execute(client, deployment, &ownership, waiting).await;
+    let result = super::execute(client, deployment, &ownership, waiting, &only_started).await;
     warn_of(&warnings);
     result
+}
+
+/// Does all that precedes an apply: adapts the projects to the cluster, and builds and pushes their images.
+pub async fn prepare(
+    client: &mut Client,
+    input: &mut Input,
+    ownership: &Ownership,
+) -> Result<(Ownership, Vec<String>), Failure> {
+    let (ownership, warnings) = adapt(client, input, ownership, Mode::Apply).await?;
+    let unpushed = unpushed(input);
+    if !unpushed.is_empty() {
+        // All refusals come before a build, which can take minutes.
+        let planned = plan(client, input.clone(), &ownership, &unpushed).await?;
+        if input.builds_only_missing {
+            skip_present_builds(input, &planned);
+        }
+        build::interruptible(build::push_all(client, input)).await?;
+    }
+    Ok((ownership, warnings))
+}
+
+/// Skips the builds of images that the cluster has. A dry run gives the others a digest of zeros.
+fn skip_present_builds(input: &mut Input, planned: &Deployment) {
+    let specs = planned.plan.services.iter().filter_map(|service| service.resolved.as_ref());
+    let images = specs.flat_map(|spec| spec.template.images());
+    let missing = Vec::from_iter(images.filter(|image| image.digest == Some(Digest::of_hash([0; 32]))));
+    let services =
+        |input: &Input| BTreeSet::from_iter(input.builds().map(|(_, build)| build.service.clone()));
+    let buildable = services(input);
+    input.retain_builds(|build| {
+        build.is_always_built || missing.iter().any(|image| image.reference == build.image)
+    });
+    let skipped = Vec::from_iter(&buildable - &services(input)).join(", ");
+    if !skipped.is_empty() {
+        eprint(&format!("note: the cluster has the image of {skipped}; --build builds it again\n"));
+    }
 }
 
 /// Like [`deploy`], for a caller that listens for signals and waits by itself. Returns the targets to wait for.
@@ -145,7 +178,7 @@ async fn adapt(
     let commits = BTreeMap::from_iter(
         input.projects.iter().filter_map(|it| Some((it.namespace.clone(), commit(&it.directory)?))),
     );
-    // A deploy starts the services that users have scaled to 0, like those that they have stopped.
+    // As under Docker, `up` starts a service that was scaled to 0.
     for (_, service) in input.translated_mut() {
         service.commit = commits.get(&service.key.namespace).cloned();
         service.keep_replicas &= deployed.service(&service.key).is_none_or(|it| it.spec.replicas > 0);

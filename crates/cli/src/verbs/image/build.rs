@@ -1,6 +1,6 @@
 //! Builds the images of Compose projects on this host, and pushes them into the cluster.
 //!
-//! Every apply builds. The builder's cache returns the same image for an unchanged context, so its digest stays, and the
+//! The builder's cache returns the same image for an unchanged context, so its digest stays, and the
 //! services do not change. Dropping the future of [`push_all`] stops the builder and removes all temporary files.
 
 use std::path::Path;
@@ -14,15 +14,16 @@ use model::PushedName;
 use owo_colors::OwoColorize;
 
 use super::{
-    builder::Builder,
+    builder::{Builder, tagged},
     exported,
     push::{has_parts, load_only, name_in_cluster, push},
     store::Store,
 };
 use crate::{
-    exit::{Failure, OrFail as _},
+    exit::{Code, Failure, OrFail as _},
     manifests::Input,
-    output::say,
+    output::{is_quiet, say},
+    signals,
 };
 
 pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
@@ -30,7 +31,19 @@ pub async fn push_all(client: &Client, input: &Input) -> Result<(), Failure> {
     super::files::push_all(client, input).await
 }
 
-async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
+/// Runs builds until Ctrl-C or SIGTERM.
+pub async fn interruptible(builds: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let interrupted = || Failure::new("interrupted; no service was changed").code(Code::Interrupted);
+    signals::with_cleanup(builds).await?.ok_or_else(interrupted)?
+}
+
+/// Pushes the image that a build has left on this host to the registry in its published name.
+pub async fn publish(build: &Build, name: &str) -> Result<(), Failure> {
+    say(format_args!("pushing {}", name.bold()));
+    Builder::find(&build.service).await?.publish(build, name).await
+}
+
+pub async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
     let Some((_, first)) = input.builds().next() else { return Ok(()) };
     input.builds().try_for_each(|(_, build)| check_context(build))?;
     let builder = Builder::find(&first.service).await?;
@@ -49,6 +62,12 @@ async fn push_builds(client: &Client, input: &Input) -> Result<(), Failure> {
                 let own = tempfile::tempdir_in(store.path()).or_fail("cannot create a temporary folder")?;
                 let mut for_nodes = build.clone();
                 for_nodes.options.extend(platform_option(&build.options, std::env::consts::ARCH, &of_nodes));
+                // Scripts go on to use these names with `docker push` or `compose push`.
+                let same = input.builds().filter(|(_, other)| has_same_result(other, build));
+                let published = same.filter_map(|(_, other)| other.published.as_ref());
+                let others = published.filter(|name| **name != tagged(&build.image));
+                for_nodes.options.extend(others.map(|name| format!("--tag={name}")));
+                for_nodes.options.extend((input.hides_builds && !is_quiet()).then(|| "--quiet".to_owned()));
                 let id = builder.build(&for_nodes, own.path()).await?;
                 match exported::find(&build.image, &id) {
                     Some(manifest) if has_parts(&client.images(), &name, &manifest).await => manifest,
@@ -78,7 +97,18 @@ fn platform_option(options: &[String], processor: &str, of_nodes: &[&str]) -> Op
 }
 
 fn has_same_result(one: &Build, other: &Build) -> bool {
-    let Build { service: _, image: _, at: _, context, dockerfile, args, options, environment } = one;
+    let Build {
+        service: _,
+        image: _,
+        published: _,
+        is_always_built: _,
+        at: _,
+        context,
+        dockerfile,
+        args,
+        options,
+        environment,
+    } = one;
     (context, dockerfile, args, options, environment)
         == (&other.context, &other.dockerfile, &other.args, &other.options, &other.environment)
 }

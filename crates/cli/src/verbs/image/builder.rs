@@ -115,6 +115,12 @@ impl Builder {
         Ok(archive)
     }
 
+    pub async fn publish(self, build: &Build, name: &str) -> Result<(), Failure> {
+        let mut command = Command::new(self.program());
+        command.arg("push").args(is_quiet().then_some("--quiet")).args(["--", name]).stdout(io::stderr());
+        self.run(command, "push", build).await
+    }
+
     /// Returns the options of a build. Its caches have the syntax of buildx, which makes other builders fail.
     fn options(self, build: &Build) -> Vec<&String> {
         let is_foreign = |option: &&String| self != Builder::Buildx && option.starts_with("--cache-");

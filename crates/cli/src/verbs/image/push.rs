@@ -102,7 +102,7 @@ pub(super) fn load_only(store: &Store, archive: &Path, name: &PushedName) -> Res
 
 /// Returns the name of an image in the cluster. In the namespace `shop`, `web:v2` and `shop/web:v2` are the same. A
 /// name with the cluster's own registry must contain the namespace. Other registries are removed from the name.
-pub(super) fn name_in_cluster(namespace: &Name, image: &str) -> Result<PushedName, Failure> {
+pub fn name_in_cluster(namespace: &Name, image: &str) -> Result<PushedName, Failure> {
     let (registry, path) = split_registry(image);
     let path = match registry.is_some_and(is_clusters) || path.starts_with(&format!("{namespace}/")) {
         true => path.to_owned(),

@@ -26,22 +26,106 @@ use crate::{
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
     lookup::settle(client, &mut args.targets).await;
-    let request = request(global, &args)?;
-    if let Some(number) = args.run {
-        check_run(client, global, &args, RunNumber(number)).await?;
-    }
-    if args.access {
-        check_access(client, global, &args).await?;
-    }
-    let sent = request.clone().with_search_tail();
-    let search_tail = sent.search_tail;
-    let lines = match client.logs(sent).await {
-        Ok(lines) => lines.into_inner(),
-        Err(status) => return Err(refused(client, global, &args, status).await),
+    let mut printer = Printer::new(&args, global);
+    printer.print(client, global, &args).await?;
+    Ok(Code::Done)
+}
+
+/// Follows logs until `end` completes, and then prints the lines that have not arrived yet.
+pub async fn follow_until<T>(
+    client: &mut Client,
+    global: &Global,
+    args: args::Logs,
+    end: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let mut printer = Printer::new(&args, global);
+    let following = async {
+        printer.print(client, global, &args).await?;
+        std::future::pending().await
     };
-    let style = Style::new(&args, &global.namespace);
-    let lines = LogStream::start(client, request, Some(lines));
-    if args.follow { follow(lines, &style).await } else { read(lines, search_tail, &style).await }
+    let result = tokio::select! {
+        failure = following => return failure,
+        result = end => result?,
+    };
+    let tail = args.tail.filter(|_| printer.newest.is_empty());
+    printer.is_repeating = true;
+    printer.skips_others = tail != args.tail;
+    printer.print(client, global, &args::Logs { follow: false, tail, ..args }).await?;
+    Ok(result)
+}
+
+struct Printer {
+    style: Style,
+    until_ns: u64,
+    /// For each replica and container: the time of the last printed line, and the number of lines with that time.
+    newest: HashMap<(u64, String), (u64, usize)>,
+    /// Whether the lines begin with those that were printed before.
+    is_repeating: bool,
+    /// Whether containers without a printed line are left out, because `--tail` has hidden their lines.
+    skips_others: bool,
+}
+
+impl Printer {
+    fn new(args: &args::Logs, global: &Global) -> Printer {
+        Printer {
+            style: Style::new(args, &global.namespace),
+            until_ns: args
+                .until
+                .map_or(u64::MAX, |until| until.moment(clock::now()).0.saturating_mul(1_000_000)),
+            newest: HashMap::new(),
+            is_repeating: false,
+            skips_others: false,
+        }
+    }
+
+    async fn print(
+        &mut self,
+        client: &mut Client,
+        global: &Global,
+        args: &args::Logs,
+    ) -> Result<(), Failure> {
+        let request = request(global, args)?;
+        if let Some(number) = args.run {
+            check_run(client, global, args, RunNumber(number)).await?;
+        }
+        if args.access {
+            check_access(client, global, args).await?;
+        }
+        let sent = request.clone().with_search_tail();
+        let search_tail = sent.search_tail;
+        let lines = match client.logs(sent).await {
+            Ok(lines) => lines.into_inner(),
+            Err(status) => return Err(refused(client, global, args, status).await),
+        };
+        let mut lines = LogStream::start(client, request, Some(lines));
+        if !args.follow {
+            return read(lines, search_tail, |line| self.line(line)).await;
+        }
+        while let Some(line) = next_line(&mut lines).await? {
+            self.line(&line)?;
+        }
+        Ok(())
+    }
+
+    fn line(&mut self, line: &v1::LogLine) -> Result<(), Failure> {
+        let origin = (line.replica, line.container.clone());
+        let is_new = match self.newest.get_mut(&origin) {
+            None if self.is_repeating => !self.skips_others,
+            Some((at, count)) if self.is_repeating && line.unix_ns == *at => {
+                std::mem::replace(count, count.saturating_sub(1)) == 0
+            }
+            Some((at, _)) if self.is_repeating => line.unix_ns > *at,
+            Some((at, count)) if line.unix_ns == *at => {
+                *count += 1;
+                true
+            }
+            Some(_) | None => {
+                self.newest.insert(origin, (line.unix_ns, 1));
+                true
+            }
+        };
+        if is_new && line.unix_ns < self.until_ns { print_raw(&self.style.render(line)) } else { Ok(()) }
+    }
 }
 
 /// Servers of earlier versions would ignore the run, and return other lines.
@@ -132,7 +216,11 @@ fn request(global: &Global, args: &args::Logs) -> Result<v1::LogsRequest, Failur
 }
 
 /// Prints all lines, sorted by time, because the lines of several replicas arrive interleaved.
-async fn read(mut lines: LogStream, search_tail: Option<u64>, style: &Style) -> Result<Code, Failure> {
+async fn read(
+    mut lines: LogStream,
+    search_tail: Option<u64>,
+    print: impl FnMut(&v1::LogLine) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut all = Vec::new();
     let ended = loop {
         match next_line(&mut lines).await {
@@ -145,8 +233,8 @@ async fn read(mut lines: LogStream, search_tail: Option<u64>, style: &Style) -> 
     if let Some(tail) = search_tail {
         keep_last(&mut all, tail);
     }
-    all.iter().try_for_each(|line| print_raw(&style.render(line)))?;
-    ended.map(|_| Code::Done)
+    all.iter().try_for_each(print)?;
+    ended.map(drop)
 }
 
 /// Keeps the last lines of each container. Older servers and agents answer a search with all lines.
@@ -155,14 +243,6 @@ fn keep_last(lines: &mut Vec<v1::LogLine>, tail: u64) {
     let mut following: HashMap<_, u64> = HashMap::new();
     lines.iter().for_each(|line| *following.entry(origin(line)).or_default() += 1);
     lines.retain(|line| *following.entry(origin(line)).and_modify(|count| *count -= 1).or_default() < tail);
-}
-
-/// Prints lines as they arrive.
-async fn follow(mut lines: LogStream, style: &Style) -> Result<Code, Failure> {
-    while let Some(line) = next_line(&mut lines).await? {
-        print_raw(&style.render(&line))?;
-    }
-    Ok(Code::Done)
 }
 
 /// Returns the next line, and reports silent nodes until then.

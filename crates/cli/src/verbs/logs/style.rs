@@ -53,11 +53,13 @@ impl Style {
                 .and_then(|only| only.namespace.clone())
                 .unwrap_or_else(|| namespace.clone()),
             output: args.format.output.clone(),
-            one_replica: args.replica.is_some() || only.is_some_and(|only| only.slot.is_some()),
-            container_named: args.container.is_some(),
+            one_replica: args.style.no_log_prefix
+                || args.replica.is_some()
+                || only.is_some_and(|only| only.slot.is_some()),
+            container_named: args.style.no_log_prefix || args.container.is_some(),
             is_access_log: args.access,
             clock: args.timestamps.then(|| Clock::at(clock::now())),
-            colours: shows_colours(),
+            colours: shows_colours() && !args.style.no_color,
         }
     }
 

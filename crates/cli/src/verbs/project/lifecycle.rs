@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::Path,
     time::{Duration, Instant},
 };
 
@@ -16,16 +15,18 @@ use client::{
     status::{ReplicaView, ServiceView},
     wait::instructions::{Goal, evaluate},
 };
-use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, Service, ServiceKey, Slot, Trigger};
+use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, RevisionNumber, ServiceKey, Slot};
 use proto::v1;
 
+use super::Project;
 use crate::{
-    args::{Global, Lifecycle, ProjectFiles, RestartTimeout, Waiting},
-    connect::connect,
+    args::{
+        Waiting,
+        compose::{Lifecycle, Timeout},
+    },
     exit::{Code, Failure},
     lookup,
-    manifests::{self, projects},
-    output::{progress::Progress, say},
+    output::{eprint, plan::folder_data, progress::Progress, say},
     verbs::{apply::warn_of, job, rollout},
     wait::{self, Driver, WaitTarget},
 };
@@ -37,24 +38,39 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 pub type Keys = BTreeSet<ServiceKey>;
 
-pub async fn run(global: &Global, files: &ProjectFiles, verb: Lifecycle) -> Result<Code, Failure> {
-    let (client, mut named) = (&mut connect(global).await?, Vec::new());
-    for target in verb.targets()? {
-        named.push(lookup::key(client, global, &target).await);
+pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, Failure> {
+    let mut named = Vec::new();
+    for target in verb.targets() {
+        // As under Docker, a service of the files without containers is no error.
+        if project.find(target).is_some() || project.written_name(&target.service).is_none() {
+            let (target, _) = project.resolve(target.clone());
+            named.push(lookup::key(&mut project.client, &project.global, &target).await);
+        }
     }
-    let namespaces =
-        named.iter().map(|key| &key.namespace).chain(named.is_empty().then_some(&global.namespace));
-    let mut containers = Containers::read(client, namespaces).await?;
-    let chosen = match verb {
-        _ if !named.is_empty() => containers.named(&named).await?,
-        Lifecycle::Kill { remove_orphans: true, .. } => containers.whole_project(None),
-        _ => containers.whole_project(declared(global, files)?.as_ref()),
+    let orphans = matches!(verb, Lifecycle::Kill { remove_orphans: true, .. });
+    let (whole, global) =
+        (verb.targets().is_empty().then(|| project.whole(orphans)).transpose()?, &project.global);
+    let namespaces = named.iter().map(|key| &key.namespace).chain([&global.namespace]);
+    let mut containers = Containers::read(&mut project.client, namespaces).await?;
+    let chosen = match whole {
+        Some(whole) => whole,
+        None => containers.named(&named).await?,
     };
+    if matches!(verb, Lifecycle::Stop { .. } | Lifecycle::Pause { .. }) {
+        containers.note_folders(&chosen);
+    }
     let code = match verb {
         Lifecycle::Stop { timeout, .. } => containers.stop(&chosen, timeout).await?,
-        Lifecycle::Start { .. } | Lifecycle::Restart { .. } if chosen.is_empty() => {
-            return Err(Failure::new(format!("namespace {} has no containers to start", global.namespace))
-                .help("deploy the project with `wharf compose up -d`"));
+        Lifecycle::Restart { .. } if chosen.is_empty() => {
+            say("no container to restart");
+            Code::Done
+        }
+        Lifecycle::Start { .. } if chosen.is_empty() => {
+            return Err(Failure::new(format!(
+                "namespace {} has no such containers to start",
+                global.namespace
+            ))
+            .help("deploy the project with `wharf compose up -d`"));
         }
         Lifecycle::Start { wait, wait_timeout, .. } => {
             containers.limit((wait_timeout > 0).then(|| Duration::from_secs(wait_timeout.into())));
@@ -68,7 +84,7 @@ pub async fn run(global: &Global, files: &ProjectFiles, verb: Lifecycle) -> Resu
             let chosen = if no_deps { chosen } else { containers.with_followers(chosen) };
             let code = restart(containers, &chosen, timeout, wait).await?;
             // These spellings are wharf's own, and so are their exit codes.
-            if wait || matches!(timeout, Some(RestartTimeout::Wait(_))) {
+            if wait || matches!(timeout, Some(Timeout::Wait(_))) {
                 return Ok(code);
             }
             code
@@ -80,25 +96,15 @@ pub async fn run(global: &Global, files: &ProjectFiles, verb: Lifecycle) -> Resu
     Ok(if code == Code::Done { code } else { Code::UsageOrConnection })
 }
 
-/// Returns the services of the active profiles. `None` without files, which Compose also ignores after only `-p`.
-fn declared(global: &Global, files: &ProjectFiles) -> Result<Option<Keys>, Failure> {
-    let has_usual_files = || !projects::usual_files(Path::new(".")).is_empty();
-    if files.files.is_empty() && (files.variables.compose.project_name.is_some() || !has_usual_files()) {
-        return Ok(None);
-    }
-    let input = manifests::read_project(global, files)?;
-    Ok(Some(input.manifests.services().map(|service| service.key.clone()).collect()))
-}
-
 async fn restart(
     mut containers: Containers<'_>,
     chosen: &Keys,
-    timeout: Option<RestartTimeout>,
+    timeout: Option<Timeout>,
     wait: bool,
 ) -> Result<Code, Failure> {
     let (grace, limit) = match timeout {
-        Some(RestartTimeout::Grace(grace)) => (Some(grace), None),
-        Some(RestartTimeout::Wait(limit)) => (None, Some(limit)),
+        Some(Timeout::Stop(grace)) => (Some(grace), None),
+        Some(Timeout::Wait(limit)) => (None, Some(limit)),
         None => (None, wait.then_some(WAIT_TIMEOUT)),
     };
     containers.limit(limit);
@@ -124,7 +130,7 @@ pub struct Containers<'a> {
     client: &'a mut Client,
     all: BTreeMap<ServiceKey, ServiceView>,
     /// Whether the servers understand instructions.
-    pub is_supported: bool,
+    is_supported: bool,
     deadline: Option<Instant>,
     /// The rollouts that stand in for restarts, where servers or agents are of an earlier version.
     replaced: BTreeMap<ServiceKey, WaitTarget>,
@@ -161,21 +167,23 @@ impl<'a> Containers<'a> {
         }
     }
 
-    /// Returns all services, and the jobs that deploys run. Other jobs are only affected if they are named.
-    fn whole_project(&self, declared: Option<&Keys>) -> Keys {
-        let is_meant = |service: &&Service| {
-            declared.is_none_or(|declared| declared.contains(&service.key))
-                && service.spec.mode.as_job().is_none_or(|job| job.trigger == Trigger::Change)
-        };
-        self.all
-            .values()
-            .map(|found| &found.service)
-            .filter(is_meant)
-            .map(|service| service.key.clone())
-            .collect()
+    fn note_folders(&self, chosen: &Keys) {
+        let written = chosen.iter().filter_map(|key| self.all.get(key)).flat_map(|found| {
+            let mounts = found.service.spec.template.mounts().filter(|mount| mount.keeps_writes());
+            mounts.filter_map(|mount| Some((&found.service.key.namespace, mount.volume()?)))
+        });
+        for (namespace, volume) in
+            BTreeSet::from_iter(written.filter(|(_, name)| compose::is_folder_volume(name)))
+        {
+            eprint(&format!("note: {}\n", folder_data(namespace, volume)));
+        }
     }
 
-    fn dependencies(&self, key: &ServiceKey) -> Keys {
+    pub fn revision(&self, key: &ServiceKey) -> Option<RevisionNumber> {
+        self.all.get(key).map(|found| found.service.revision)
+    }
+
+    pub fn dependencies(&self, key: &ServiceKey) -> Keys {
         let known = self.all.get(key).into_iter().flat_map(|found| found.service.dependencies());
         known.filter(|other| self.all.contains_key(other)).collect()
     }
@@ -189,6 +197,12 @@ impl<'a> Containers<'a> {
 
     pub fn with_dependencies(&self, chosen: Keys) -> Keys {
         closure(chosen, |key| self.dependencies(key))
+    }
+
+    pub fn with_dependents(&self, chosen: Keys) -> Keys {
+        closure(chosen, |key| {
+            self.all.keys().filter(|other| self.dependencies(other).contains(key)).cloned().collect()
+        })
     }
 
     fn with_followers(&self, chosen: Keys) -> Keys {
@@ -238,6 +252,23 @@ impl<'a> Containers<'a> {
             }
         }
         Ok(Code::Done)
+    }
+
+    /// Takes back a stop, for the services that ran when the command began.
+    pub async fn resume(&mut self, chosen: &Keys) -> Result<Code, Failure> {
+        let ran = |found: &ServiceView| {
+            runs(found) && !found.service.spec.is_job() && found.service.halt().is_none()
+        };
+        let (mut worst, resume) = (Code::Done, Instruction::of(Operation::Resume));
+        for wave in self.waves(chosen, |key| self.dependencies(key)) {
+            for key in Vec::from_iter(wave.into_iter().filter(|key| ran(&self.all[key]))) {
+                // A service whose stop was refused still runs.
+                if query::service(self.client, &key).await?.service.halt().is_some() {
+                    worst = worst.worse(self.instruct(vec![key], resume).await?);
+                }
+            }
+        }
+        Ok(worst)
     }
 
     /// Only dependencies with `restart: true` have an effect on the order.

@@ -1,120 +1,425 @@
-//! `wharf compose run`: a command in a new container of a service, with its entrypoint and its volumes.
+//! `wharf compose run`: a command in a new container of a service, as the files of the project describe it now.
 //!
-//! The container is an attached run of the service, so that the network rules for that service apply. A service that is
-//! not deployed is declared without replicas first. Services that run are never changed.
+//! The service's declaration is not changed. The container belongs to a temporary job with the service's template, which has
+//! its own copies of the configs and secrets. [`Service::RUN_OF`] gives the job the service's access to others.
 
-use std::{
-    io::{IsTerminal as _, stdin, stdout},
-    process::ExitCode,
-    time::Duration,
+use std::{collections::BTreeMap, path::Path, process::ExitCode};
+
+use client::{
+    Client,
+    deploy::Ownership,
+    levels::{server_level, unsupported},
+    query::{self, StatusQuery},
+    value_sets,
 };
-
-use client::levels::require_level;
-use model::{FeatureLevel, Mode, ScriptState, Service, ServiceKey, Trigger, volume_names::is_anonymous};
+use model::{
+    Declaration, EnvValue, FeatureLevel, JobSpec, Millis, Mode as Kind, Mount, Name, ObjectKey, RunResult,
+    SecretBytes, Service, ServiceDeclaration, ServiceKey, ServiceSpec, TextPart, TextTemplate, Trigger,
+    ValueRef, ValueSetDeclaration, ValueSetKey, ValueSetKind, Version, Volume, volume_names::is_anonymous,
+};
 use proto::v1;
 
+use super::{
+    Mode, command, mounted,
+    up::{self, Dialect},
+};
 use crate::{
-    args::{self, Global, Waiting},
+    args::{
+        self, Global, ProjectFiles,
+        compose::{self as grammar, Services},
+        target::Target,
+    },
     connect::connect,
-    exit::Failure,
-    manifests,
+    exit::{Failure, OrFail as _},
+    manifests::{self, Dependencies, Input},
+    output::{be_quiet, print},
     verbs::{
-        apply::{self, Deployed, Ownership},
-        exec,
-        run::{self, Attached, Source},
+        apply, job,
+        run::{self, Attached, Source, binds::Bind},
     },
 };
 
-const DEPLOY_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// The annotation of a copied config or secret, with the name of its job.
+const COPY_FOR: &str = "wharf/copy-for";
 
-pub async fn run(global: &Global, args: args::ComposeRun) -> Result<ExitCode, Failure> {
-    let key = prepare(global, &args).await.map_err(exec::not_run)?;
-    let entrypoint = args.entrypoint.iter().flat_map(|text| text.split_whitespace()).map(str::to_owned);
-    let settings = v1::ExecSettings {
-        env: exec::environment(&args.env).map_err(exec::not_run)?,
-        keep_entrypoint: args.entrypoint.is_none(),
-        user: args.user,
-        working_dir: args.workdir,
-        file_operation: None,
-    };
-    let tty = !args.no_tty && stdin().is_terminal() && stdout().is_terminal();
-    let command = entrypoint.chain(args.command).collect();
-    let client = &mut connect(global).await.map_err(exec::not_run)?;
-    run::attach(client, Attached { source: Source::Service(key), command, settings, tty, stdin: true }).await
+/// How long the job of `run -d` remains after its success, so that its result can be read.
+const DETACHED_JOB_KEPT: Millis = Millis::from_secs(3_600);
+
+pub(super) async fn run(
+    global: &Global,
+    files: ProjectFiles,
+    args: grammar::Run,
+) -> Result<ExitCode, Failure> {
+    // The output belongs to the command.
+    be_quiet();
+    let target = args.service().map_err(Failure::new)?;
+    let mut input = manifests::read_project_for(global, &files, std::slice::from_ref(&target))?;
+    let key = input.declared(&target)?;
+    input.pull(args.pull);
+    let (volumes, binds) = read_volumes(&args.volumes, &input)?;
+    let mut settings = command::settings(&files, args.process.clone())?;
+    settings.env.splice(0..0, variables_of_files(&args.env_from_file)?);
+    let client = &mut connect(global).await?;
+    let (tty, stdin) = (command::has_terminal(&args.streams), args.streams.interactive);
+    settings.keep_entrypoint = args.entrypoint.is_none();
+    let command = command_of(&input, &key, &args)?;
+    if server_level(client).await? < FeatureLevel::COMPOSE_SEMANTICS {
+        if args.streams.detach || !args.volumes.is_empty() {
+            return Err(unsupported("`wharf compose run` with -d or -v").into());
+        }
+        apply::warn_of(&[
+            "the servers are of an earlier version, so the command has the deployed image and files",
+        ]);
+        return run::attach(
+            client,
+            Attached { source: Source::Service(key), command, settings, tty, stdin, binds },
+        )
+        .await;
+    }
+    remove_leftovers(client, &key.namespace).await?;
+    deploy_dependencies(client, input.clone(), &key, &args).await?;
+
+    input.select(std::slice::from_ref(&target), Dependencies::Omitted)?;
+    input.builds_only_missing = !args.build;
+    for (_, service) in input.translated_mut() {
+        let spec = &mut service.spec;
+        (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
+    }
+    let (ownership, warnings) = apply::prepare(client, &mut input, &Ownership::default()).await?;
+    apply::warn_of(&warnings);
+    if args.remove_orphans {
+        let deployed = apply::Deployed::read(client, &input.projects).await?;
+        let orphans = input.projects.iter().flat_map(|project| deployed.orphans(project));
+        super::down::delete_services(
+            client,
+            &key.namespace,
+            &orphans.map(|orphan| orphan.key.clone()).collect(),
+        )
+        .await?;
+    }
+    mounted::note_outputs(&input, &key, args.command());
+    let mut job = job_of(&input, &key, &args)?;
+    job.annotations
+        .extend(ownership.origins.get(&key).map(|origin| (Volume::ORIGIN.to_owned(), origin.clone())));
+    // The files of an anonymous volume last as long as those of the container.
+    let is_replaced =
+        |mount: &Mount| args.volumes.iter().any(|text| text.trim_end_matches('/') == mount.target());
+    job.spec.template.main.mounts.retain(|mount| !is_replaced(mount));
+    mount(&mut job, volumes, &binds)?;
+    let mut declarations = copy_values(&input, &mut job);
+    if args.streams.detach {
+        if let Some(bind) = binds.first() {
+            return Err(Failure::new(format!(
+                "a detached command cannot get the local path {}",
+                bind.source.display()
+            ))
+            .help("omit -d"));
+        }
+        declarations.extend(fix_command(&mut job, command, settings)?);
+        return detach(client, job, declarations).await;
+    }
+    let job_key = job.key.clone();
+    declarations.push(Declaration::Service(job));
+    run::attach(
+        client,
+        Attached { source: Source::Job(job_key, declarations), command, settings, tty, stdin, binds },
+    )
+    .await
 }
 
-/// Deploys what the run needs and is missing.
-async fn prepare(global: &Global, args: &args::ComposeRun) -> Result<ServiceKey, Failure> {
-    let named = std::slice::from_ref(&args.service);
-    let mut input = manifests::read_project_for(global, &args.project, named)?;
-    let key = args.service.key(&input.namespace);
-    let client = &mut connect(global).await?;
-    require_level(client, FeatureLevel::KEPT_FILES, "`wharf compose run`").await?;
-    let deployed = Deployed::read(client, &input.projects).await?;
-    let is_active = |service: &&Service| match &service.spec.mode {
-        Mode::Replicated => service.spec.replicas > 0,
-        Mode::Global => true,
-        Mode::Job(job) => job.trigger != Trigger::Request,
+/// Deploys the services that one depends on as `compose up` would, and waits for their conditions.
+async fn deploy_dependencies(
+    client: &mut Client,
+    mut input: Input,
+    key: &ServiceKey,
+    args: &grammar::Run,
+) -> Result<(), Failure> {
+    let Some(spec) =
+        input.manifests.services().find(|service| service.key == *key).map(|service| service.spec.clone())
+    else {
+        return Ok(());
     };
-    let mut active: Vec<&Service> =
-        deployed.services.iter().map(|found| &found.service).filter(is_active).collect();
-    let mut selected = input.clone();
-    selected.select(named)?;
-    // A refusal may concern a change that is not deployed here.
-    let planned = apply::preview(client, selected, &Ownership::default()).await;
-    let changed = planned.map_or_else(|_| [key.clone()].into(), |it| it.plan.changed_services());
-    // A job or script that has ended can get its new version, which the next deploy then runs.
-    active.retain(|it| !(it.key == key && changed.contains(&key) && has_ended(it)));
-    let runs = active.iter().any(|service| service.key == key);
-    for Service { key, .. } in active.iter().filter(|it| changed.contains(&it.key)) {
-        apply::warn_of(&[format!(
-            "{key} has changes that are not deployed, and the command runs without them, also in common files"
-        )]);
+    let named = Vec::from_iter(spec.depends_on.iter().filter(|_| !args.no_deps).cloned().map(Target::from));
+    if named.is_empty() {
+        return Ok(());
     }
-    for (_, service) in input.translated_mut().filter(|(_, service)| service.key == key && !runs) {
-        let spec = &mut service.spec;
-        (spec.replicas, service.keep_replicas) = (0, false);
-        spec.template.pre_deploy.clear();
-        if let Mode::Job(job) = &mut spec.mode {
-            (job.trigger, job.follow_secrets, job.follow_dependencies) = (Trigger::Request, false, false);
-        }
-        if args.no_deps {
-            (spec.depends_on, spec.depends_on_start, spec.depends_on_optional) = Default::default();
-        }
+    input.select(&named, Dependencies::Included)?;
+    let mut up = args::Up { services: Services { named }, ..Default::default() };
+    up.creation.build = args.build;
+    let failed = || Failure::new(format!("the services that {key} depends on did not start"));
+    let is_required = spec.depends_on.iter().any(|name| !spec.depends_on_optional.contains(name));
+    if !up::deploy(client, input, &up, Dialect::Compose, Mode::Apply).await?.is_deployed() && is_required {
+        return Err(failed());
     }
-    input.select(named)?;
-    // A dry run does not see changes of sources.
-    let image = input
-        .manifests
-        .services()
-        .find(|it| runs && it.key == key)
-        .map(|it| &it.spec.template.main.image.reference);
-    if input.builds().any(|(_, build)| Some(&build.image) == image) {
-        apply::warn_of(&[format!(
-            "the command has the deployed image of {key}; only `wharf up` builds a new one"
-        )]);
+    let is_awaited =
+        |name: &&Name| !spec.depends_on_start.contains(name) && !spec.depends_on_optional.contains(name);
+    let awaited = spec
+        .depends_on
+        .iter()
+        .filter(is_awaited)
+        .map(|name| ServiceKey { name: name.clone(), ..key.clone() });
+    let mut containers = super::lifecycle::Containers::read(client, [&key.namespace]).await?;
+    containers.await_health(awaited.collect()).await?.is_deployed().then_some(()).ok_or_else(failed)
+}
+
+/// Returns the job for a command of a service.
+fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<ServiceDeclaration, Failure> {
+    let service = input.manifests.services().find(|service| service.key == *key);
+    let ServiceDeclaration { spec, labels, .. } =
+        service.ok_or_else(|| Failure::new(format!("{key} is not declared")))?;
+    if args.service_ports && spec.template.ports.iter().any(|port| port.publish.is_some()) {
+        return Err(Failure::new(format!(
+            "a single command cannot have the ports of {key}, because they are published on all nodes"
+        ))
+        .help("add --name NAME instead, and use `wharf port-forward NAME PORT`"));
     }
-    let mounts =
-        input.manifests.services().filter(|it| it.key == key).flat_map(|it| &it.spec.template.main.mounts);
-    for mount in mounts.filter(|it| it.volume().is_some_and(is_anonymous)) {
+    run::warn_of_own_volumes(key, spec);
+    for mount in spec.template.main.mounts.iter().filter(|mount| mount.volume().is_some_and(is_anonymous)) {
         apply::warn_of(&[format!(
             "the command runs without an anonymous volume at {}; named ones are mounted",
             mount.target()
         )]);
     }
-    input.leave_out(&active);
-    if input.manifests.services().next().is_some() && !(runs && args.no_deps) {
-        let waiting = Waiting { wait: true, timeout: DEPLOY_TIMEOUT };
-        if !apply::deploy(client, input, &Ownership::default(), &waiting).await?.is_deployed() {
-            return Err(Failure::new(format!("the services that {key} depends on did not start")));
-        }
-    }
-    Ok(key)
+    let mut template = spec.template.clone();
+    template.reduce_to_one_command();
+    (template.pre_deploy, template.restart, template.main.health) = Default::default();
+    let normal = |name: &String| name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned();
+    let capabilities = &mut template.main.capabilities;
+    capabilities.add.retain(|name| !args.cap_drop.iter().any(|dropped| normal(dropped) == *name));
+    capabilities.drop.retain(|name| !args.cap_add.iter().any(|added| normal(added) == *name));
+    capabilities.add.extend(args.cap_add.iter().map(normal));
+    capabilities.drop.extend(args.cap_drop.iter().map(normal));
+    let trigger = if args.streams.detach { Trigger::Change } else { Trigger::Attach };
+    let spec = ServiceSpec {
+        mode: Kind::Job(JobSpec { trigger, ..JobSpec::default() }),
+        replicas: 0,
+        placement: model::PlacementRules { one_per: None, rebalance: false, ..spec.placement.clone() },
+        image_policy: spec.image_policy,
+        allow_from: spec.allow_from.clone(),
+        networks: spec.networks.clone(),
+        ..ServiceSpec::new(template)
+    };
+    let name = match &args.name {
+        Some(chosen) => chosen.service.clone(),
+        None => derived_name(&key.name, &format!("run-{:08x}", job::random_key()? >> 32))?,
+    };
+    Ok(ServiceDeclaration {
+        labels: labels.clone().into_iter().chain(args.labels.iter().cloned()).collect(),
+        annotations: [(Service::RUN_OF.to_owned(), key.name.to_string())].into(),
+        // The name must not be that of an existing service.
+        expects: Some(Version::default()),
+        ..ServiceDeclaration::new(ServiceKey { name, ..key.clone() }, spec)
+    })
 }
 
-fn has_ended(service: &Service) -> bool {
-    match service.spec.mode.as_job() {
-        Some(job) => job.trigger == Trigger::Change && service.runs.active().next().is_none(),
-        None => service.spent_slots().values().any(|script| *script == ScriptState::Succeeded),
+/// Returns a name with a suffix, shortened in the middle if it would be too long.
+fn derived_name(base: &Name, suffix: &str) -> Result<Name, Failure> {
+    let name = format!("{base}-{suffix}");
+    let fits = name.len() <= Name::MAX_LEN;
+    let name = if fits { name } else { format!("{}{}", &name[..31], &name[name.len() - 32..]) };
+    name.parse().or_fail("the job has no valid name")
+}
+
+/// Returns the words that follow the image's entrypoint, or replace it with `--entrypoint`.
+fn command_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Vec<String>, Failure> {
+    let entrypoint = compose::split_command(args.entrypoint.as_deref().unwrap_or_default());
+    let mut words =
+        entrypoint.map_err(|reason| Failure::new(format!("the command of --entrypoint {reason}")))?;
+    // Without an entrypoint, Docker would take `--` for the program. So that spelling is wharf's own.
+    let has_entrypoint = !words.is_empty()
+        || input
+            .manifests
+            .services()
+            .any(|service| service.key == *key && service.spec.template.main.command.is_some());
+    let given = args.command();
+    words.extend_from_slice(
+        given.strip_prefix(&["--".to_owned()]).filter(|_| !has_entrypoint).unwrap_or(given),
+    );
+    if args.entrypoint.is_some() && words.is_empty() {
+        return Err(Failure::new("there is no command, because --entrypoint is empty")
+            .help("write one after the service"));
     }
+    Ok(words)
+}
+
+/// Lets the job use copies of the configs and secrets of the files, so that running services keep their values.
+fn copy_values(input: &Input, job: &mut ServiceDeclaration) -> Vec<Declaration> {
+    let sets = input.manifests.objects.iter().filter_map(|object| match object {
+        Declaration::ValueSet(set) => set.values.is_some().then_some(set),
+        Declaration::Service(_) | Declaration::Namespace(_) => None,
+    });
+    let mut copies = Vec::new();
+    for (number, set) in sets.enumerate() {
+        let Ok(name) = derived_name(&job.key.name, &number.to_string()) else { continue };
+        let uses = job.spec.template.containers_mut().flat_map(|container| container.value_refs_mut());
+        let mut uses = uses.filter(|used| used.set(&set.key.namespace) == set.key).peekable();
+        if uses.peek().is_some() {
+            uses.for_each(|used| used.name = name.clone());
+            copies.push(copy_for(&job.key, set.key.kind, name, set.values.clone().unwrap_or_default()));
+        }
+    }
+    copies
+}
+
+fn copy_for(job: &ServiceKey, kind: ValueSetKind, name: Name, values: model::Values) -> Declaration {
+    Declaration::ValueSet(ValueSetDeclaration {
+        key: ValueSetKey { kind, namespace: job.namespace.clone(), name },
+        labels: BTreeMap::new(),
+        annotations: [(COPY_FOR.to_owned(), job.name.to_string())].into(),
+        values: Some(values),
+        merge: false,
+    })
+}
+
+/// Puts the command of a detached run into the template. Returns the secret with its variables, if it has any.
+fn fix_command(
+    job: &mut ServiceDeclaration,
+    command: Vec<String>,
+    settings: v1::ExecSettings,
+) -> Result<Option<Declaration>, Failure> {
+    let (main, name) = (&mut job.spec.template.main, derived_name(&job.key.name, "env")?);
+    match settings.keep_entrypoint {
+        true if command.is_empty() => {}
+        true => main.args = Some(command),
+        false => (main.command, main.args) = (Some(command), None),
+    }
+    main.user = settings.user.or(main.user.take());
+    main.working_dir = settings.working_dir.or(main.working_dir.take());
+    let mut values = model::Values::new();
+    for (variable, value) in settings.env.iter().filter_map(|entry| entry.split_once('=')) {
+        let used = ValueRef {
+            kind: ValueSetKind::Secret,
+            name: name.clone(),
+            key: Some(variable.to_owned()),
+            content: None,
+        };
+        main.env.insert(variable.to_owned(), EnvValue::Template(TextTemplate(vec![TextPart::Value(used)])));
+        values.insert(variable.to_owned(), SecretBytes(value.as_bytes().into()));
+    }
+    Ok((!values.is_empty()).then(|| copy_for(&job.key, ValueSetKind::Secret, name, values)))
+}
+
+/// Declares a job, waits for the start of its program, and prints its name.
+async fn detach(
+    client: &mut Client,
+    job: ServiceDeclaration,
+    mut declarations: Vec<Declaration>,
+) -> Result<ExitCode, Failure> {
+    let key = job.key.clone();
+    declarations.push(Declaration::Service(job));
+    run::declare(client, &declarations).await?;
+    run::start::wait_detached(client, &key).await?;
+    print(&format!("{key}\n")).map(|()| ExitCode::SUCCESS)
+}
+
+/// Parses the values of `-v`. Returns the mounts of named volumes, and the local paths.
+fn read_volumes(texts: &[String], input: &Input) -> Result<(Vec<Mount>, Vec<Bind>), Failure> {
+    let (mut volumes, mut binds) = (Vec::new(), Vec::new());
+    for text in texts {
+        let invalid = || {
+            Failure::new(format!("cannot mount {text:?}")).help("write SOURCE:/TARGET, or SOURCE:/TARGET:ro")
+        };
+        let (source, target, options) = match text.split(':').collect::<Vec<_>>()[..] {
+            [target] if target.starts_with('/') => continue,
+            [source, target] => (source, target, ""),
+            [source, target, options] => (source, target, options),
+            _ => return Err(invalid()),
+        };
+        let target = Some(target.trim_end_matches('/').to_owned())
+            .filter(|target| target.starts_with('/'))
+            .ok_or_else(invalid)?;
+        let is_read_only = options.split(',').any(|option| option == "ro");
+        if source.starts_with(['.', '/']) {
+            let path = Path::new(source);
+            if !path.exists() {
+                std::fs::create_dir_all(path).or_cannot("create", path)?;
+            }
+            let source = path.canonicalize().or_cannot("read", path)?;
+            if !(source.is_dir() || source.is_file()) {
+                return Err(invalid()
+                    .because("it is a socket or a device of this host, and the container runs on a node"));
+            }
+            binds.push(Bind { source, target, is_read_only });
+        } else {
+            let named = input.projects.iter().flat_map(|project| &project.named_volumes);
+            let known = named
+                .clone()
+                .find(|named| named.docker_name.as_deref() == Some(source))
+                .map(|named| named.volume.clone());
+            let name = known.or_else(|| model::volume_names::label(source)).ok_or_else(invalid)?;
+            let mut mount = Mount::of_volume(name, target);
+            if let Mount::Volume { read_only, shared, .. } = &mut mount {
+                (*read_only, *shared) = (is_read_only, true);
+            }
+            volumes.push(mount);
+        }
+    }
+    Ok((volumes, binds))
+}
+
+/// Replaces the service's mounts at the targets of `-v`.
+fn mount(job: &mut ServiceDeclaration, volumes: Vec<Mount>, binds: &[Bind]) -> Result<(), Failure> {
+    let mounts = &mut job.spec.template.main.mounts;
+    let targets = Vec::from_iter(
+        volumes.iter().map(Mount::target).chain(binds.iter().map(|bind| bind.target.as_str())),
+    );
+    mounts.retain(|mount| !targets.contains(&mount.target()));
+    mounts.extend(volumes.iter().cloned());
+    // A copy would change the files of that mount, or be mixed with them.
+    for (bind, mount) in binds.iter().flat_map(|bind| mounts.iter().map(move |mount| (bind, mount))) {
+        let (inner, outer) = (Path::new(&bind.target), Path::new(mount.target()));
+        let is_local = |local: &Path| outer.strip_prefix(inner).is_ok_and(|below| local.join(below).exists());
+        if !matches!(mount, Mount::Tmpfs { .. }) && (inner.starts_with(outer) || is_local(&bind.source)) {
+            let failure =
+                Failure::new(format!("{} cannot be copied to {}", bind.source.display(), bind.target));
+            return Err(failure
+                .because(format!("it overlaps the mount at {}", mount.target()))
+                .help("choose another target"));
+        }
+    }
+    Ok(())
+}
+
+fn variables_of_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Failure> {
+    let mut entries = Vec::new();
+    for path in paths {
+        let bytes = std::fs::File::open(path)
+            .and_then(|file| manifests::read_limited(file, manifest::MAX_FILE_BYTES));
+        let parsed =
+            manifest::env_file::parse(bytes.or_cannot("read", path)?, &|name| std::env::var(name).ok());
+        let variables = parsed.or_cannot("read", path)?.variables;
+        entries.extend(variables.into_iter().map(|(name, variable)| format!("{name}={}", variable.value)));
+    }
+    Ok(entries)
+}
+
+/// Deletes detached runs that have succeeded some time ago, and the copies that runs without a job have left.
+pub(super) async fn remove_leftovers(client: &mut Client, namespace: &Name) -> Result<(), Failure> {
+    let mut copies = Vec::new();
+    for kind in [ValueSetKind::Config, ValueSetKind::Secret] {
+        let sets = value_sets::list(client, kind, Some(namespace)).await?.sets;
+        let sets = sets.iter().filter_map(|status| value_sets::set(status).ok());
+        copies.extend(sets.filter_map(|set| Some((set.annotations.get(COPY_FOR)?.clone(), set.key))));
+    }
+    // After the sets, so that the job of each new copy is known.
+    let status = query::status(client, StatusQuery::namespace(namespace)).await?;
+    let is_over = |job: &&Service| {
+        let success = job
+            .runs
+            .own()
+            .next_back()
+            .and_then(|run| run.end.as_ref())
+            .filter(|end| end.result == RunResult::Succeeded);
+        job.run_of().is_some() && success.is_some_and(|end| status.now.since(end.at) > DETACHED_JOB_KEPT)
+    };
+    let (over, others): (Vec<_>, Vec<_>) =
+        status.services.iter().map(|found| &found.service).partition(is_over);
+    copies.retain(|(job, _)| others.iter().all(|other| other.key.name.as_str() != job));
+    let jobs = over.into_iter().map(|job| ObjectKey::Service(job.key.clone()));
+    let objects = Vec::from_iter(jobs.chain(copies.into_iter().map(|(_, key)| ObjectKey::ValueSet(key))));
+    if !objects.is_empty() {
+        // Another command may be deleting them too. The next one tries again.
+        let _ = client.delete(v1::DeleteRequest::from_iter(&objects)).await;
+    }
+    Ok(())
 }

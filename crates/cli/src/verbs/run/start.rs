@@ -21,6 +21,24 @@ enum Progress {
 
 /// Returns the replica of the run. Problems that delay its start are printed on standard error.
 pub(super) async fn wait(client: &Client, key: &ServiceKey, run: RunNumber) -> Result<ReplicaId, Failure> {
+    follow(client, key, |found| progress(found, run)).await
+}
+
+/// Waits until the program of a new job has started. It may have ended since.
+pub async fn wait_detached(client: &Client, key: &ServiceKey) -> Result<(), Failure> {
+    let judge = |found: &ServiceView| {
+        let mut attempts = found.service.runs.iter().flat_map(|run| &run.attempts);
+        let started = attempts.find(|attempt| attempt.started_at.is_some());
+        started.map_or_else(|| progress(found, RunNumber(1)), |attempt| Progress::Runs(attempt.replica))
+    };
+    follow(client, key, judge).await.map(drop)
+}
+
+async fn follow(
+    client: &Client,
+    key: &ServiceKey,
+    judge: impl Fn(&ServiceView) -> Progress,
+) -> Result<ReplicaId, Failure> {
     let failed = |reason: String| Failure::new("the container did not start").because(reason);
     let mut watch = StatusWatch::after_change(client, &StatusQuery::named([key]));
     let latest = Instant::now() + START_TIMEOUT;
@@ -28,7 +46,7 @@ pub(super) async fn wait(client: &Client, key: &ServiceKey, run: RunNumber) -> R
     while let Ok(status) = timeout_at(deadline, watch.next()).await {
         let status = status?;
         let found = status.service(key).ok_or_else(|| failed(format!("{key} was deleted")))?;
-        match progress(found, run) {
+        match judge(found) {
             Progress::Runs(replica) => return Ok(replica),
             Progress::Ended(reason) => return Err(failed(reason)),
             Progress::Unplaceable(reason) => {

@@ -149,5 +149,7 @@ pub(crate) fn restored(state: &State) -> State {
     let pushed_images = state.pushed_images().iter().map(|it| model::PushedImage::clone(it)).collect();
     let objects =
         Objects { image_names, pushed_images, events, members, trust, join_tokens, decided_at, ..first };
-    State::restore(state.version(), Objects { level: state.level(), ..objects })
+    let pulled_images =
+        state.pulled_in(&key("any").namespace).map(|it| model::PulledImage::clone(it)).collect();
+    State::restore(state.version(), Objects { level: state.level(), pulled_images, ..objects })
 }

@@ -1,17 +1,10 @@
 //! Arguments of the commands of `wharf compose` that stop, start, pause and signal containers in place.
 
-use std::time::Duration;
+use clap::Subcommand;
+use model::{Millis, observed::signal_number};
 
-use clap::{Args as ClapArgs, Subcommand};
-use model::{Instruction, Millis, observed::signal_number};
-
-use super::{
-    completion,
-    target::{Target, check_service},
-    value::read_duration,
-    with_kind,
-};
-use crate::exit::Failure;
+use super::{Services, Timeout, deploy::read_grace};
+use crate::args::target::Target;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Lifecycle {
@@ -42,8 +35,8 @@ pub enum Lifecycle {
         #[arg(long)]
         no_deps: bool,
         /// Kill the programs after this time. With a unit, as in 5m: stop waiting after this time (exit code 5)
-        #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true, value_parser = read_timeout)]
-        timeout: Option<RestartTimeout>,
+        #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true, value_parser = Timeout::read)]
+        timeout: Option<Timeout>,
         /// Wait until the replicas are available
         #[arg(long)]
         wait: bool,
@@ -71,39 +64,16 @@ pub enum Lifecycle {
     },
 }
 
-#[derive(Clone, Debug, ClapArgs)]
-pub struct Services {
-    /// Names of the services (default: all of the project)
-    #[arg(id = "services", value_name = "SERVICE", value_parser = check_service, add = completion::services())]
-    words: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RestartTimeout {
-    Grace(Millis),
-    Wait(Duration),
-}
-
 impl Lifecycle {
-    pub fn targets(&self) -> Result<Vec<Target>, Failure> {
+    pub fn targets(&self) -> &[Target] {
         let (Lifecycle::Stop { services, .. }
         | Lifecycle::Start { services, .. }
         | Lifecycle::Restart { services, .. }
         | Lifecycle::Kill { services, .. }
         | Lifecycle::Pause { services }
         | Lifecycle::Unpause { services }) = self;
-        with_kind(&services.words).iter().map(|word| word.parse().map_err(Failure::new)).collect()
+        &services.named
     }
-}
-
-/// Parses Docker's timeout of a stop: seconds, or a negative number for no limit.
-pub fn read_grace(text: &str) -> Result<Millis, String> {
-    let seconds: i32 = text.parse().map_err(|_| format!("{text:?} is not a number of seconds"))?;
-    Ok(u64::try_from(seconds).map_or(Instruction::MAX_GRACE, Millis::from_secs))
-}
-
-fn read_timeout(text: &str) -> Result<RestartTimeout, String> {
-    read_grace(text).map(RestartTimeout::Grace).or_else(|_| read_duration(text).map(RestartTimeout::Wait))
 }
 
 fn read_signal(text: &str) -> Result<u8, String> {

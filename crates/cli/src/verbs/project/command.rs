@@ -1,0 +1,77 @@
+//! `wharf compose exec`, and the settings that it has in common with `run`.
+
+use std::{
+    io::{IsTerminal as _, stdin, stdout},
+    process::ExitCode,
+};
+
+use client::{exec_stream, levels::require_level};
+use model::FeatureLevel;
+use proto::v1::{self, exec_settings::Lifetime};
+
+use super::{Project, mounted};
+use crate::{
+    args::{
+        ProjectFiles, Variable,
+        compose::{self as grammar, Process, Streams},
+    },
+    exit::Failure,
+    lookup,
+    manifests::projects,
+    output::be_quiet,
+    verbs::exec,
+};
+
+pub(super) async fn exec(mut project: Project, args: grammar::Exec) -> Result<ExitCode, Failure> {
+    // The output belongs to the command.
+    be_quiet();
+    let (target, sidecar) = project.resolve(args.index.of(args.target));
+    let key = lookup::key(&mut project.client, &project.global, &target).await;
+    let start = v1::ExecStart {
+        container: args.container.or(sidecar),
+        tty: has_terminal(&args.streams),
+        stdin: args.streams.interactive && !args.streams.detach,
+        command: args.command,
+        ..exec_stream::start(&key, target.selector())
+    };
+    if args.streams.detach {
+        require_level(&mut project.client, FeatureLevel::COMPOSE_SEMANTICS, "detached commands").await?;
+    }
+    mounted::check_exec(&mut project, &target, &start).await?;
+    let mut settings = settings(&project.files, args.process)?;
+    settings.set_lifetime(if args.streams.detach { Lifetime::Detached } else { Lifetime::Container });
+    exec::connect_streams(&mut project.client, key, start, settings).await
+}
+
+/// Without `-t`, a command gets no terminal for output in a pipe, because that would change its bytes.
+pub(super) fn has_terminal(streams: &Streams) -> bool {
+    let is_shown = stdout().is_terminal() || streams.tty;
+    !streams.no_tty && !streams.detach && stdin().is_terminal() && is_shown
+}
+
+pub(super) fn settings(files: &ProjectFiles, process: Process) -> Result<v1::ExecSettings, Failure> {
+    let env =
+        values(files, &process.env)?.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+    Ok(v1::ExecSettings { env, user: process.user, working_dir: process.workdir, ..Default::default() })
+}
+
+/// Returns the variables that have a value: their own, or else that of the shell or of the project's env files.
+pub(super) fn values(files: &ProjectFiles, variables: &[Variable]) -> Result<Vec<(String, String)>, Failure> {
+    let needs_files = variables.iter().any(|variable| variable.value.is_none());
+    let known = needs_files
+        .then(|| projects::load_if_valid(files))
+        .flatten()
+        .map(|project| project.variables)
+        .unwrap_or_default();
+    let mut values = Vec::new();
+    for Variable { name, value } in variables {
+        let of_project =
+            || known.iter().find(|variable| variable.name == *name).map(|variable| variable.value.clone());
+        let value = match value.clone().or_else(of_project) {
+            Some(value) => Some(value),
+            None => exec::local_value(name)?,
+        };
+        values.extend(value.map(|value| (name.clone(), value)));
+    }
+    Ok(values)
+}

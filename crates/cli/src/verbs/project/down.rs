@@ -1,0 +1,334 @@
+//! `wharf down` and `wharf compose rm`: delete the services of a project, and some of its volumes and images.
+
+use std::{collections::BTreeSet, io::BufRead as _, time::Duration};
+
+use client::{Client, volumes};
+use compose::Translation;
+use manifest::Manifests;
+use model::{
+    Declaration, Millis, Mode as Kind, Name, Service, ServiceDeclaration, ServiceKey,
+    volume_names::is_anonymous,
+};
+use proto::v1;
+
+use super::{
+    Mode, Project, containers,
+    lifecycle::{Containers, Keys},
+    run,
+};
+use crate::{
+    args::{
+        self, Global,
+        compose::{self as grammar, RemovedImages, Timeout},
+    },
+    connect::connect,
+    exit::{Code, Failure, OrFail as _},
+    manifests::{self, Dependencies, Input, projects},
+    output::{plan::kept_volume, report, say},
+    verbs::{
+        apply::{self, Deployed, deployed::is_anonymous_of, origin::Origin},
+        delete,
+        image::push::name_in_cluster,
+        volume,
+    },
+    wait::{self, WaitTarget},
+};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// The parts of a project that a command deletes.
+#[derive(Default)]
+struct Removal {
+    services: Keys,
+    /// The configs and secrets of the files.
+    values: Manifests,
+    /// The volumes that `--volumes` deletes, unless services still use them.
+    volumes: Vec<Name>,
+    images: Vec<String>,
+}
+
+pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result<Code, Failure> {
+    let has_only_name = projects::given_name(&args.project).is_some() && !projects::has_files(&args.project);
+    let (mut client, namespace, removal) = match has_only_name {
+        true => {
+            let mut project = Project::open(global, args.project.clone()).await?;
+            let removal = Removal::of_deployed(&mut project, &args).await?;
+            (project.client, project.global.namespace, removal)
+        }
+        false => {
+            let input = manifests::read_project_for(global, &args.project, &args.services.named)?;
+            let (mut client, namespace) = (connect(global).await?, input.namespace.clone());
+            let removal = Removal::of_files(&mut client, input, &args).await?;
+            (client, namespace, removal)
+        }
+    };
+    let client = &mut client;
+    if mode == Mode::DryRun {
+        removal.services.iter().for_each(|key| say(format_args!("would delete service {key}")));
+        let volumes = removal.volumes.iter().filter(|_| args.volumes);
+        volumes.for_each(|name| {
+            say(format_args!("would delete volume {namespace}/{name}, unless it is in use"))
+        });
+        removal.images.iter().for_each(|image| say(format_args!("would delete image {image}")));
+        return Ok(Code::Done);
+    }
+    let mut objects = removal.values;
+    let deployed = Deployed::of_namespaces(client, [&namespace].into()).await?;
+    let declare = |service: &Service| {
+        Declaration::Service(ServiceDeclaration::new(service.key.clone(), service.spec.clone()))
+    };
+    objects.objects.extend(removal.services.iter().filter_map(|key| deployed.service(key)).map(declare));
+    let timeout = args.timeout.and_then(Timeout::of_wait).unwrap_or(DEFAULT_TIMEOUT);
+    let (deletion, grace) = (
+        delete::delete(global, args::Delete::of_existing(timeout), objects),
+        args.timeout.and_then(Timeout::of_stop),
+    );
+    let code = stopped_for(deletion, client.clone(), &namespace, &removal.services, grace).await?;
+    if code != Code::Done {
+        return Ok(code);
+    }
+    run::remove_leftovers(client, &namespace).await?;
+    for found in volumes::list_again(client, Some(&namespace)).await?.volumes {
+        let key = &found.volume.key;
+        match (args.volumes && removal.volumes.contains(&key.name), found.users().first()) {
+            (true, None) => volume::remove_volume(client, &found).await?,
+            (true, Some(user)) => say(format_args!("volume {key} is kept, because service {user} uses it")),
+            (false, None) => say(kept_volume(key)),
+            (false, Some(_)) => {}
+        }
+    }
+    for reference in removal.images {
+        let request = v1::RemoveImageRequest { reference: reference.clone(), node: None, only_unused: true };
+        match client.remove_image(request).await {
+            Ok(_) => say(format_args!("image {reference} deleted")),
+            Err(status) if status.code() == tonic::Code::NotFound => {}
+            Err(status) => say(format_args!("image {reference} is kept: {}", status.message())),
+        }
+    }
+    Ok(code)
+}
+
+impl Removal {
+    async fn of_files(client: &mut Client, mut input: Input, args: &args::Down) -> Result<Removal, Failure> {
+        let deployed = Deployed::read(client, &input.projects).await?;
+        let mut removal = Removal::default();
+        for project in &input.projects {
+            apply::warn_of(&Origin::new(project, &input).check(project, &input, &deployed)?);
+            removal.volumes.extend(own_volumes(project, &deployed));
+            for orphan in deployed.orphans(project) {
+                match args.remove_orphans {
+                    true => drop(removal.services.insert(orphan.key.clone())),
+                    false => apply::warn_of(&[apply::orphan_warning(&orphan.key)]),
+                }
+            }
+            // Earlier releases have declared services of inactive profiles without replicas for `compose run`.
+            let inactive = deployed.services.iter().map(|found| &found.service).filter(|service| {
+                project.inactive.contains(&service.key.name)
+                    && service.spec.mode == Kind::Replicated
+                    && service.spec.replicas == 0
+            });
+            removal.services.extend(
+                inactive.filter(|_| args.services.named.is_empty()).map(|service| service.key.clone()),
+            );
+        }
+        let mut named = args.services.named.clone();
+        if !named.is_empty() {
+            named.iter_mut().for_each(|target| input.resolve_member(target));
+            let keys = named.iter().map(|target| input.declared(target)).collect::<Result<_, _>>()?;
+            let keys = Containers::read(client, [&input.namespace]).await?.with_dependents(keys);
+            let declared =
+                keys.into_iter().filter(|key| input.manifests.services().any(|service| service.key == *key));
+            input.select(&Vec::from_iter(declared.map(|key| key.name.into())), Dependencies::Omitted)?;
+            let services = Vec::from_iter(
+                input.manifests.services().filter_map(|service| deployed.service(&service.key)),
+            );
+            let templates = services
+                .iter()
+                .map(|service| &service.spec)
+                .chain(input.manifests.services().map(|service| &service.spec));
+            let mounted = BTreeSet::from_iter(templates.flat_map(|spec| spec.template.volumes()));
+            removal.volumes.retain(|name| mounted.contains(name));
+        }
+        removal.services.extend(input.manifests.services().map(|service| service.key.clone()));
+        let runs = deployed.services.iter().map(|found| &found.service).filter(|job| {
+            job.run_of()
+                .is_some_and(|key| removal.services.contains(&key) || named.is_empty() && args.remove_orphans)
+        });
+        removal.services.extend(Vec::from_iter(runs.map(|job| job.key.clone())));
+        let is_removed = |build: &compose::Build| {
+            args.rmi.is_some_and(|which| which == RemovedImages::All || build.published.is_none())
+        };
+        for (namespace, build) in input.builds().filter(|(_, build)| is_removed(build)) {
+            removal.images.push(name_in_cluster(namespace, &build.image)?.to_string());
+        }
+        // Services that stay may use the configs and secrets of the named ones.
+        input.manifests.objects.retain(|object| object.as_service().is_none() && named.is_empty());
+        Ok(Removal { values: input.manifests, ..removal })
+    }
+
+    /// Finds the services by the origin that their deploys have recorded. Configs and secrets stay.
+    async fn of_deployed(project: &mut Project, args: &args::Down) -> Result<Removal, Failure> {
+        if args.rmi.is_some() {
+            return Err(Failure::new("--rmi needs the files of the project; nothing was deleted")
+                .help("name them with -f"));
+        }
+        let name = projects::given_name(&project.files);
+        let named =
+            project.select(&args.services.named).iter().map(|found| found.service.key.clone()).collect();
+        let keys =
+            Containers::read(&mut project.client, [&project.global.namespace]).await?.with_dependents(named);
+        let mut removal = Removal::default();
+        for service in
+            project.services.iter().map(|found| &found.service).filter(|service| keys.contains(&service.key))
+        {
+            let Some(origin) = Origin::of(service).filter(|origin| Some(&origin.project) == name.as_ref())
+            else {
+                apply::warn_of(&[format!(
+                    "{} stays, because it is not known to be part of the project",
+                    service.key
+                )]);
+                continue;
+            };
+            let is_own = |volume: &&Name| {
+                is_anonymous(volume) || origin.volumes.iter().any(|own| own == volume.as_str())
+            };
+            removal.volumes.extend(service.spec.template.volumes().into_iter().filter(is_own).cloned());
+            removal.services.insert(service.key.clone());
+        }
+        Ok(removal)
+    }
+}
+
+/// Returns the volumes that Compose would delete, unless they may be those of another project.
+///
+/// Projects in one namespace can have volumes and services with the same names. So in a namespace that is not named
+/// after the project, a volume counts only if the project's services mount it, and their application has no others.
+fn own_volumes(project: &Translation, deployed: &Deployed) -> Vec<Name> {
+    let named = project.named_volumes.iter().filter(|named| !named.is_external);
+    let mut names: Vec<Name> = named.map(|named| named.volume.clone()).collect();
+    let existing = deployed.volumes_in(&project.namespace).map(|found| &found.volume.key.name);
+    names.extend(existing.filter(|name| is_anonymous_of(project, name)).cloned());
+    if project.owns_namespace {
+        return names;
+    }
+    let services = deployed.services.iter().map(|found| found.service.clone());
+    let (declared, others): (Vec<Service>, Vec<Service>) =
+        services.partition(|it| project.knows(it.key.name.as_str()));
+    let application = |service: &Service| service.annotations.get(apply::ANNOTATION).cloned();
+    let is_alone = |service: &&Service| others.iter().all(|other| application(other) != application(service));
+    names.retain(|name| {
+        declared.iter().filter(is_alone).any(|own| own.spec.template.volumes().contains(name))
+    });
+    names
+}
+
+/// Stops services before their deletion if their order or their time matters, because that stops all at once, with their
+/// own `stopGrace`. They run again if the deletion is refused.
+async fn stopped_for<T>(
+    deletion: impl Future<Output = Result<T, Failure>>,
+    mut client: Client,
+    namespace: &Name,
+    keys: &Keys,
+    grace: Option<Millis>,
+) -> Result<T, Failure> {
+    let mut containers = Containers::read(&mut client, [namespace]).await?;
+    if grace.is_none() && keys.iter().all(|key| containers.dependencies(key).is_disjoint(keys)) {
+        return deletion.await;
+    }
+    containers.limit(Some(
+        DEFAULT_TIMEOUT.max(Duration::from_millis(grace.unwrap_or_default().0).saturating_mul(2)),
+    ));
+    // After a timeout, the deletion reports the replicas that have not stopped.
+    if let Err(failure) = containers.stop(keys, grace).await {
+        apply::warn_of(&[format!("the services stop all at once: {}", failure.error().message)]);
+    }
+    let deleted = deletion.await;
+    if deleted.is_err() && containers.resume(keys).await.is_err() {
+        apply::warn_of(&["services may be stopped; `wharf compose start` starts them"]);
+    }
+    deleted
+}
+
+/// Deletes services, and waits until they are gone.
+pub(super) async fn delete_services(
+    client: &mut Client,
+    namespace: &Name,
+    keys: &Keys,
+) -> Result<(), Failure> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let request = v1::DeleteRequest { services: keys.iter().map(Into::into).collect(), ..Default::default() };
+    let stopping = client.clone();
+    stopped_for(async { Ok(client.delete(request).await?) }, stopping, namespace, keys, None).await?;
+    let targets = keys.iter().map(|key: &ServiceKey| WaitTarget::Gone { service: key.clone() }).collect();
+    match wait::interruptible(client, targets, DEFAULT_TIMEOUT).await? {
+        Code::Done => Ok(()),
+        code => Err(Failure::new("the services are not deleted yet").code(code)),
+    }
+}
+
+pub(super) async fn delete_with_anonymous_volumes(
+    client: &mut Client,
+    namespace: &Name,
+    keys: &Keys,
+) -> Result<(), Failure> {
+    let deployed = Deployed::of_namespaces(client, [namespace].into()).await?;
+    let mounted = keys
+        .iter()
+        .filter_map(|key| deployed.service(key))
+        .flat_map(|service| service.spec.template.volumes());
+    let anonymous = BTreeSet::from_iter(mounted.filter(|name| is_anonymous(name)));
+    delete_services(client, namespace, keys).await?;
+    for found in volumes::list_again(client, Some(namespace)).await?.volumes {
+        if anonymous.contains(&found.volume.key.name) && found.users().is_empty() {
+            volume::remove_volume(client, &found).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn remove(mut project: Project, args: grammar::Remove) -> Result<Code, Failure> {
+    project.check_names(&args.services.named).await?;
+    let named = &args.services.named;
+    let whole = named.is_empty().then(|| project.whole(false)).transpose()?;
+    let is_meant = |service: &Service| match &whole {
+        Some(whole) => whole.contains(&service.key),
+        None => service.run_of().is_none() || named.iter().any(|target| target.service == service.key.name),
+    };
+    let ended = project.select(named).into_iter().filter(|found| args.stop || containers::has_ended(found));
+    let ended = Vec::from_iter(ended.map(|found| &found.service).filter(|service| is_meant(service)));
+    let mut keys = Keys::from_iter(ended.iter().map(|service| service.key.clone()));
+    // The next rollout of a service would fail without its job.
+    for job in ended.iter().filter(|service| service.spec.is_job()) {
+        let mut staying =
+            project.services.iter().map(|found| &found.service).filter(|other| !keys.contains(&other.key));
+        if let Some(user) = staying.find(|other| other.dependencies().any(|needed| needed == job.key)) {
+            say(format_args!(
+                "job {} stays, because {} depends on it; the next `up` runs it again",
+                job.key, user.key
+            ));
+            keys.remove(&job.key);
+        }
+    }
+    if keys.is_empty() {
+        say("no stopped containers");
+        return Ok(Code::Done);
+    }
+    if !args.force && !is_confirmed(&keys)? {
+        return Err(Failure::new("nothing was deleted").help("--force asks no question"));
+    }
+    let (client, namespace) = (&mut project.client, &project.global.namespace);
+    match args.volumes {
+        true => delete_with_anonymous_volumes(client, namespace, &keys).await?,
+        false => delete_services(client, namespace, &keys).await?,
+    }
+    Ok(Code::Done)
+}
+
+/// Like Docker, also takes the answer from a pipe.
+fn is_confirmed(keys: &Keys) -> Result<bool, Failure> {
+    report(&format!("Delete {}? [y/N] ", Vec::from_iter(keys.iter().map(ToString::to_string)).join(", ")));
+    let answer = std::io::stdin().lock().lines().next().transpose().or_fail("the answer cannot be read")?;
+    Ok(answer.is_some_and(|answer| ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())))
+}

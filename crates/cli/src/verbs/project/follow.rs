@@ -1,0 +1,123 @@
+//! The commands of `wharf compose` that last until something happens: `logs`, `events` and `wait`.
+
+use std::{process::ExitCode, time::Duration};
+
+use client::{Client, query::StatusQuery, status::ServiceView, watch::StatusWatch};
+use model::{ServiceKey, Timestamp};
+
+use super::{Mode, Project, containers, down};
+use crate::{
+    args::{self, Output, compose as grammar},
+    exit::{Code, Failure},
+    output::{
+        clock::{self, Clock},
+        print, say,
+    },
+    verbs::{events, logs},
+};
+
+/// The most events that a server returns.
+const MAX_EVENTS: u32 = 1_000;
+
+/// Watches services until `judge` has a result. Services that do not exist are missing from its argument.
+pub(super) async fn until<T>(
+    client: &Client,
+    keys: &[ServiceKey],
+    mut judge: impl FnMut(&[ServiceView]) -> Option<T>,
+) -> Result<T, Failure> {
+    let mut watch = StatusWatch::after_change(client, &StatusQuery::named(keys));
+    loop {
+        if let Some(result) = judge(&watch.next().await?.services) {
+            return Ok(result);
+        }
+    }
+}
+
+/// Waits until no program of these services runs any more, and returns their state.
+pub(super) async fn until_ended(client: &Client, keys: &[ServiceKey]) -> Result<Vec<ServiceView>, Failure> {
+    until(client, keys, |services| services.iter().all(containers::has_ended).then(|| services.to_vec()))
+        .await
+}
+
+pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Code, Failure> {
+    let mut own = args::Logs { style: args.style, until: args.until, ..args.own };
+    let named = std::mem::take(&mut own.targets);
+    // As under Docker, a service without containers has no lines.
+    let is_absent =
+        |target: &&_| project.find(target).is_none() && project.written_name(&target.service).is_some();
+    for target in named.iter().filter(|target| !is_absent(target)) {
+        let (target, sidecar) = project.resolve(args.index.of(target.clone()));
+        own.container = own.container.or(sidecar.filter(|_| named.len() == 1));
+        own.targets.push(target);
+    }
+    if own.targets.is_empty() && (!named.is_empty() || project.services.is_empty()) {
+        return Ok(Code::Done);
+    }
+    let followed = project.select(&own.targets);
+    own.follow &= followed.is_empty() || own.access || !followed.iter().copied().all(containers::has_ended);
+    if !own.follow || own.access || followed.is_empty() {
+        return logs::run(&mut project.client, &project.global, own).await;
+    }
+    let keys = Vec::from_iter(followed.iter().map(|found| found.service.key.clone()));
+    let watching = project.client.clone();
+    logs::follow_until(&mut project.client, &project.global, own, until_ended(&watching, &keys)).await?;
+    Ok(Code::Done)
+}
+
+pub(super) async fn events(mut project: Project, args: grammar::Events) -> Result<Code, Failure> {
+    project.check_names(&args.services.named).await?;
+    let namespace = &project.global.namespace;
+    let named = Vec::from_iter(
+        args.services.named.iter().map(|target| project.resolve(target.clone()).0.key(namespace)),
+    );
+    let since = args.since.map_or(project.now, |since| since.moment(project.now));
+    let until = args.until.map_or(Timestamp(u64::MAX), |until| until.moment(project.now));
+    let output = if args.json { Output::Json } else { Output::Table };
+    let mut watch =
+        StatusWatch::new(&project.client, &StatusQuery::namespace(namespace).only_events(MAX_EVENTS));
+    let (mut answer, mut shown) = (watch.next().await?, Vec::new());
+    loop {
+        for event in
+            events::unseen(&shown, &answer.events).iter().filter(|event| (since..=until).contains(&event.at))
+        {
+            if named.is_empty() || event.service.as_ref().is_some_and(|key| named.contains(key)) {
+                print(&events::line(event, &Clock::at(answer.now), &output))?;
+            }
+        }
+        shown = answer.events;
+        match tokio::time::timeout(Duration::from_millis(until.since(clock::now()).0), watch.next()).await {
+            Ok(next) => answer = next?,
+            Err(_) => return Ok(Code::Done),
+        }
+    }
+}
+
+pub(super) async fn wait(mut project: Project, args: grammar::Wait) -> Result<ExitCode, Failure> {
+    project.check_names(&args.services.named).await?;
+    // A short program may have ended while `up -d` was waiting for its start.
+    let (ended, active): (Vec<_>, Vec<_>) =
+        project.select(&args.services.named).into_iter().partition(|found| containers::has_ended(found));
+    let awaited = if active.is_empty() { ended } else { active };
+    let keys = Vec::from_iter(awaited.iter().map(|found| found.service.key.clone()));
+    if keys.is_empty() {
+        return Err(Failure::new(format!("namespace {} has no such containers", project.global.namespace)));
+    }
+    let services = until_ended(&project.client, &keys).await?;
+    let mut ended = Vec::from_iter(services.iter().flat_map(containers::of));
+    ended.sort_by_key(|container| container.since);
+    for container in &ended {
+        let (key, code) = (&container.service.service.key, container.exit_code.unwrap_or_default());
+        say(format_args!("container \"{key}.{}\" exited with status code {code}", container.slot));
+    }
+    let Some(last) = ended.last() else {
+        return Err(Failure::new("the services were deleted before they ended"));
+    };
+    if args.down_project {
+        let args = args::Down { project: project.files, remove_orphans: true, ..Default::default() };
+        let code = down::run(&project.global, args, Mode::Apply).await?;
+        if code != Code::Done {
+            return Ok(code.into());
+        }
+    }
+    Ok(last.exit_code.unwrap_or_default().into())
+}

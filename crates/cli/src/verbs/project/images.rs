@@ -1,0 +1,132 @@
+//! `wharf compose pull`, `build` and `push`. They change no service; the next `up` takes their images.
+
+use std::collections::BTreeMap;
+
+use client::{display::short_digest, levels::require_level, nodes};
+use model::{FeatureLevel, PulledImage};
+
+use crate::{
+    args::{
+        Global, ProjectFiles, Pull,
+        compose::{self as grammar, Services},
+    },
+    connect::connect,
+    exit::{Code, Failure},
+    manifests::{self, Dependencies, Input},
+    output::say,
+    verbs::{
+        apply::{Deployed, warn_of},
+        image::{self, build},
+    },
+};
+
+fn read(
+    global: &Global,
+    files: &ProjectFiles,
+    services: &Services,
+    dependencies: Dependencies,
+) -> Result<Input, Failure> {
+    let mut named = services.named.clone();
+    let mut input = manifests::read_project_for(global, files, &named)?;
+    if !named.is_empty() {
+        named.iter_mut().for_each(|target| input.resolve_member(target));
+        input.select(&named, dependencies)?;
+    }
+    Ok(input)
+}
+
+pub(super) async fn pull(
+    global: &Global,
+    files: &ProjectFiles,
+    args: grammar::PullImages,
+) -> Result<Code, Failure> {
+    let input = read(global, files, &args.services, Dependencies::included_if(args.include_deps))?;
+    let client = &mut connect(global).await?;
+    require_level(client, FeatureLevel::COMPOSE_SEMANTICS, "`wharf compose pull`").await?;
+    nodes::wait_until_known(client).await?;
+    let containers = input.manifests.services().flat_map(|service| service.spec.template.containers());
+    // The name that services use, and that in the registry.
+    let mut sources = BTreeMap::from_iter(
+        containers.map(|container| (&container.image.reference, container.image.reference.clone())),
+    );
+    for (_, build) in input.builds() {
+        match build.published.as_ref().filter(|_| !args.ignore_buildable) {
+            Some(published) => sources.insert(&build.image, PulledImage::in_registry(published)),
+            None => sources.remove(&build.image),
+        };
+    }
+    let deployed = Deployed::read(client, &input.projects).await?;
+    let present =
+        Vec::from_iter(deployed.services.iter().flat_map(|found| found.service.spec.template.images()));
+    sources.retain(|name, _| {
+        args.policy != Pull::Missing || present.iter().all(|image| image.reference != **name)
+    });
+    let mut first_failure = None;
+    for (name, source) in sources {
+        match image::pull(client, &input.namespace, source.clone(), Some(name.clone())).await {
+            Ok(pulled) => say(format_args!(
+                "pulled {source} ({})",
+                pulled.first().map_or("", |image| short_digest(&image.digest))
+            )),
+            Err(failure)
+                if args.ignore_pull_failures || input.buildable.contains(name) || first_failure.is_some() =>
+            {
+                warn_of(&[format!("{source} was not pulled: {}", failure.error().message)]);
+            }
+            Err(failure) => first_failure = Some(failure),
+        }
+    }
+    first_failure.map_or(Ok(Code::Done), Err)
+}
+
+pub(super) async fn build(
+    global: &Global,
+    files: &ProjectFiles,
+    args: grammar::Build,
+) -> Result<Code, Failure> {
+    let mut input = read(global, files, &args.services, Dependencies::included_if(args.with_dependencies))?;
+    let values = super::command::values(files, &args.build_arg)?;
+    let flags = [("--no-cache", args.no_cache), ("--pull", args.pull)];
+    let mut options =
+        Vec::from_iter(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned()));
+    for (option, value) in [("ssh", &args.ssh), ("builder", &args.builder), ("memory", &args.memory)] {
+        options.extend(value.as_ref().map(|value| format!("--{option}={value}")));
+    }
+    for build in input.projects.iter_mut().flat_map(|project| &mut project.builds) {
+        build.args.extend(values.iter().cloned());
+        build.options.extend(options.iter().cloned());
+    }
+    if input.builds().next().is_none() {
+        say("no service has an image to build");
+        return Ok(Code::Done);
+    }
+    build::interruptible(build::push_builds(&connect(global).await?, &input)).await?;
+    if args.push { publish(&input, Err).await } else { Ok(Code::Done) }
+}
+
+pub(super) async fn push(
+    global: &Global,
+    files: &ProjectFiles,
+    args: grammar::Push,
+) -> Result<Code, Failure> {
+    let input = read(global, files, &args.services, Dependencies::included_if(args.include_deps))?;
+    let on_failure = |failure: Failure| match args.ignore_push_failures {
+        true => {
+            warn_of(&[&failure.error().message]);
+            Ok(())
+        }
+        false => Err(failure),
+    };
+    publish(&input, on_failure).await
+}
+
+async fn publish(
+    input: &Input,
+    on_failure: impl Fn(Failure) -> Result<(), Failure>,
+) -> Result<Code, Failure> {
+    for (_, build) in input.builds() {
+        let Some(name) = &build.published else { continue };
+        build::publish(build, name).await.or_else(&on_failure)?;
+    }
+    Ok(Code::Done)
+}

@@ -1,0 +1,194 @@
+//! Tells users where the mounts of a command differ from the local files, which they are under Docker.
+
+use std::{
+    fs::File,
+    io::{self, BufReader, Read as _},
+    path::{Path, PathBuf},
+};
+
+use client::{
+    Client,
+    deploy::{Deployment, Ownership},
+    text::shell_word,
+};
+use model::{Mount, MountedValues, ReplicaTemplate, ServiceKey};
+use proto::v1;
+
+use super::Project;
+use crate::{
+    args::target::Target,
+    exit::{Failure, OrFail as _},
+    manifests::{self, Dependencies, Input},
+    verbs::{
+        apply::{local_data::shown, warn_of},
+        cp::Container,
+    },
+};
+
+/// Warns about mounts whose local files have changed since the deploy. Refuses a command that names such a file, because
+/// it would take an outdated dump or script for the new one.
+pub(super) async fn check_exec(
+    project: &mut Project,
+    target: &Target,
+    start: &v1::ExecStart,
+) -> Result<(), Failure> {
+    let Some(running) = project.find(target).map(|(found, _)| found.service.spec.template.clone()) else {
+        return Ok(());
+    };
+    let key = target.key(&project.global.namespace);
+    let named = [Target::from(key.name.clone())];
+    let has_sources = running
+        .mounts()
+        .any(|mount| mount.has_files() || mount.volume().is_some_and(compose::is_folder_volume));
+    let input = (has_sources && project.loaded.is_some())
+        .then(|| manifests::translate_if_valid(&project.global, &project.files, &named));
+    let Some(mut input) = input.flatten() else { return Ok(()) };
+    if input.select(&named, Dependencies::Omitted).is_err() {
+        return Ok(());
+    }
+    let changed = changed_targets(&mut project.client, &input, &running).await;
+    for (mount, source) in sources(&input, &key) {
+        let is_sent = running.mounts().any(|own| own.target() == mount && own.has_files());
+        if is_sent && !changed.iter().any(|changed| changed == mount) {
+            continue;
+        }
+        for (path, local) in named_paths(&start.command, mount, source).filter(|(_, local)| local.is_file()) {
+            let container = Container::of_command(start);
+            if !has_same_content(&mut project.client, &container, &path, &local).await? {
+                return Err(outdated(&key, &path, &local));
+            }
+        }
+        if is_sent {
+            warn_of(&[format!(
+                "{} has changes that are not deployed; the command sees the earlier files at {mount}",
+                shown(source)
+            )]);
+        }
+    }
+    note_outputs(&input, &key, &start.command);
+    Ok(())
+}
+
+fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {
+    let (name, local) = (&key.name, shown(local));
+    let copy = format!("wharf compose cp {} {}", shell_word(&local), shell_word(&format!("{name}:{path}")));
+    Failure::new(format!(
+        "{local} is not deployed, and {key} has another file or none at {path}; the command did not run"
+    ))
+    .help(format!("deploy it with `wharf compose up -d {name}`, or copy it with `{copy}`"))
+}
+
+/// Says where the files stay that a command may write to a folder of the project.
+pub(super) fn note_outputs(input: &Input, key: &ServiceKey, command: &[String]) {
+    let own = input.manifests.services().filter(|service| service.key == *key);
+    let mounts = Vec::from_iter(own.flat_map(|service| service.spec.template.mounts()));
+    for (target, source) in sources(input, key) {
+        let volume = mounts.iter().find_map(|mount| match mount {
+            Mount::Volume { name, read_only: false, .. } if mount.target() == target => Some(name),
+            _ => None,
+        });
+        if let Some(volume) =
+            volume.filter(|_| named_paths(command, target, source).any(|(_, local)| !local.exists()))
+        {
+            warn_of(&[format!(
+                "files that the command writes to {target} do not reach {}; `wharf volume cp {}/{volume} . FOLDER` fetches them",
+                shown(source),
+                key.namespace
+            )]);
+        }
+    }
+}
+
+/// Iterates over the targets of a service's mounts of the project, each with its local path.
+fn sources<'a>(input: &'a Input, key: &'a ServiceKey) -> impl Iterator<Item = (&'a str, &'a Path)> {
+    let all = input.projects.iter().flat_map(|project| &project.sources);
+    all.filter(|((service, _), _)| *service == key.name)
+        .map(|((_, target), source)| (target.as_str(), source.path.as_path()))
+}
+
+/// Iterates over the paths in a command that are in a mount, each with the local path that it stands for.
+fn named_paths<'a>(
+    command: &'a [String],
+    target: &'a str,
+    source: &'a Path,
+) -> impl Iterator<Item = (String, PathBuf)> + 'a {
+    let is_separator = |c: char| c.is_whitespace() || "\"'`;&|<>()=,".contains(c);
+    let words = command.iter().flat_map(move |word| word.split(is_separator).chain([word.as_str()]));
+    words.filter_map(move |word| {
+        let below = Path::new(word).strip_prefix(target).ok()?;
+        Some((word.to_owned(), source.iter().chain(below).collect()))
+    })
+}
+
+/// Returns the targets of the mounts that a deploy would give other files. A refused dry run shows none.
+async fn changed_targets(client: &mut Client, input: &Input, running: &ReplicaTemplate) -> Vec<String> {
+    let mut manifests = input.manifests.clone();
+    for service in manifests.objects.iter_mut().filter_map(model::Declaration::as_service_mut) {
+        // Only the files matter, so no registry has to be asked, and no dependency has to exist.
+        service.spec.image_policy = model::ImagePolicy::Keep;
+        (service.spec.depends_on, service.spec.depends_on_start, service.spec.depends_on_optional) =
+            Default::default();
+    }
+    let images = input.manifests.services().flat_map(|service| service.spec.template.images());
+    let assumed = Vec::from_iter(images.map(|image| image.reference.clone()));
+    let Ok(planned) = Deployment::plan(client, manifests, &Ownership::default(), None, &assumed).await else {
+        return Vec::new();
+    };
+    let specs = planned.plan.declared_services().filter_map(|service| service.resolved.as_ref());
+    let is_changed = |new: &&Mount| {
+        running
+            .mounts()
+            .filter(|old| old.target() == new.target() && old.has_files())
+            .all(|old| !has_same_files(old, new))
+    };
+    let mounts = specs.flat_map(|spec| spec.template.mounts()).filter(|mount| mount.has_files());
+    mounts.filter(is_changed).map(|mount| mount.target().to_owned()).collect()
+}
+
+fn has_same_files(old: &Mount, new: &Mount) -> bool {
+    match (old, new) {
+        (Mount::Image { image: old, .. }, Mount::Image { image: new, .. }) => old.reference == new.reference,
+        (
+            Mount::Values { source: MountedValues::Set(old), .. },
+            Mount::Values { source: MountedValues::Set(new), .. },
+        ) => old.content == new.content,
+        _ => old == new,
+    }
+}
+
+async fn has_same_content(
+    client: &mut Client,
+    container: &Container,
+    path: &str,
+    local: &Path,
+) -> Result<bool, Failure> {
+    let file = File::open(local).or_cannot("read", local)?;
+    let compare = move |archive| -> io::Result<bool> {
+        let mut archive = tar::Archive::new(archive);
+        let Some(entry) = archive.entries()?.next().transpose()? else { return Ok(false) };
+        let has_same_size = entry.size() == file.metadata()?.len();
+        let (theirs, ours) = (BufReader::new(entry).bytes(), BufReader::new(file).bytes());
+        Ok(has_same_size && theirs.map(Result::ok).eq(ours.map(Result::ok)))
+    };
+    // The container has no such file if it cannot send one.
+    Ok(container.read_archive(client, path, compare).await.is_ok_and(|same| same.unwrap_or(false)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_the_paths_of_a_mount_in_words_and_in_shell_commands() {
+        let found = |command: &[&str]| {
+            let command = Vec::from_iter(command.iter().map(|word| (*word).to_owned()));
+            let paths = named_paths(&command, "/backups", Path::new("/p/b"))
+                .map(|(_, local)| local.display().to_string());
+            Vec::from_iter(std::collections::BTreeSet::from_iter(paths)).join(" ")
+        };
+        assert_eq!(found(&["psql", "--file=/backups/a.sql"]), "/p/b/a.sql");
+        assert_eq!(found(&["sh", "-c", "gzip -d </backups/a.gz|psql; ls '/backups'"]), "/p/b /p/b/a.gz");
+        assert_eq!(found(&["cat", "/backups/two words"]), "/p/b/two /p/b/two words");
+        assert_eq!(found(&["cat", "/backups2/a", "/old/backups/a"]), "");
+    }
+}
