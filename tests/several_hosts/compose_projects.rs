@@ -123,6 +123,19 @@ fn written_files_outlive_edits_and_checkouts_and_can_be_fetched() {
 }
 
 #[test]
+fn drain_moves_the_volume_of_an_image() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    shop.write("\n  db: {<<: *idle, image: 'db:1', x-wharf: {onDrain: move}}");
+    shop.ok("wharf up -d; wharf exec db -- sh -c 'echo one >/data/rows'");
+    let node = shop.nodes("db");
+    shop.ok(&format!("wharf node drain {node} --wait"));
+    shop.wait_for("wharf exec db -- cat /data/rows", "one");
+    assert_ne!(shop.nodes("db"), node);
+    hosts.end();
+}
+
+#[test]
 fn projects_stay_apart_unless_they_name_one_network() {
     let hosts = Hosts::start(1);
     let shop = Project::on(hosts.host(1));

@@ -13,7 +13,7 @@ mod stages;
 use std::{collections::BTreeMap, fmt::Display};
 
 use model::{
-    AllowRule, ContainerSpec, Mode, Name, OnDrain, OnPartition, Probe, ProbeAction, Protocol,
+    AllowRule, ContainerSpec, ImageVolumes, Mode, Name, OnDrain, OnPartition, Probe, ProbeAction, Protocol,
     ReplicaTemplate, Resources, ServiceSpec, UpdateOrder, Values,
     probe::ProbePort,
     value_set::{MAX_SET_BYTES, UNNAMED, file_and_folder, is_folder_key, is_key, size_of},
@@ -91,7 +91,8 @@ pub(crate) fn service(name: &Name, spec: &ServiceSpec) -> Vec<Violation> {
     allow_from(spec, &mut violations);
     routes::check(spec, &mut violations);
     stages::check(spec, &mut violations);
-    if spec.on_drain == OnDrain::Move && spec.template.volumes().is_empty() && spec.mode != Mode::Global {
+    let may_have_volumes = spec.image_volumes == ImageVolumes::Keep || !spec.template.volumes().is_empty();
+    if spec.on_drain == OnDrain::Move && !may_have_volumes && spec.mode != Mode::Global {
         let message = format!("`onDrain: move` moves volumes, and this {} has none", spec.mode.noun());
         let help = "remove the line; replicas without volumes leave a drained node in any case";
         violations.push(Violation::new(Path::of("spec.onDrain"), message, help));
