@@ -29,6 +29,7 @@ mod networking;
 mod nfs;
 mod node;
 mod prepare;
+mod provisional;
 pub(crate) mod puller;
 mod recover;
 mod restriction;
@@ -107,6 +108,7 @@ pub(crate) struct Host {
     /// The work for volumes, as the leader ordered it last.
     pub(crate) volume_orders: Arc<watch::Sender<VolumeOrders>>,
     pub(crate) volume_inventory: Arc<Inventory>,
+    pub(crate) provisional: Arc<provisional::Watch>,
     pub(crate) puller: Arc<Puller>,
     /// The node id and the connection to the current session's server, while there is one.
     pub(crate) uplink: Arc<watch::Sender<Option<(NodeId, Channel)>>>,
@@ -249,6 +251,7 @@ impl Host {
             volumes: Arc::new(volumes),
             copy_locks: Default::default(),
             freezes: Default::default(),
+            provisional: Arc::default(),
             volume_orders: Arc::new(watch::Sender::new(VolumeOrders::default())),
             puller,
             uplink: Arc::new(watch::Sender::new(None)),

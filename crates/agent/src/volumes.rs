@@ -4,6 +4,7 @@
 //! `serve` answers the other nodes. The crate `volumes` does the work on directories.
 
 mod incoming;
+pub(crate) mod provisional;
 mod remote;
 pub(crate) mod serve;
 mod wire;
@@ -85,13 +86,14 @@ pub(crate) fn spawn(
     configs: watch::Receiver<LoadBalancerConfig>,
     events: EventSender,
 ) {
+    tokio::spawn(provisional::watch(host.clone()));
     tokio::spawn(work(host, Peers { node, tls, configs }, events));
 }
 
 async fn work(host: Host, peers: Peers, events: EventSender) {
     let mut orders = host.volume_orders.subscribe();
     let mut copies: BTreeMap<CopyId, Incoming> = BTreeMap::new();
-    let progressed = Arc::new(Notify::new());
+    let progressed = Arc::clone(&host.provisional.reporter);
     let mut removals = Removals::default();
     let mut reported = None;
     loop {
@@ -112,6 +114,7 @@ async fn work(host: Host, peers: Peers, events: EventSender) {
             Some(gone) = removals.attempt.join_next() => removals.finish(&host, &gone.unwrap_or_default()),
             _ = timeout(wait, progressed.notified()) => removals.start(&host),
         };
+        let _waiting = std::mem::take(&mut *host.provisional.waiting.lock());
         let inventory = list(&host).await.ok().filter(|listed| reported.as_ref() != Some(listed));
         if inventory.is_some() {
             reported.clone_from(&inventory);

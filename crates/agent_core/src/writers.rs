@@ -70,7 +70,12 @@ fn contested_volume(replica: &Replica, other: &Assignment) -> Option<Name> {
         && (&other.service, other.slot, other.attempt) == (&one.service, one.slot, None);
     let is_contested = |(own, own_copy): &(VolumeUse, CopyId)| {
         let mut same_volume = other.copies().filter(|(theirs, _)| theirs.key == own.key);
-        same_volume.any(|(theirs, copy)| theirs.excludes(own) || copy != *own_copy || is_predecessor)
+        // Different copies of an unwritten volume are independent of each other.
+        let is_unwritten = [one, other].iter().any(|user| user.template.is_unwritten(&own.key.name));
+        same_volume.any(|(theirs, copy)| match copy == *own_copy {
+            true => theirs.excludes(own) || is_predecessor,
+            false => !is_unwritten,
+        })
     };
     one.copies().find(is_contested).map(|(own, _)| own.key.name)
 }

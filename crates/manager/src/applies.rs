@@ -1,7 +1,7 @@
 //! Converts the declared services of an apply to commands: resolves their images and values, and adds what the cluster
 //! contributes to their specs.
 
-use model::{Author, ImageRef, ServiceDeclaration, ServiceKey, Timestamp};
+use model::{Author, FeatureLevel, ImageRef, ReplicaTemplate, ServiceDeclaration, ServiceKey, Timestamp};
 use store::{Apply, State};
 
 use crate::{
@@ -112,7 +112,17 @@ impl<C: Codec> Manager<C> {
         if let Some(settings) = state.settings_of(&service.namespace) {
             settings.allowance.defaults.apply_to(&mut spec.template);
         }
+        // Some agents copy files only into ordinary volumes. A service that already has `onWrite` does without them.
+        let mut reports = state.nodes().filter_map(|node| self.observed.node(node.info.id));
+        if reports.any(|report| (FeatureLevel::KEPT_FILES..FeatureLevel::ON_WRITE).contains(&report.level)) {
+            let had: Vec<_> = running.into_iter().flat_map(ReplicaTemplate::on_write_volumes).collect();
+            spec.create_immediately(|name| !had.contains(&name));
+        }
         let (hash, release) = (self.hash(&spec.template), self.next_release());
+        // The same files from another checkout are no change.
+        if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {
+            spec.template = spec.template.with_checkouts_of(Some(&same.template));
+        }
         let is_name =
             |text: &String| text.len() <= 80 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         let author =

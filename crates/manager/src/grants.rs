@@ -88,14 +88,16 @@ impl<'a> GrantCheck<'a> {
 
     fn of_service(&self, key: &ServiceKey, extent: Extent) -> Vec<Excess> {
         let Some(service) = self.state.service(key) else { return Vec::new() };
-        let volumes: BTreeSet<&Name> = self.in_use(service).flat_map(ReplicaTemplate::volumes).collect();
+        let mounts = self.in_use(service).flat_map(ReplicaTemplate::mounts);
+        let volumes: BTreeSet<&Name> =
+            mounts.filter_map(|mount| mount.volume().or(mount.on_write_volume())).collect();
         let others = volumes.into_iter().flat_map(|volume| self.of_volume(&key.namespace, volume, extent));
         let others = others.filter(|excess| excess.service.as_ref() != Some(key));
         self.excess(service, extent, Relation::Controls).into_iter().chain(others).collect()
     }
 
     fn of_volume(&self, namespace: &Name, volume: &Name, extent: Extent) -> impl Iterator<Item = Excess> {
-        let uses = move |template: &ReplicaTemplate| template.volumes().contains(volume);
+        let uses = move |template: &ReplicaTemplate| template.mounts_volume(volume);
         let users = self.state.services_in(namespace).filter(move |user| self.in_use(user).any(uses));
         users.filter_map(move |user| self.excess(user, extent, Relation::Uses(format!("volume {volume}"))))
     }

@@ -329,7 +329,8 @@ impl<C: Codec> Manager<C> {
     }
 
     pub(crate) fn hash(&self, template: &ReplicaTemplate) -> RevisionHash {
-        RevisionHash(Sha256::digest(self.codec.encode_template(&template.without_platforms())).into())
+        let template = template.without_platforms().with_written(|_| false).with_checkouts_of(None);
+        RevisionHash(Sha256::digest(self.codec.encode_template(&template)).into())
     }
 }
 

@@ -1,10 +1,11 @@
 //! Volumes: the orders for the nodes, their reports, and the removal of copies.
 //!
 //! `transfers` advances moves and restores, `requests` starts them, and `conflicts` keeps replicas away from outdated data.
-//! `locating` finds the data that new volumes begin with.
+//! `locating` finds the data that new volumes begin with, and `on_write` creates the volumes that a first write asks for.
 
 mod conflicts;
 mod locating;
+mod on_write;
 mod requests;
 mod transfers;
 
@@ -47,6 +48,8 @@ impl<C: Codec> Manager<C> {
         }
         let remembered: Vec<_> = inventory.history.0.keys().cloned().collect();
         self.observed.change().set_inventory(node, inventory);
+        // Before any plan that follows from the end of the replica that has written.
+        self.adopt_written(self.clock.now());
         let copies = self.reported_copies();
         let outdated = remembered.iter().filter(|volume| copies.newer(volume).is_some());
         let users = outdated.flat_map(|volume| self.state.volume_users(&volume.namespace, &volume.name));
@@ -58,10 +61,12 @@ impl<C: Codec> Manager<C> {
 
     /// Removes copies that were kept long enough, and moves volumes away from draining nodes.
     pub(crate) fn check_volumes(&mut self, now: Timestamp) {
+        if !self.leader.leads() {
+            return;
+        }
+        self.adopt_written(now);
         let state = self.proposed_state();
-        if !self.leader.leads()
-            || state.volumes().iter().next().is_none() && !state.volumes().have_deadlines()
-        {
+        if state.volumes().iter().next().is_none() && !state.volumes().have_deadlines() {
             return;
         }
         let kept = state.volumes().iter().flat_map(|volume| &volume.kept).chain(state.volumes().expiring());
@@ -79,6 +84,7 @@ impl<C: Codec> Manager<C> {
             self.change_volumes(now, VolumeChange::Forget { copies: rescued });
         }
         self.move_from_draining_nodes(now);
+        self.gather_written(now);
         self.leader.are_volumes_dirty = true;
     }
 

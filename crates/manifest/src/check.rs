@@ -91,7 +91,8 @@ pub(crate) fn service(name: &Name, spec: &ServiceSpec) -> Vec<Violation> {
     allow_from(spec, &mut violations);
     routes::check(spec, &mut violations);
     stages::check(spec, &mut violations);
-    let may_have_volumes = spec.image_volumes == ImageVolumes::Keep || !spec.template.volumes().is_empty();
+    let may_have_volumes = spec.image_volumes == ImageVolumes::Keep
+        || spec.template.mounts().any(|mount| mount.volume().is_some() || mount.is_unwritten());
     if spec.on_drain == OnDrain::Move && !may_have_volumes && spec.mode != Mode::Global {
         let message = format!("`onDrain: move` moves volumes, and this {} has none", spec.mode.noun());
         let help = "remove the line; replicas without volumes leave a drained node in any case";

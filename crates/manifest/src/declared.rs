@@ -79,6 +79,7 @@ pub fn check<'a>(declared: impl Into<Declared<'a>>) -> Result<(), Errors> {
     let declared = declared.into();
     let mut expected = declared.document();
     expected.spec.template.restart_nonce = 0;
+    expected.spec.template = expected.spec.template.with_written(|_| false);
     if let Mode::Job(job) = &mut expected.spec.mode
         && job.trigger == Trigger::Attach
     {

@@ -49,6 +49,12 @@ pub(crate) fn shape() -> Record<WrittenPolicy> {
             ORDER,
             lens!(order),
         )
+        .field(
+            "orderWithData",
+            "The order that replaces start-first in rolling updates once a volume with `onWrite` exists.",
+            OneOf(&[("stop-first", false), ("start-first", true)]),
+            lens!(rest.overlaps_with_data),
+        )
         .optional(
             "maxSurge",
             "How many replicas there may be beyond `replicas`; a percentage is rounded up. Only for start-first, and \
@@ -212,7 +218,7 @@ pub(crate) fn is_zero(amount: CountOrPercent) -> bool {
 pub(crate) fn single_writer(spec: &ServiceSpec) -> Option<&'static str> {
     spec.template.containers().flat_map(|container| &container.mounts).find_map(|mount| match mount {
         Mount::HostPath { read_only, .. } => (!read_only).then_some("a writable hostPath"),
-        Mount::Volume { read_only, shared, .. } => (*shared && !read_only && spec.replicas <= 1)
+        Mount::Volume { shared, .. } => (*shared && mount.keeps_writes() && spec.replicas <= 1)
             .then_some("one replica that writes to a shared volume"),
         Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
     })

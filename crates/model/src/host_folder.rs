@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{CopyId, Mount, Name, ReplicaTemplate};
+use crate::{CopyId, Creation, Mount, Name, ReplicaTemplate};
 
 /// The upper half of the id of a copy that is a host folder. Unlike a field of the state, it survives the restore of an
 /// older cluster backup, because nodes report it.
@@ -76,6 +76,8 @@ impl ReplicaTemplate {
                     owner: None,
                     sub_path: None,
                     shared: true,
+                    creation: Creation::Immediate,
+                    checkout: None,
                 };
             }
         }

@@ -39,6 +39,7 @@ pub mod node;
 pub mod object;
 pub mod observed;
 mod oidc;
+mod on_write;
 mod outbox;
 pub mod placement;
 pub mod platform;
@@ -124,6 +125,7 @@ pub use observed::{
     ContainerObserved, ContainerState, Exit, ExitCause, Observed, ObservedIpv6, Phase, Stop, Timeline,
 };
 pub use oidc::{OidcIssuer, OidcKeys, OidcRule};
+pub use on_write::{Checkout, Creation};
 pub use outbox::{DeliveryFailure, DeployCursor, Notice, NoticeEvent, Notification, Outbox};
 pub use placement::{NodeLoss, OnPartition, PlacementRules};
 pub use platform::{Platform, PlatformError, Platforms};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Bytes, ContainerSpec, ImageRef, MountedValues, Name};
+use crate::{Bytes, Checkout, ContainerSpec, Creation, ImageRef, MountedValues, Name};
 
 /// A mount in addition to the image's files. It is nosuid and nodev, unless the container has access to its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +40,9 @@ pub enum Mount {
         sub_path: Option<String>,
         /// Whether all replicas of the namespace that mount it use the same data, and therefore run on its node.
         shared: bool,
+        creation: Creation,
+        /// The source of the files that are copied into it. `None` if that is unknown.
+        checkout: Option<Checkout>,
     },
     /// A directory that all replicas on all nodes share.
     Nfs { export: NfsExport, target: String },
@@ -69,7 +72,8 @@ impl Mount {
     /// Whether the container can write files there that outlive it.
     pub fn keeps_writes(&self) -> bool {
         match self {
-            Mount::HostPath { read_only, .. } | Mount::Volume { read_only, .. } => !read_only,
+            Mount::HostPath { read_only, .. } => !read_only,
+            Mount::Volume { read_only, .. } => !read_only && !self.is_unwritten(),
             Mount::Nfs { export, .. } => !export.read_only,
             Mount::Tmpfs { .. } | Mount::Values { .. } | Mount::Image { .. } => false,
         }
@@ -99,13 +103,15 @@ impl Mount {
             owner: None,
             sub_path: None,
             shared: false,
+            creation: Creation::Immediate,
+            checkout: None,
         }
     }
 
     /// Returns the volume that ties the replica to a node.
     pub fn volume(&self) -> Option<&Name> {
         match self {
-            Mount::Volume { name, .. } => Some(name),
+            Mount::Volume { name, .. } => (!self.is_unwritten()).then_some(name),
             Mount::HostPath { pin, .. } => pin.as_ref(),
             Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
         }

@@ -90,17 +90,13 @@ impl ServiceSpec {
     /// A route stays if the template lacks its port. Without it, its requests could take a route with less protection.
     pub fn with_template(&self, template: ReplicaTemplate) -> ServiceSpec {
         let mut spec = ServiceSpec { routes: self.routes_for(&template), template, ..self.clone() };
-        let ServiceSpec { mode, update, allow_from, on_drain, check_timing, template, .. } = &mut spec;
+        spec.adapt_order();
+        let ServiceSpec { mode, allow_from, on_drain, check_timing, template, .. } = &mut spec;
         check_timing.retain(|name, _| template.containers().any(|container| container.name == *name));
-        if template.runs_once() && update.order == UpdateOrder::StartFirst {
-            update.order = UpdateOrder::StopFirst;
-            update.strategy = Strategy::Rolling;
-            (update.max_surge, update.max_unavailable) = (CountOrPercent::Count(0), CountOrPercent::Count(1));
-        }
         for rule in allow_from.iter_mut().flatten() {
             *rule = rule.for_ports(&self.template.ports, &template.ports);
         }
-        if template.volumes().is_empty() {
+        if template.volumes().is_empty() && template.on_write_volumes().next().is_none() {
             *on_drain = OnDrain::Wait;
         }
         if let Mode::Job(job) = mode
@@ -216,6 +212,8 @@ impl ServiceSpec {
             (routes.iter().any(|route| route.max_errors.is_some()), FeatureLevel::RELEASES),
             (routes.iter().any(|it| it.forward_auth.is_some() || it.backend_tls), FeatureLevel::SITE_MOVES),
             (!aliases.is_empty(), FeatureLevel::ALIASES),
+            (update.overlaps_with_data, FeatureLevel::ON_WRITE),
+            (template.mounts().any(|mount| mount.checkout().is_some()), FeatureLevel::ON_WRITE),
             (!networks.is_empty(), FeatureLevel::NETWORKS),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
@@ -295,6 +293,8 @@ pub struct UpdatePolicy {
     /// How many of `replicas` may be unavailable during a rollout. A percentage is rounded down.
     pub max_unavailable: CountOrPercent,
     pub order: UpdateOrder,
+    /// Whether start-first still applies once a volume with `onWrite` exists.
+    pub overlaps_with_data: bool,
     /// How long a new replica must be ready before it counts as available.
     pub min_ready: Millis,
     /// The time from the start of a replica's containers until it must be ready. After that, the replica has failed.
@@ -335,6 +335,7 @@ impl Default for UpdatePolicy {
             max_surge: CountOrPercent::Percent(25),
             max_unavailable: CountOrPercent::Count(0),
             order: UpdateOrder::StartFirst,
+            overlaps_with_data: false,
             min_ready: Millis::from_secs(5),
             healthy_deadline: Millis::from_secs(300),
             progress_deadline: Millis::from_secs(600),

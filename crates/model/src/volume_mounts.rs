@@ -23,13 +23,20 @@ impl VolumeUse {
 impl ReplicaTemplate {
     /// Whether the replica shares a volume. All its mounts of the volume agree on that.
     pub fn shares(&self, volume: &Name) -> bool {
-        self.shared_volumes().any(|name| name == volume)
+        let is_shared =
+            |mount: &Mount| matches!(mount, Mount::Volume { name, shared: true, .. } if name == volume);
+        self.mounts().any(is_shared) || self.host_folders().any(|folder| folder.volume == volume)
+    }
+
+    /// Whether the replica mounts a volume, even if that is unwritten.
+    pub fn mounts_volume(&self, volume: &Name) -> bool {
+        self.mounts().any(|mount| mount.volume().or(mount.on_write_volume()) == Some(volume))
     }
 
     /// Iterates over the names of the shared volumes. One can occur several times.
     pub fn shared_volumes(&self) -> impl Iterator<Item = &Name> {
         self.containers().flat_map(|container| &container.mounts).filter_map(|mount| match mount {
-            Mount::Volume { name, shared, .. } => shared.then_some(name),
+            Mount::Volume { shared, .. } => mount.volume().filter(|_| *shared),
             Mount::HostPath { pin, .. } => pin.as_ref(),
             Mount::Tmpfs { .. } | Mount::Image { .. } | Mount::Nfs { .. } | Mount::Values { .. } => None,
         })
@@ -59,7 +66,7 @@ impl Assignment {
     pub fn heirs(&self) -> impl Iterator<Item = &Name> {
         self.volumes
             .keys()
-            .filter(|name| volume_names::is_anonymous(name) && !self.template.volumes().contains(name))
+            .filter(|name| volume_names::is_anonymous(name) && !self.template.mounts_volume(name))
     }
 
     pub fn volume_key(&self, name: &Name) -> VolumeKey {

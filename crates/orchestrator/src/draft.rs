@@ -65,15 +65,20 @@ impl<'a> Draft<'a> {
                 .revision(&service.key, service.revision)
                 .is_some_and(|it| it.status != RevisionStatus::Stable);
         for replica in state.replicas_of(&service.key).filter(|replica| replica.run.is_none()) {
-            let eviction =
-                Eviction::of(state, observations, service, replica, now).or_by_rules(replica, &misplaced);
+            let may_be_upgrading = observations.may_be_upgrading(state, replica, now);
+            let eviction = match Eviction::of(state, observations, service, replica, now)
+                .or_by_rules(state, replica, &misplaced)
+            {
+                Eviction::MissesWrittenFiles if may_be_upgrading => Eviction::NotNeeded,
+                eviction => eviction,
+            };
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
             slot_replica.ended_early = ended_early(state, service, &slot_replica, now);
             slot_replica.is_halted = service.halt().is_some()
                 && slot_replica
                     .observed
                     .is_some_and(|seen| seen.instruction.halts() && !seen.failed_to_prepare());
-            slot_replica.may_be_upgrading = observations.may_be_upgrading(state, replica, now);
+            slot_replica.may_be_upgrading = may_be_upgrading;
             if is_unproven && replica.revision == service.revision {
                 slot_replica.closed_port = observations.closed_port(state, replica, &service.spec.routes);
             }

@@ -36,6 +36,8 @@ pub(crate) enum Eviction {
     Misplaced { node: NodeId },
     /// The target of the replica is another node. The replica stops once it is replaced there.
     Moved,
+    /// Another replica has made the first write to a volume with `onWrite`. This one stops once it is replaced.
+    MissesWrittenFiles,
     /// The node is down, and the replica is not replaced before `until`.
     Pending { until: Timestamp, awaited: Awaited },
     /// The node is lost, and the replica may still run there.
@@ -81,7 +83,7 @@ impl Eviction {
         let may_wait = service.halt().is_some()
             && replica.fills_slot()
             && replica.revision == service.revision
-            && replica.volumes.is_empty()
+            && state.volume_uses(replica).is_empty()
             && service.rollout.phase.is_over();
         if let (Some(down_since), Some(silent_since)) = (node.down_since, observations.unreachable_since(id))
             && !may_wait
@@ -106,10 +108,16 @@ impl Eviction {
     }
 
     /// Adds the reasons that only replicas in slots of a service have. An attempt ends where it has started.
-    pub(crate) fn or_by_rules(self, replica: &Replica, misplaced: &BTreeSet<ReplicaId>) -> Eviction {
+    pub(crate) fn or_by_rules(
+        self,
+        state: &State,
+        replica: &Replica,
+        misplaced: &BTreeSet<ReplicaId>,
+    ) -> Eviction {
         match replica.node.filter(|_| self == Eviction::NotNeeded) {
             Some(node) if misplaced.contains(&replica.id) => Eviction::Misplaced { node },
             Some(node) if replica.target.is_some_and(|target| target != node) => Eviction::Moved,
+            Some(_) if state.misses_written_files(replica) => Eviction::MissesWrittenFiles,
             Some(_) | None => self,
         }
     }
@@ -120,6 +128,7 @@ impl Eviction {
             Eviction::Drained { .. }
             | Eviction::Misplaced { .. }
             | Eviction::Moved
+            | Eviction::MissesWrittenFiles
             | Eviction::NodeLost { .. }
             | Eviction::LeaseExpired { .. }
             | Eviction::VolumesCopied
@@ -137,6 +146,7 @@ impl Eviction {
             | Eviction::Drained { .. }
             | Eviction::Misplaced { .. }
             | Eviction::Moved
+            | Eviction::MissesWrittenFiles
             | Eviction::VolumesCopied
             | Eviction::WrongCopy => false,
         }
@@ -150,6 +160,7 @@ impl Eviction {
             Eviction::NotNeeded
             | Eviction::Misplaced { .. }
             | Eviction::Moved
+            | Eviction::MissesWrittenFiles
             | Eviction::NodeLost { .. }
             | Eviction::LeaseExpired { .. }
             | Eviction::VolumesCopied
@@ -166,7 +177,9 @@ impl Eviction {
                 Some(StopReason::NodeDown { node })
             }
             Eviction::Moved => Some(StopReason::Surplus),
-            Eviction::VolumesCopied | Eviction::WrongCopy => Some(StopReason::VolumesCopied),
+            Eviction::VolumesCopied | Eviction::WrongCopy | Eviction::MissesWrittenFiles => {
+                Some(StopReason::VolumesCopied)
+            }
             Eviction::NotNeeded | Eviction::Pending { .. } => None,
         }
     }
@@ -232,6 +245,7 @@ fn is_overdue(replica: &SlotReplica<'_>, now: Timestamp) -> bool {
         Eviction::NodeLost { .. }
         | Eviction::Misplaced { .. }
         | Eviction::Moved
+        | Eviction::MissesWrittenFiles
         | Eviction::Pending { .. }
         | Eviction::VolumesCopied
         | Eviction::NotNeeded => false,

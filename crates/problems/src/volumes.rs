@@ -1,7 +1,7 @@
 //! The problems of volumes: data that is missing or in doubt, and size limits that are nearly reached.
 
 use manager::{View, explain_conflict};
-use model::{Problem, ProblemKind, Severity, Subject, Volume};
+use model::{Problem, ProblemKind, Severity, Subject, Volume, VolumeKey};
 use store::ReportedCopies;
 
 use super::critical_if;
@@ -21,7 +21,23 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
             (Subject::Volume(volume.key.clone()), format!("wharf volume describe {}", volume.key));
         Some(Problem { affected, ..Problem::new(kind, severity, subject, reason, command) })
     };
-    view.state.volumes().iter().filter_map(|volume| of_volume(volume)).collect()
+    let all = view.state.volumes().iter();
+    all.filter_map(|volume| of_volume(volume).or_else(|| split_writes(view, &volume.key))).collect()
+}
+
+/// Reports a copy to which a replica has written before it got a volume with `onWrite`.
+fn split_writes(view: &View, key: &VolumeKey) -> Option<Problem> {
+    let unknown = ReportedCopies { state: &view.state, observed: &view.observed }.unknown(key);
+    let copy = unknown.iter().find(|unknown| !unknown.is_partial)?.copy;
+    view.state.on_write_users(key).next()?;
+    let reason = format!(
+        "it lacks what a replica has written to copy {id} on node {}; take these files from its directory, then \
+         delete it with `wharf volume rm {key} --copy {id}`",
+        view.state.node_name(copy.node),
+        id = copy.id
+    );
+    let (subject, command) = (Subject::Volume(key.clone()), format!("wharf volume describe {key}"));
+    Some(Problem::new(ProblemKind::VolumeData, Severity::Warning, subject, reason, command))
 }
 
 fn missing_data(view: &View, volume: &Volume) -> Option<String> {

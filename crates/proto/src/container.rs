@@ -102,6 +102,8 @@ table::oneofs! {
             owner: same,
             sub_path: same,
             shared: same,
+            creation: value(v1::Creation),
+            checkout: optional,
         } => Volume(v1::MountedVolume) in "volume",
         Image { image: required, sub_path: same, target: same } => Image(v1::MountedImage) in "image",
         Values {
@@ -146,9 +148,12 @@ table::enums! {
     CapabilityBase { Wharf, Docker }
     ImageVolumes { Discard, Keep }
     ContainerFiles { Discard, Keep }
+    Creation { Immediate, Unwritten, Written }
 }
 
 table::conversions! {
+    model::Checkout as v1::Checkout { id: optional(parsed), untracked: same }
+
     Capabilities as v1::Capabilities {
         base: value(v1::CapabilityBase),
         add: each(same),

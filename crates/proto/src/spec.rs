@@ -94,6 +94,7 @@ table::conversions! {
         max_surge: required,
         max_unavailable: required,
         order: value(v1::UpdateOrder),
+        overlaps_with_data: same,
         min_ready as min_ready_ms: newtype(model::Millis),
         healthy_deadline as healthy_deadline_ms: newtype(model::Millis),
         progress_deadline as progress_deadline_ms: newtype(model::Millis),

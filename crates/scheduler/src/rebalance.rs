@@ -104,7 +104,7 @@ pub fn rebalance(
             groups.extend(group.transfer_key().map(|key| (key, group)));
         } else if let Some(pending) = inputs.next_replica(service).filter(|_| started.is_empty()) {
             let mut misplaced = misplaced(state, service);
-            misplaced.retain(|id| state.replica(*id).is_some_and(|one| !one.volumes.is_empty()));
+            misplaced.retain(|id| state.replica(*id).is_some_and(|one| !state.volume_uses(one).is_empty()));
             let status = obstacle(state, observed, service, volumes, &misplaced)
                 .map_or(MoveStatus::Planned, MoveStatus::Blocked);
             let replicas = planner.one_per_slot(state, service);

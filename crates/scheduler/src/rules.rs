@@ -8,7 +8,10 @@ use std::{
     sync::Arc,
 };
 
-use model::{Mode, Name, Node, NodeId, PlacementRules, Replica, ReplicaId, Service, ServiceKey, Slot};
+use model::{
+    Creation, Mode, Mount, Name, Node, NodeId, PlacementRules, Replica, ReplicaId, Service, ServiceKey, Slot,
+    VolumeKey,
+};
 use store::State;
 
 /// The services that influence where the replicas of one service go.
@@ -23,6 +26,8 @@ pub struct Related {
     pub is_avoided_by_global: bool,
     /// The services that have to be on nodes with this one.
     pub followers: Vec<ServiceKey>,
+    /// The services, including this one, whose replicas would have unwritten files in common with one on their node.
+    pub sharing: Vec<ServiceKey>,
 }
 
 impl Related {
@@ -41,6 +46,9 @@ pub(crate) fn relations(state: &State) -> BTreeMap<ServiceKey, Arc<Related>> {
             all.entry(other.clone()).or_default().followers.push(key.clone());
             all.entry(key.clone()).or_default().with.push(other);
         }
+        for other in sharing(state, service) {
+            all.entry(key.clone()).or_default().sharing.push(other);
+        }
         for other in avoided(service) {
             let (own, reverse) = (format!("apartFrom: {}", other.name), format!("apartFrom of {}", key.name));
             let of_other = all.entry(other.clone()).or_default();
@@ -52,6 +60,22 @@ pub(crate) fn relations(state: &State) -> BTreeMap<ServiceKey, Arc<Related>> {
         }
     }
     all.into_iter().map(|(key, related)| (key, Arc::new(related))).collect()
+}
+
+/// See [`Related::sharing`]. Parts of a volume do not count for other services: programs rarely write a single file for
+/// each other, and many services may mount the same one.
+fn sharing(state: &State, service: &Service) -> BTreeSet<ServiceKey> {
+    let mut all = BTreeSet::new();
+    for mount in state.target_template(service).into_iter().flat_map(|template| template.mounts()) {
+        let Mount::Volume { name, sub_path, shared: true, creation: Creation::Unwritten, .. } = mount else {
+            continue;
+        };
+        let volume = VolumeKey::of_slot(&service.key, Slot::FIRST, name);
+        let users =
+            state.on_write_users(&volume).filter(|user| sub_path.is_none() || user.key == service.key);
+        all.extend(users.map(|user| user.key.clone()));
+    }
+    all
 }
 
 fn sibling(service: &Service, name: &Name) -> ServiceKey {

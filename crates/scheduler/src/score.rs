@@ -17,6 +17,10 @@ pub struct Score {
     pub is_dispensable: bool,
     /// Similar replicas on all nodes with the same value of the label that the service is spread over.
     pub in_domain: SimilarReplicas,
+    /// The first part of `on_node`.
+    pub of_revision: u32,
+    /// `false` if the replica would see the first write of a replica on the node, and so need no replacement for it.
+    pub is_apart_from_files: bool,
     pub on_node: SimilarReplicas,
     /// The replicas on the node, for a replica that reserves nothing: its placement does not change the fullness, so
     /// all such replicas would choose the same node. 0 for others.
@@ -33,6 +37,8 @@ impl Score {
         Score {
             is_dispensable: similar.on_node.revision > 0 || !node.has_follower(pending),
             in_domain: similar.in_domain,
+            of_revision: similar.on_node.revision,
+            is_apart_from_files: !pending.related.sharing.iter().any(|service| node.has_replica_of(service)),
             on_node: similar.on_node,
             crowding: if pending.wants == Amount::NOTHING { node.replicas } else { 0 },
             fullness_permille: fullness_permille(then, node.capacity),

@@ -236,5 +236,7 @@ pub(crate) fn mount(service: &model::ServiceKey) -> Mount {
         owner: None,
         sub_path: None,
         shared: false,
+        creation: model::Creation::Immediate,
+        checkout: None,
     }
 }

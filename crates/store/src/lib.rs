@@ -23,6 +23,7 @@ mod namespace_contents;
 mod namespaces;
 pub mod observations;
 mod oidc;
+mod on_write;
 mod outboxes;
 mod previews;
 mod pulled_images;

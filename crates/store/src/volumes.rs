@@ -209,11 +209,12 @@ impl State {
     }
 
     /// Whether a replica has another copy of a volume than the one that `expected` returns for it, if any.
+    /// Provisional copies do not count.
     pub fn has_other_copy(&self, replica: &Replica, expected: impl Fn(&VolumeKey) -> Option<CopyId>) -> bool {
         replica.volumes.iter().any(|(name, id)| {
             let Some(revision) = self.revision(&replica.service, replica.revision) else { return false };
             let volume = revision.template.volume_key(&replica.service, replica.slot, name);
-            expected(&volume).is_some_and(|expected| expected != *id)
+            expected(&volume).is_some_and(|expected| expected != *id) && !self.is_provisional(replica, name)
         })
     }
 

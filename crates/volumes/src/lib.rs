@@ -37,7 +37,9 @@ pub use local::{LocalVolume, SETTLING_TIME};
 pub use ownership::Ownership;
 pub use source::{Activity, Content, Piece, Source, Wanted, Watched, Writers};
 pub use space::Shortage;
-pub use store::{Claim, CopyName, Limit, Listed, Owner, Skipped, Stage, Supply, Temporary, VolumeStore};
+pub use store::{
+    Checkout, Claim, CopyName, Limit, Listed, Owner, Skipped, Stage, Supply, Temporary, VolumeStore,
+};
 pub use tree::version_of;
 pub use volume_archive::Compression;
 pub use volume_archive::blocks::{BLOCK_BYTES, BlockHash};

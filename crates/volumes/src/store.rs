@@ -42,7 +42,7 @@ pub use filling::Claim;
 pub use limit::Limit;
 pub use name::CopyName;
 pub use stage::Stage;
-pub use supply::{Skipped, Supply};
+pub use supply::{Checkout, Skipped, Supply};
 
 const NEW: &str = ".new";
 
@@ -160,7 +160,7 @@ impl VolumeStore {
     }
 
     /// Returns all directories, including missing ones and those without a mark, sorted by name. Those that are being
-    /// deleted are omitted.
+    /// deleted are omitted, and so are provisional ones.
     pub fn list(&self) -> Result<Vec<Listed>, Error> {
         let _changes = self.changes.lock();
         let marks = self.marks.all()?;
@@ -169,7 +169,11 @@ impl VolumeStore {
         let listed = |name: &CopyName| {
             let mark = marks.get(name).copied().unwrap_or_default();
             let (is_missing, is_partial) = (!present.contains(name), mark.stage == Stage::Partial);
-            (!mark.is_removing).then(|| Listed { name: name.clone(), is_missing, is_partial })
+            (!mark.is_removing && mark.stage != Stage::Provisional).then(|| Listed {
+                name: name.clone(),
+                is_missing,
+                is_partial,
+            })
         };
         Ok(names.into_iter().filter_map(listed).collect())
     }

@@ -15,6 +15,7 @@ use crate::{
     event::{EventSender, LoopEvent},
     host::{Host, exit_of, runtime_id, unknown_exit},
     tasks::blocking,
+    volumes::provisional,
 };
 
 /// The pause after a failed attempt to watch the container.
@@ -36,6 +37,7 @@ pub(crate) fn spawn(host: Host, id: ContainerId, events: EventSender) {
             exit = ended(&host, &id) => exit,
             never = observe => never,
         };
+        provisional::report_writes(&host, id.replica).await;
         host.forget_answers(&id);
         host.history.containers.remove(&host.runtime, &id, &exit.cause);
         // Fails only while the agent ends. The next agent then finds the exit record.

@@ -57,6 +57,9 @@ impl Host {
         state.present.remove(&replica);
         drop(state);
         self.freezes.forget(replica);
+        if volumes != Volumes::Kept {
+            self.provisional.held.lock().remove(&replica);
+        }
         if let Some(address) = address {
             self.names.remove_caller(address);
         }

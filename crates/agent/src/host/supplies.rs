@@ -6,8 +6,8 @@ use std::{
 };
 
 use image::Prepared;
-use model::{Assignment, ContainerSpec, Mount};
-use volumes::{Skipped, Supply};
+use model::{Assignment, ContainerSpec, Mount, Name};
+use volumes::{Checkout, Skipped, Supply};
 
 use super::{Host, Sandbox, error::Failure};
 use crate::compile::ContainerValues;
@@ -40,6 +40,7 @@ impl Host {
         sandbox: &Sandbox,
     ) -> Result<Vec<String>, Failure> {
         let (template, mut notes) = (&assignment.template, Vec::new());
+        let all = [".".to_owned()];
         // The first container gets the files of root.
         for container in [&template.main].into_iter().chain(&template.sidecars).chain(&template.init) {
             let Some(startable) = sandbox.containers.get(&container.name) else { continue };
@@ -48,6 +49,15 @@ impl Host {
                 let Some((files, source)) = container.supply_of(mount).zip(startable.files.get(target))
                 else {
                     continue;
+                };
+                let checkout = match (mount.checkout(), files) {
+                    (Some(stated), _) => Some(Checkout {
+                        id: stated.id.as_ref().map(Name::as_str),
+                        untracked: &stated.untracked,
+                    }),
+                    // Clients of feature level 22 send folders with uploads in this form.
+                    (None, Mount::Image { .. }) => Some(Checkout { id: None, untracked: &all }),
+                    (None, _) => None,
                 };
                 let supply = Supply {
                     id: &format!("{} {} {target}", assignment.service, container.name),
@@ -59,7 +69,7 @@ impl Host {
                         .filter(|_| matches!(files, Mount::Values { .. }))
                         .unwrap_or(0),
                     user: startable.ids(),
-                    may_be_data: matches!(files, Mount::Image { .. }),
+                    checkout,
                 };
                 let skipped = self.volumes.supply(&self.copy_of(assignment, name)?, supply);
                 let Skipped { not_copied, not_removed } =

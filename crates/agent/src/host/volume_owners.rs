@@ -155,6 +155,8 @@ mod tests {
                     owner: None,
                     shared: false,
                     sub_path: None,
+                    creation: model::Creation::Immediate,
+                    checkout: None,
                 });
                 ContainerSpec { mounts: Vec::from_iter(mount), ..container(name) }
             };

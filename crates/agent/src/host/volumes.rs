@@ -27,7 +27,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moment {
     Preparation,
-    /// For anonymous volumes, which the predecessor of the replica may create with its own files until then.
+    /// For anonymous volumes, which the predecessor of the replica may create with its own files until then, and for
+    /// provisional copies, which are deleted while no replica uses them.
     Start,
 }
 
@@ -53,13 +54,15 @@ impl Host {
             if is_incoming && now == Moment::Preparation {
                 self.create_partial_copy(&key, *id)?;
             }
-            if is_anonymous(name) != (now == Moment::Start) {
+            let is_unwritten = assignment.template.is_unwritten(name);
+            if (is_anonymous(name) || is_unwritten) != (now == Moment::Start) {
                 continue;
             }
             let is_supplied = |it: &ContainerSpec| {
-                it.mounts.iter().any(|mount| mount.volume() == Some(name) && it.supply_of(mount).is_some())
+                let is_meant = |mount: &&Mount| mount.volume().or(mount.on_write_volume()) == Some(name);
+                it.mounts.iter().filter(is_meant).any(|mount| it.supply_of(mount).is_some())
             };
-            self.volumes.create_with(&copy_name(&key, *id)?, |new| {
+            let fill = |new: &Path| {
                 // Replicas are prepared in any order, so the first one that starts fills a shared volume.
                 if assignment.template.shares(name) || assignment.template.containers().any(is_supplied) {
                     return Ok(first_owner(None, (0, 0)));
@@ -67,7 +70,16 @@ impl Host {
                 let Some(target) = origin.target else { return Ok(first_owner(None, user)) };
                 image.copy_directory(target, &File::open(new)?)?;
                 Ok(first_owner(image.directory_access(target)?, user))
-            })?;
+            };
+            if is_unwritten {
+                // A deletion that has begun before the replica was prepared ends first.
+                let _lock = self.lock_copy(&key, *id, Access::Start)?;
+                self.volumes.create_provisional(&copy_name(&key, *id)?, fill)?;
+                self.hold_provisional(assignment);
+                self.provisional.started.notify_one();
+            } else {
+                self.volumes.create_with(&copy_name(&key, *id)?, fill)?;
+            }
             notes.extend(self.limit_volume(&key, *id, assignment.template.volume_size(name))?);
         }
         Ok(notes)
@@ -137,7 +149,9 @@ impl Host {
         let lock = |(name, id): (&Name, &CopyId)| {
             let key = assignment.volume_key(name);
             let lock = self.lock_copy(&key, *id, Access::Start)?;
-            self.set_stage(&key, *id, Stage::Used)?;
+            if !assignment.template.is_unwritten(name) {
+                self.set_stage(&key, *id, Stage::Used)?;
+            }
             Ok(lock)
         };
         assignment.volumes.iter().map(lock).collect()

@@ -31,6 +31,7 @@ use crate::{
     event::EventSender,
     host::Host,
     tasks::spawn_contained,
+    volumes::provisional,
 };
 
 pub(super) const CHUNK_BYTES: usize = 32 << 10;
@@ -90,6 +91,7 @@ pub(super) async fn serve(
     let ended = forward_input(&mut command, stream, Some(input)).await;
     feeding.abort();
     let status = ended?;
+    provisional::report_writes(host, replica).await;
     if let Some(attachment) = &mut attachment {
         attachment.record(match status {
             ExecStatus::Code(code) => ExitCause::Code(code as u8),

@@ -153,7 +153,11 @@ fn assignment(
     let replica = state.replica(id)?;
     let mut volumes = replica.volumes.clone();
     volumes.extend(state.heirs_of(replica).filter(|_| desired == Desired::Stopped));
-    let template = state.template_of(replica)?.with_copies(&replica.volumes);
+    let mut template = state.template_of(replica)?.with_copies(&replica.volumes);
+    if template.written_volumes().next().is_some() {
+        template =
+            Arc::unwrap_or_clone(template).with_written(|name| !state.is_provisional(replica, name)).into();
+    }
     let has_script = template.sidecars.iter().any(|sidecar| sidecar.restart == Some(RestartWhen::Once));
     Some(Assignment {
         skips_scripts: has_script && !is_being_deployed(state, replica),

@@ -16,7 +16,7 @@ use store::{ReportedCopies, VolumeChange};
 
 use crate::{Codec, Manager};
 
-/// The pause before the volumes of a draining node are moved again after a failure.
+/// The pause before the leader repeats a move of its own after a failure.
 const RETRY_MOVE_AFTER: Millis = Millis::from_secs(60);
 
 impl<C: Codec> Manager<C> {
@@ -51,20 +51,26 @@ impl<C: Codec> Manager<C> {
             return;
         }
         for volume in state.volumes().iter().filter(|volume| state.is_moved_by_drain(volume)) {
-            let is_due =
-                match self.proposed_state().volumes().transfer_of(&volume.key).map(|last| &last.phase) {
-                    None => true,
-                    Some(TransferPhase::Failed { at, .. }) => *at + RETRY_MOVE_AFTER <= now,
-                    Some(TransferPhase::Copying | TransferPhase::Switching { .. }) => false,
-                };
-            if !is_due {
-                continue;
-            }
-            match self.new_transfer(now, &volume.key, TransferPurpose::Move, None) {
-                Ok(transfer) => self.change_volumes(now, VolumeChange::Start(transfer)),
-                Err(error) => tracing::debug!(volume = %volume.key, %error, "a volume cannot be moved yet"),
+            if let Some(transfer) = self.due_move(now, &volume.key, None) {
+                self.change_volumes(now, VolumeChange::Start(transfer));
             }
         }
+    }
+
+    /// Returns a move that the leader wants, unless one is under way, has just failed, or is impossible.
+    pub(super) fn due_move(
+        &mut self,
+        now: Timestamp,
+        volume: &VolumeKey,
+        to: Option<NodeId>,
+    ) -> Option<Transfer> {
+        let is_due = match self.proposed_state().volumes().transfer_of(volume).map(|last| &last.phase) {
+            None => true,
+            Some(TransferPhase::Failed { at, .. }) => *at + RETRY_MOVE_AFTER <= now,
+            Some(TransferPhase::Copying | TransferPhase::Switching { .. }) => false,
+        };
+        let transfer = is_due.then(|| self.new_transfer(now, volume, TransferPurpose::Move, to))?;
+        transfer.inspect_err(|error| tracing::debug!(%volume, %error, "a volume cannot be moved yet")).ok()
     }
 
     /// Describes the move that a drain starts by itself for the volumes of a replica, as a text that continues "its

@@ -29,12 +29,14 @@ impl NodeVolumes {
 
     /// Creates the directories of a replica that do not exist.
     pub(crate) fn prepare(&mut self, assignment: &Assignment) {
-        for (name, id) in &assignment.volumes {
+        for (name, id) in
+            assignment.volumes.iter().filter(|(name, _)| !assignment.template.is_unwritten(name))
+        {
             self.directory(assignment.volume_key(name), *id);
         }
     }
 
-    fn directory(&mut self, volume: VolumeKey, id: CopyId) -> &mut HeldCopy {
+    pub(crate) fn directory(&mut self, volume: VolumeKey, id: CopyId) -> &mut HeldCopy {
         let held = self.inventory.copies.entry(volume).or_default();
         if !held.iter().any(|held| held.id == id) {
             held.push(HeldCopy { id, is_partial: false, problem: None });

@@ -92,7 +92,13 @@ pub(crate) fn set(declaration: &mut ServiceDeclaration, field: &str) -> Option<(
             owner: None,
             shared: name == "shared",
             sub_path: None,
+            creation: model::Creation::Immediate,
+            checkout: None,
         }),
+        "create" if value == "on-write" => {
+            let Mount::Volume { creation, .. } = template.main.mounts.last_mut()? else { return None };
+            *creation = model::Creation::Unwritten;
+        }
         "size" => {
             let Mount::Volume { size, .. } = template.main.mounts.last_mut()? else { return None };
             *size = Some(Bytes(value.parse().ok()?));

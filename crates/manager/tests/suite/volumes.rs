@@ -110,6 +110,21 @@ impl Test {
         waiting.map(ToString::to_string).collect::<Vec<_>>().join("; ")
     }
 
+    /// Lets the replicas on a node write to their provisional copy of `data`, and returns it.
+    fn write_on(&mut self, node: u64) -> VolumeCopy {
+        let agent = self.script.cluster.agents.get_mut(&NodeId(node)).unwrap();
+        let id = *agent.assigned.values().find_map(|one| one.volumes.get(&data().name)).unwrap();
+        agent.volumes.directory(data(), id);
+        VolumeCopy { id, node: NodeId(node) }
+    }
+
+    fn nodes(&self, service: &str) -> Vec<u64> {
+        let mut nodes =
+            Vec::from_iter(self.view().state.replicas_of(&key(service)).filter_map(|one| Some(one.node?.0)));
+        nodes.sort_unstable();
+        nodes
+    }
+
     fn pass_hours(&mut self, hours: u64) {
         self.script.cluster.advance_at_once(Millis::from_secs(hours * 3_600));
         self.run("tick");
@@ -424,4 +439,74 @@ fn the_forecast_of_a_drain_agrees_with_the_drain_of_a_group() {
     assert_eq!(moves(&test), [true; 4]);
     test.run("drain # n1; tick; obey");
     assert_eq!(test.volume().current.node, NodeId(2));
+}
+
+#[test]
+fn replicas_spread_until_the_first_write_and_then_join_the_writer() {
+    const APPLY: &str = "apply # db shared=data create=on-write replicas=3";
+    let mut test = Test::without_service();
+    test.run(APPLY);
+    assert_eq!((test.nodes("db"), test.view().state.volumes().iter().count()), (vec![1, 2, 3], 0));
+    let (first, second) = (test.write_on(2), test.write_on(3));
+    let writer = test.view().state.replicas_on(first.node).next().unwrap().id;
+    test.run("obey; tick; obey; tick; obey");
+    assert_eq!((test.writers(), test.unknown()), (vec![first; 3], vec![second]));
+    assert!(test.view().state.replica(writer).is_some());
+    assert_contains(&test.run("problems"), &format!("written to copy {} on node n3", second.id));
+
+    let before = test.view().state.service(&key("db")).cloned().unwrap();
+    assert_eq!(before.spec.update.order, model::UpdateOrder::StopFirst);
+    test.run(APPLY);
+    assert_eq!(test.view().state.service(&key("db")).unwrap().generation, before.generation);
+}
+
+#[test]
+fn services_prefer_one_provisional_copy_and_keep_running_after_a_write() {
+    let mut test = Test::without_service();
+    test.run("apply # db shared=data create=on-write; apply # web shared=data create=on-write");
+    test.run("apply # web shared=data create=on-write say=2; obey; tick; obey");
+    let replicas = |test: &Test| Vec::from_iter(test.view().state.replicas().map(|one| one.id));
+    let (before, written) = (replicas(&test), test.write_on(1));
+    test.run("obey");
+    assert_eq!((test.volume().current, test.writers(), replicas(&test)), (written, vec![written; 2], before));
+
+    test.run("apply # db shared=data create=on-write replicas=0; delete # web");
+    test.ask(VolumeRequest::Remove { volume: data() });
+    test.run("uncordon # n2; apply # db shared=data create=on-write replicas=2");
+    assert_eq!(test.nodes("db"), [1, 2]);
+}
+
+#[test]
+fn rollback_to_a_revision_from_before_the_first_write_gets_the_volume() {
+    let mut test = Test::without_service();
+    test.run("apply # db shared=data create=on-write; obey; tick; obey; apply # db shared=data create=on-write say=2");
+    let written = test.write_on(test.nodes("db")[0]);
+    test.run("obey; undo # db; obey; tick; obey");
+    assert_eq!(test.view().state.service(&key("db")).unwrap().revision.0, 1);
+    assert_eq!(test.writers(), [written]);
+}
+
+#[test]
+fn written_volume_moves_to_the_other_data_of_its_users() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # db shared=data create=on-write; cordon # n1; uncordon # n2");
+    test.run("apply # web shared=logs shared=data create=on-write; uncordon # n1");
+    let copies =
+        |test: &Test| Vec::from_iter(test.view().state.volumes().iter().map(|volume| volume.current));
+    let logs = copies(&test)[0];
+    test.write_on(1);
+    (0..4).for_each(|_| drop(test.run("obey")));
+    assert_eq!((test.volume().current.node, copies(&test)[1]), (logs.node, logs));
+    assert_eq!([test.nodes("db"), test.nodes("web")], [[2], [2]]);
+}
+
+#[test]
+fn write_on_a_lost_node_is_adopted_when_it_returns() {
+    let mut test = Test::without_service();
+    test.run("cordon # n2; cordon # n3; apply # db shared=data create=on-write; uncordon # n2; bye n1");
+    let written = test.write_on(1);
+    test.run("advance 120s");
+    assert!(test.nodes("db").contains(&2));
+    test.run(&format!("hello n1 level={}; obey; tick; obey; tick; obey", FeatureLevel::NEWEST.0));
+    assert_eq!((test.volume().current, test.writers()), (written, vec![written]));
 }

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    Bytes, FileAccess, ImageRef, Mount, MountedValues, Name, NfsExport, value_set::is_key, volume_names,
+    Bytes, Checkout, Creation, FileAccess, ImageRef, Mount, MountedValues, Name, NfsExport,
+    value_set::is_key, volume_names,
 };
 
 use super::nfs;
@@ -31,6 +32,8 @@ pub(crate) struct Written {
     read_only: Option<bool>,
     sub_path: Option<String>,
     shared: Option<bool>,
+    on_write: Option<bool>,
+    checkout: Option<Checkout>,
     nfs: Option<NfsExport>,
     values: WrittenValue,
     owner: Option<String>,
@@ -145,6 +148,33 @@ fn volume() -> Fields<Written> {
             BOOLEAN,
             lens!(shared),
         )
+        .optional(
+            "onWrite",
+            "Whether the volume is created only by the [first write](../deploy/reference/volumes.md#unwritten-files). \
+             Until then, it ties no replica to a node. By default `false`.",
+            BOOLEAN,
+            lens!(on_write),
+        )
+        .optional(
+            "checkout",
+            "The source of the files that are copied into the volume. It decides which of them a later deploy \
+             [removes](../deploy/reference/volumes.md#files-of-a-deploy).",
+            checkout(),
+            lens!(checkout),
+        )
+}
+
+fn checkout() -> Record<Checkout> {
+    let path = OrWord { word: ".", means: ".".to_owned(), shape: SUB_PATH };
+    let fields = Fields::<Checkout>::new()
+        .optional("id", "Only a deploy with the same id removes the untracked files.", NAME, lens!(id))
+        .field(
+            "untracked",
+            "The files and folders that another checkout may lack, by their paths in the mount. `.` stands for all.",
+            List { item: path, min: 0, max: Checkout::MAX_UNTRACKED },
+            lens!(untracked),
+        );
+    Record::new("Checkout", "The working copy from which files come.", Checkout::default(), fields)
 }
 
 pub(super) const VOLUME_SIZE: Memory = Memory { min: Bytes(1 << 20), max: Bytes(1 << 60) };
@@ -174,6 +204,8 @@ fn fault(written: &Written) -> Option<(String, &'static str)> {
         }
         Written { sub_path: Some(_), image: None, .. } => Some("subPath"),
         Written { shared: Some(_), .. } => Some("shared"),
+        Written { on_write: Some(_), .. } => Some("onWrite"),
+        Written { checkout: Some(_), .. } => Some("checkout"),
         Written { size: Some(_), .. } => Some("size"),
         Written { read_only: Some(_), .. } => Some("readOnly"),
         _ => None,
@@ -221,7 +253,17 @@ impl Written {
                 host_path: Some(HostPath { path, read_only, create, pin: pin.is_some() }),
                 ..Written::default()
             },
-            Mount::Volume { name, read_only, size, owner, sub_path, shared, target: _ } => Written {
+            Mount::Volume {
+                name,
+                read_only,
+                size,
+                owner,
+                sub_path,
+                shared,
+                creation,
+                checkout,
+                target: _,
+            } => Written {
                 target,
                 owner,
                 volume: Some(name),
@@ -229,6 +271,8 @@ impl Written {
                 read_only: read_only.then_some(true),
                 sub_path,
                 shared: shared.then_some(true),
+                on_write: (creation != Creation::Immediate).then_some(true),
+                checkout,
                 ..Written::default()
             },
             Mount::Nfs { export, .. } => Written { target, nfs: Some(export), ..Written::default() },
@@ -254,7 +298,20 @@ impl Written {
         }
         if let Some(name) = self.volume {
             let (read_only, shared) = (self.read_only.unwrap_or(false), self.shared.unwrap_or(false));
-            return Some(Mount::Volume { name, target, read_only, size, owner, sub_path, shared });
+            let creation =
+                if self.on_write == Some(true) { Creation::Unwritten } else { Creation::Immediate };
+            let checkout = self.checkout;
+            return Some(Mount::Volume {
+                name,
+                target,
+                read_only,
+                size,
+                owner,
+                sub_path,
+                shared,
+                creation,
+                checkout,
+            });
         }
         if let Some(export) = self.nfs {
             return Some(Mount::Nfs { export, target });

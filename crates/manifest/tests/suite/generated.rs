@@ -267,6 +267,7 @@ fn update(replicas: u32, only_stop_first: bool) -> BoxedStrategy<UpdatePolicy> {
                     max_surge,
                     max_unavailable,
                     order,
+                    overlaps_with_data: on_failure == OnFailure::Pause,
                     min_ready,
                     healthy_deadline,
                     progress_deadline,
@@ -536,6 +537,15 @@ fn mounts() -> BoxedStrategy<Vec<Mount>> {
                     read_only,
                     size: size.map(Bytes),
                     owner,
+                    creation: if size.is_some() {
+                        model::Creation::Unwritten
+                    } else {
+                        model::Creation::Immediate
+                    },
+                    checkout: sub_path.clone().map(|path| model::Checkout {
+                        id: is_owned.then(|| Name::new("a1").unwrap()),
+                        untracked: vec![".".to_owned(), path],
+                    }),
                     sub_path,
                     shared,
                 }

@@ -114,6 +114,7 @@ fn without_grants(mode: &Mode, update: &UpdatePolicy, rules: &[AllowRule], route
         max_surge: _,
         max_unavailable: _,
         order: _,
+        overlaps_with_data: _,
         min_ready: _,
         healthy_deadline: _,
         progress_deadline: _,

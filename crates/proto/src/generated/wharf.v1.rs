@@ -257,6 +257,9 @@ pub struct UpdatePolicy {
     /// A second exit also fails the first rollout. Since feature level 23.
     #[prost(bool, tag = "11")]
     pub fail_fast: bool,
+    /// Whether start-first still applies once a volume that is created by the first write exists.
+    #[prost(bool, tag = "16")]
+    pub overlaps_with_data: bool,
     /// Absent: a rolling update.
     #[prost(oneof = "update_policy::Strategy", tags = "8, 9")]
     pub strategy: ::core::option::Option<update_policy::Strategy>,
@@ -645,6 +648,21 @@ pub struct MountedVolume {
     /// Whether all replicas of the namespace use the data of slot 1.
     #[prost(bool, tag = "13")]
     pub shared: bool,
+    #[prost(enumeration = "Creation", tag = "14")]
+    pub creation: i32,
+    /// The source of the files that are copied into it. Absent: unknown.
+    #[prost(message, optional, tag = "15")]
+    pub checkout: ::core::option::Option<Checkout>,
+}
+/// The working copy from which the files of a deploy come.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Checkout {
+    /// A DNS label. Only a deploy with the same id removes the untracked files from the volume. Absent: no deploy does.
+    #[prost(string, optional, tag = "1")]
+    pub id: ::core::option::Option<::prost::alloc::string::String>,
+    /// Paths relative to the mount. `.` stands for all.
+    #[prost(string, repeated, tag = "2")]
+    pub untracked: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A directory of an NFS server.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1303,6 +1321,39 @@ impl ValueSetKind {
             "VALUE_SET_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "VALUE_SET_KIND_CONFIG" => Some(Self::Config),
             "VALUE_SET_KIND_SECRET" => Some(Self::Secret),
+            _ => None,
+        }
+    }
+}
+/// The time at which the volume of a mount is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Creation {
+    /// With the first replica.
+    Immediate = 0,
+    /// By the first write. Until then, the mount does not tie replicas to a node.
+    Unwritten = 1,
+    /// By the first write, and the volume exists. Servers choose between this and the previous value.
+    Written = 2,
+}
+impl Creation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Immediate => "CREATION_IMMEDIATE",
+            Self::Unwritten => "CREATION_UNWRITTEN",
+            Self::Written => "CREATION_WRITTEN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CREATION_IMMEDIATE" => Some(Self::Immediate),
+            "CREATION_UNWRITTEN" => Some(Self::Unwritten),
+            "CREATION_WRITTEN" => Some(Self::Written),
             _ => None,
         }
     }

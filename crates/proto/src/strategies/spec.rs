@@ -128,6 +128,7 @@ fn update_policy() -> impl Strategy<Value = UpdatePolicy> {
                 max_surge,
                 max_unavailable,
                 order,
+                overlaps_with_data: min_ready.0 % 2 == 1,
                 min_ready,
                 healthy_deadline,
                 progress_deadline,
@@ -276,6 +277,11 @@ fn mount() -> impl Strategy<Value = Mount> {
         (text(), size()).prop_map(|(target, size)| Mount::Tmpfs { target, size }),
         (name(), text(), any::<[bool; 2]>(), option::of(size()), option::of(text()), option::of(text()))
             .prop_map(|(name, target, [read_only, shared], size, owner, sub_path)| Mount::Volume {
+                creation: [model::Creation::Immediate, model::Creation::Unwritten, model::Creation::Written]
+                    [target.len() % 3],
+                checkout: owner
+                    .clone()
+                    .map(|path| model::Checkout { id: shared.then(|| name.clone()), untracked: vec![path] }),
                 name,
                 target,
                 read_only,

@@ -107,6 +107,8 @@ pub(crate) fn template_with_options() -> ReplicaTemplate {
                 owner: None,
                 sub_path: Some("images".into()),
                 shared: true,
+                creation: model::Creation::Immediate,
+                checkout: None,
             },
             Mount::Values {
                 target: "/c".into(),

@@ -40,6 +40,8 @@ pub(crate) fn template() -> ReplicaTemplate {
             owner: None,
             shared: false,
             sub_path: None,
+            creation: model::Creation::Immediate,
+            checkout: None,
         },
         Mount::Volume {
             name: name("wal"),
@@ -49,6 +51,8 @@ pub(crate) fn template() -> ReplicaTemplate {
             owner: None,
             shared: false,
             sub_path: None,
+            creation: model::Creation::Immediate,
+            checkout: None,
         },
     ];
     template

@@ -162,6 +162,8 @@ fn file(root: BorrowedFd<'_>, path: &str) -> io::Result<OwnedFd> {
     let (parent, name) = path.trim_end_matches('/').rsplit_once('/').unwrap_or(("", path));
     let parent = directory(root, if parent.is_empty() { "/" } else { parent })?;
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    rustix::fs::openat(&parent, name, flags, Mode::from_raw_mode(0o644))?;
+    let created = rustix::fs::openat(&parent, name, flags, Mode::from_raw_mode(0o644))?;
+    // The time 0 tells a mount point from an empty file of a program.
+    let _optional = std::fs::File::from(created).set_modified(std::time::UNIX_EPOCH);
     Ok(sys::open_in_root(root, path, OFlags::PATH | OFlags::NOFOLLOW)?)
 }

@@ -132,5 +132,7 @@ fn mount(name: &Name) -> Mount {
         owner: None,
         sub_path: None,
         shared: true,
+        creation: model::Creation::Immediate,
+        checkout: None,
     }
 }

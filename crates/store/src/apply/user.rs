@@ -35,6 +35,7 @@ impl State {
     }
 
     fn put_spec(&mut self, apply: Apply) -> Result<(Outcome, Changes), Rejected> {
+        let apply = Apply { spec: self.with_written(&apply.service.namespace, apply.spec), ..apply };
         let existing = self.services.get(&apply.service).cloned();
         self.check_expected(&apply, existing.as_deref())?;
         self.check_ports(&apply.service, &apply.spec)?;

@@ -43,8 +43,8 @@ impl State {
         Ok((Outcome::Done, changes))
     }
 
-    /// Returns the copies of the volumes that a replica uses on this node. Creates volumes without data. `None` if the
-    /// data is on another node.
+    /// Returns the copies of the volumes that a replica uses on this node. Creates volumes without data, except
+    /// unwritten ones. `None` if the data is on another node.
     pub(super) fn bind_volumes(
         &mut self,
         replica: &Replica,
@@ -82,7 +82,17 @@ impl State {
             }
             (key.name, id)
         });
-        Some(copies.collect())
+        let mut copies: BTreeMap<Name, CopyId> = copies.collect();
+        let template = self.template_of(replica);
+        for (template, name) in
+            template.iter().flat_map(|one| one.on_write_volumes().map(move |name| (one, name)))
+        {
+            copies.entry(name.clone()).or_insert_with(|| {
+                let joined = self.joinable_copy(&replica.service.namespace, template, name, node);
+                joined.unwrap_or_else(|| CopyId(ids.next_u64()))
+            });
+        }
+        Some(copies)
     }
 
     pub(super) fn volume_mut(&mut self, key: &VolumeKey) -> Option<&mut Volume> {
@@ -119,8 +129,8 @@ impl State {
                 origin: None,
                 created_at: at,
             };
-            self.volumes.all.insert(key, Arc::new(volume));
-            return;
+            self.volumes.all.insert(key.clone(), Arc::new(volume));
+            return self.update_written(&key);
         };
         volume.generation = generation;
         volume.kept.retain(|kept| kept.copy != copy);
@@ -211,6 +221,7 @@ impl State {
         let Some(volume) = self.volumes.get(key).cloned() else { return Changes::default() };
         let mut changes = self.drop_transfers_of(key, "the volume was deleted", at);
         self.volumes.all.remove(key);
+        self.update_written(key);
         self.backups.records.remove(&BackupSubject::Volume(key.clone()));
         let copies: Vec<VolumeCopy> =
             volume.copies().filter(|copy| self.volumes.expiry_of(copy.id).is_none()).collect();

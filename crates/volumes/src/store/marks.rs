@@ -92,6 +92,7 @@ impl Mark {
         // The names of all stages have the same length, so that overwriting one does not shift the following lines.
         let state = match self.stage {
             _ if self.is_removing => "removing",
+            Stage::Provisional => "nowrite",
             Stage::Partial => "partial",
             Stage::Complete => "written",
             Stage::Used => "created",
@@ -107,6 +108,7 @@ impl Mark {
         let was_limited = project.is_some() && !text.lines().any(|line| line == "unlimited");
         let state = text.lines().next();
         let stage = match state {
+            Some("nowrite") => Stage::Provisional,
             Some("partial") => Stage::Partial,
             Some("written") => Stage::Complete,
             _ => Stage::Used,
@@ -123,6 +125,7 @@ mod tests {
     fn the_text_of_marks_is_stable() {
         for (text, is_removing, stage, project, was_limited) in [
             ("created\n", false, Stage::Used, None, false),
+            ("nowrite\n", false, Stage::Provisional, None, false),
             ("partial\n", false, Stage::Partial, None, false),
             ("written\n", false, Stage::Complete, None, false),
             ("removing\nproject 7\n", true, Stage::Used, Some(7), true),

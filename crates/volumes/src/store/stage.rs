@@ -1,4 +1,5 @@
-//! The stages of a copy that a move or a restore fills: partial, complete, and used.
+//! The stages of a copy. One that a move or a restore fills is partial, complete, and then used. A provisional one
+//! becomes used by its first write.
 //!
 //! A node can receive outdated orders, for example after the cluster was restored from a backup. So the node records
 //! which directories it may overwrite or delete by itself, and which ones replicas may use.
@@ -14,6 +15,8 @@ use crate::error::{At, Error};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
+    /// No container has changed the files of the deploys, as far as is known. The node may delete the copy.
+    Provisional,
     /// The content is incomplete.
     Partial,
     /// The last pass or the restore has succeeded, and no replica has used the copy yet.
@@ -50,7 +53,9 @@ impl VolumeStore {
             (Stage::Partial, Stage::Used) => {
                 Err(Error::Partial { path, mark: self.marks.directory().join(name.as_str()) })
             }
-            (Stage::Partial | Stage::Complete, _) => self.marks.overwrite(name, &Mark { stage, ..mark }),
+            (Stage::Provisional | Stage::Partial | Stage::Complete, _) => {
+                self.marks.overwrite(name, &Mark { stage, ..mark })
+            }
         }
     }
 

@@ -8,6 +8,7 @@
 //! versions. The record is written last. Start at [`VolumeStore::supply`].
 
 mod plan;
+mod writes;
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -41,8 +42,17 @@ pub struct Supply<'a> {
     pub first_id: u32,
     /// The user and the group that get root's files.
     pub user: (u32, u32),
-    /// Whether the files can include uploads and the like. Those of the first supply are never removed then.
-    pub may_be_data: bool,
+    /// `None` if the source of the files is unknown.
+    pub checkout: Option<Checkout<'a>>,
+}
+
+/// The working copy from which the files of a supply come.
+#[derive(Clone, Copy, Debug)]
+pub struct Checkout<'a> {
+    /// A word. Only a supply with the same one removes untracked files.
+    pub id: Option<&'a str>,
+    /// The paths in [`Supply::source`] that other checkouts may lack, such as uploads.
+    pub untracked: &'a [String],
 }
 
 impl VolumeStore {
@@ -54,7 +64,7 @@ impl VolumeStore {
         let _drafts = self.lock_drafts();
         let mut record = match fs::read(&record_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let record = Record { is_adopted: !filling::awaits_content(&volume)?, ..Record::default() };
+                let record = Record::new(!filling::awaits_content(&volume)?);
                 durable_file::replace(&record_path, record.encode())?;
                 record
             }

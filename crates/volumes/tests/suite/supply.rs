@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::SystemTime;
 
 use tempfile::TempDir;
-use volumes::{CopyName, Owner, Skipped, Supply, VolumeStore};
+use volumes::{Checkout, CopyName, Owner, Skipped, Supply, VolumeStore};
 
 /// Files are written as `path=content`, separated by spaces.
 struct Volume {
@@ -14,6 +16,8 @@ struct Volume {
     store: VolumeStore,
     name: CopyName,
     path: PathBuf,
+    /// The id and the untracked paths of the next deploys.
+    checkout: Option<(&'static str, Vec<String>)>,
 }
 
 impl Volume {
@@ -21,8 +25,12 @@ impl Volume {
         let folder = tempfile::tempdir().unwrap();
         let store = VolumeStore::open(&folder.path().join("volumes"), &folder.path().join("marks")).unwrap();
         let name = "data.1".parse().unwrap();
-        let path = store.create(&name, Owner { uid: 0, gid: 0, mode: 0o755 }).unwrap();
-        Volume { folder, store, name, path }
+        store.create_provisional(&name, |_| Ok(Owner { uid: 0, gid: 0, mode: 0o755 })).unwrap();
+        Volume { path: store.path(&name), folder, store, name, checkout: None }
+    }
+
+    fn check_out(&mut self, id: &'static str, untracked: &str) {
+        self.checkout = Some((id, untracked.split_whitespace().map(str::to_owned).collect()));
     }
 
     /// Returns the paths that stay different.
@@ -43,7 +51,10 @@ impl Volume {
                     path: Path::new(""),
                     first_id: 0,
                     user: (70, 71),
-                    may_be_data: id == "large",
+                    checkout: self
+                        .checkout
+                        .as_ref()
+                        .map(|(id, untracked)| Checkout { id: Some(id), untracked }),
                 },
             )
             .unwrap()
@@ -129,13 +140,72 @@ fn fetched_files_outlive_a_rollback() {
 }
 
 #[test]
-fn large_folder_keeps_its_first_files_and_loses_those_of_a_failed_deploy() {
-    let volume = Volume::new();
-    volume.deploy("large", "index=1 upload=1");
-    assert_eq!(volume.deploy("large", "index=1 bad=1 plugin/bad=1"), "upload");
-    assert_eq!(volume.deploy("large", "index=1"), "upload");
+fn tracked_files_leave_with_any_deploy_and_untracked_ones_only_with_their_checkout() {
+    const FIRST: &str = "a=1 d/b=1 d/c=1";
+    for (untracked, written, checkout, second, expected, announced) in [
+        ("", "", "other", "a=1", "a=1", ""),
+        ("", "", "other", "", "", ""),
+        ("", "d/b=w", "other", "a=1", "a=1 d/b=w", "d/b"),
+        ("", "d/own=w", "other", "a=1", "a=1 d/own=w", ""),
+        ("d/c", "", "other", "a=1", "a=1 d/c=1", "d/c"),
+        ("d", "", "other", "a=1", FIRST, "d"),
+        (".", "", "other", "a=1 d/b=1", FIRST, "d/c"),
+        (".", "", "first", "a=1", "a=1", ""),
+    ] {
+        let mut volume = Volume::new();
+        volume.check_out("first", untracked);
+        volume.deploy("web", FIRST);
+        write(&volume.path, written);
+        volume.check_out(checkout, "");
+        let result = (volume.deploy("web", second), volume.files());
+        assert_eq!(
+            result,
+            (announced.into(), expected.into()),
+            "{untracked}, {written}, {checkout}, {second}"
+        );
+        assert_eq!(volume.path.join("d").exists(), expected.contains("d/"));
+    }
+}
+
+#[test]
+fn files_that_level_22_kept_stay_until_a_checkout_tracks_them() {
+    let mut volume = Volume::new();
+    volume.deploy("web", "index=1 old=1 upload=1");
+    let path = volume.folder.path().join("marks/.supplied-data.1");
+    fs::write(&path, [b"keeps\0\0".to_vec(), fs::read(&path).unwrap()].concat()).unwrap();
+    volume.check_out("new", "");
+    assert_eq!(volume.deploy("web", "index=1 old=1"), "upload");
+    assert_eq!(volume.deploy("web", "index=1"), "upload");
     assert_eq!(volume.files(), "index=1 upload=1");
-    assert!(!volume.path.join("plugin").exists());
+}
+
+#[test]
+fn provisional_copy_is_listed_after_a_change_of_its_content() {
+    for (script, is_written) in [
+        ("chown -R 5:5 .; chmod -R 700 .; touch a; cat a >../a; cat ../a >a", false),
+        ("mkdir -p e/f d/__pycache__; echo >d/__pycache__/b.pyc; touch -d @0 mount-point", false),
+        ("printf 2 >a", true),
+        ("cp -p a ../a; printf 2 >a; touch -r ../a a", true),
+        ("touch d/flag", true),
+        ("rm d/b", true),
+        ("rm a; mkdir a", true),
+        ("ln -s a link", true),
+    ] {
+        let volume = Volume::new();
+        volume.deploy("web", "a=1 d/b=1");
+        let checked_at = SystemTime::now();
+        assert!(!volume.store.keep_if_written(&volume.name, None).unwrap());
+        assert!(
+            Command::new("sh").args(["-ec", script]).current_dir(&volume.path).status().unwrap().success()
+        );
+        assert_eq!(
+            volume.store.keep_if_written(&volume.name, Some(checked_at)).unwrap(),
+            is_written,
+            "{script}"
+        );
+        assert_eq!(volume.store.list().unwrap().len(), usize::from(is_written));
+        assert_eq!(volume.store.provisional().unwrap().len(), usize::from(!is_written));
+    }
 }
 
 #[test]

@@ -121,6 +121,8 @@ fn template(options: &[&str]) -> ReplicaTemplate {
                 owner: None,
                 sub_path: None,
                 shared: key == "shared",
+                creation: model::Creation::Immediate,
+                checkout: None,
             }),
             "reset" => *reset_after = ms(),
             other => panic!("{other}"),

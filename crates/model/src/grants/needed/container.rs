@@ -113,7 +113,17 @@ impl Needs {
             }
             // These files are in folders of the agent, so their owners mean nothing on the host.
             Mount::Tmpfs { target: _, size: _ }
-            | Mount::Volume { name: _, target: _, read_only: _, size: _, owner: _, sub_path: _, shared: _ }
+            | Mount::Volume {
+                name: _,
+                target: _,
+                read_only: _,
+                size: _,
+                owner: _,
+                sub_path: _,
+                shared: _,
+                creation: _,
+                checkout: _,
+            }
             | Mount::Values { target: _, source: _, owner: _, mode: _, executable: _, access: _ }
             | Mount::Image { image: _, sub_path: _, target: _ } => {}
         }

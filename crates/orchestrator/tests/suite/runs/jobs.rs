@@ -288,6 +288,8 @@ fn the_volume_of_a_job_is_in_use_between_its_runs() {
         owner: None,
         shared: false,
         sub_path: None,
+        creation: model::Creation::Immediate,
+        checkout: None,
     });
     let mut work = Workload::new(spec);
     work.finish(0);

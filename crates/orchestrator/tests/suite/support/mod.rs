@@ -175,6 +175,7 @@ pub(crate) fn spec(nonce: u64) -> ServiceSpec {
         await_upgrades: false,
         fail_fast: false,
         strategy: Strategy::Rolling,
+        overlaps_with_data: false,
     };
     ServiceSpec { replicas: 3, update, ..ServiceSpec::new(template(nonce)) }
 }

@@ -71,22 +71,69 @@ pub struct Skipped {
     pub not_removed: Vec<PathBuf>,
 }
 
+/// The deploys that remove a file if they lack it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Origin {
+    /// All, because the file is code.
+    Tracked,
+    /// Those from the checkout with this id. Any other one may never have had the file.
+    Untracked(Option<String>),
+}
+
+/// The relation of a supplied file to that in the volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Case {
+    /// The volume lacks it, and no container has deleted it.
+    Missing,
+    /// The volume has the file of an earlier deploy, or a mount point.
+    Outdated(Owner),
+    /// The volume has the same content. It may need another owner.
+    Current(Owner),
+    /// The state in the volume takes precedence, and no edit of the project is lost.
+    Kept,
+    /// A container has written the same content, so the file was fetched from the volume. It is still data, which a
+    /// rollback must not replace.
+    Fetched,
+    /// Both the project and a container have changed it.
+    Conflict,
+}
+
+/// The state of a recorded file that a supply no longer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Leftover {
+    Gone,
+    /// The project has deleted it, and no container has changed it.
+    Deleted,
+    MayBeData,
+}
+
+/// One file of a supply.
+#[derive(Clone, Copy)]
+struct Versions<'a> {
+    path: &'a Path,
+    new: Item,
+    recorded: Option<Item>,
+    present: Option<(Item, State)>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Record {
     /// Whether the volume had content before its first supply.
-    pub(super) is_adopted: bool,
-    /// Whether any supply had [`Supply::may_be_data`].
-    pub(super) keeps_files: bool,
+    is_adopted: bool,
     /// The hash of the last supply of each mount.
-    pub(super) mounts: BTreeMap<PathBuf, Hash>,
+    mounts: BTreeMap<PathBuf, Hash>,
     pub(super) items: Listing,
-    /// The items that came after the first supply, which alone can have brought data from elsewhere.
-    pub(super) added: BTreeSet<PathBuf>,
+    /// Lacks the items of supplies without a checkout.
+    origins: BTreeMap<PathBuf, Origin>,
     /// The edits that were not copied. Every replica names them, because the first one may end before anybody looks.
-    pub(super) conflicts: BTreeSet<PathBuf>,
+    conflicts: BTreeSet<PathBuf>,
 }
 
 impl Record {
+    pub(super) fn new(is_adopted: bool) -> Record {
+        Record { is_adopted, ..Record::default() }
+    }
+
     /// Returns the changes of the volume, and records the supply.
     pub(super) fn plan(
         &mut self,
@@ -98,50 +145,65 @@ impl Record {
         if self.mounts.insert(supply.id.into(), hash) == Some(hash) {
             return Ok((Changes::new(), Skipped::default()));
         }
-        let (mut changes, mut skipped) = (Changes::new(), Skipped::default());
         let adopts = self.is_adopted && !supply.path.ancestors().any(|path| self.items.contains_key(path));
-        let is_first = !self.items.iter().filter(is_content).any(|(path, _)| path.starts_with(supply.path));
-        self.keeps_files |= supply.may_be_data;
-        self.plan_removals(supply.path, &offered, look, (&mut changes, &mut skipped))?;
+        let (mut changes, not_removed) = self.plan_removals(supply, &offered, look)?;
+        let mut not_copied: Vec<PathBuf> = Vec::new();
         for (path, new) in offered {
-            // The mount of a single file needs it in any case.
-            let is_needed = path == supply.path && new.content != Content::Folder;
-            let old = self.items.insert(path.clone(), new);
-            if old == Some(new) && !is_needed
-                || skipped.not_copied.last().is_some_and(|it| path.starts_with(it))
-            {
+            self.origins.extend(supply.origin(&path).map(|origin| (path.clone(), origin)));
+            let recorded = self.items.insert(path.clone(), new);
+            let is_unchanged = recorded == Some(new) && !supply.is_only_file(&path, new);
+            if is_unchanged || not_copied.last().is_some_and(|folder| path.starts_with(folder)) {
                 continue;
             }
-            let present = look(&path)?;
-            let has_content = present.is_some_and(|(item, _)| item.content == new.content);
-            let is_stamped = matches!(present, Some((_, State::Stamped)));
-            if present.is_none() && old.is_none() && !is_first {
-                self.added.insert(path.clone());
-            }
-            // A file that was fetched from the volume is still data, which a rollback must not replace.
-            let is_news = new.content != Content::Folder && old.is_none_or(|old| old.content != new.content);
-            if has_content && is_news && !adopts && matches!(present, Some((_, State::Filled))) {
-                self.items.remove(&path);
-                continue;
-            }
-            let change = match present {
-                None if is_below_file(&path, look)? => Err(Conflict),
-                None if is_needed => Ok(Some(Change::Copy(supply.owner(new)))),
-                _ if adopts && !is_needed && !is_stamped || is_foreign_journal(&path, &changes) => {
-                    has_content.then_some(None).ok_or(Conflict)
+            let file = Versions { path: &path, new, recorded, present: look(&path)? };
+            match self.classify(supply, file, adopts, &changes, look)? {
+                Case::Missing if new.content == Content::Folder => {
+                    changes.push((path, Change::Create(supply.owner(new))))
                 }
-                _ if has_live_journal(&path, &self.items, look)? && !has_content => Err(Conflict),
-                _ => supply.compare(old, new, present),
-            };
-            match change {
-                Ok(change) => changes.extend(change.map(|change| (path, change))),
-                Err(Conflict) => skipped.not_copied.push(path),
+                Case::Missing => changes.push((path, Change::Copy(supply.owner(new)))),
+                Case::Outdated(owner) => changes.push((path, Change::Copy(owner))),
+                Case::Current(owner) if file.needs_owner(owner) => changes.push((path, Change::Give(owner))),
+                Case::Current(_) | Case::Kept => {}
+                Case::Fetched => drop(self.items.remove(&path)),
+                Case::Conflict => not_copied.push(path),
             }
         }
+        self.origins.retain(|path, _| self.items.contains_key(path));
         if !adopts {
-            self.conflicts.extend(skipped.not_copied.drain(..));
+            self.conflicts.extend(not_copied.drain(..));
         }
-        Ok((changes, skipped))
+        Ok((changes, Skipped { not_copied, not_removed }))
+    }
+
+    /// `adopts`: the files of the volume were moved, restored or imported. `changes` are those of the earlier paths.
+    fn classify(
+        &self,
+        supply: Supply<'_>,
+        file: Versions<'_>,
+        adopts: bool,
+        changes: &Changes,
+        look: Look<'_>,
+    ) -> io::Result<Case> {
+        let Versions { path, new, present, .. } = file;
+        let is_only_file = supply.is_only_file(path, new);
+        let is_imported = adopts && !is_only_file && !matches!(present, Some((_, State::Stamped)));
+        let is_protected = is_imported || is_foreign_journal(path, changes);
+        Ok(match present {
+            None if is_below_file(path, look)? => Case::Conflict,
+            None if is_only_file => Case::Missing,
+            Some((item, state)) if item.content == new.content => match state {
+                State::Filled if file.is_edited() && new.content != Content::Folder && !adopts => {
+                    Case::Fetched
+                }
+                _ if is_protected => Case::Kept,
+                _ => Case::Current(supply.next_owner(file, item)),
+            },
+            _ if is_protected || has_live_journal(path, &self.items, look)? => Case::Conflict,
+            _ if !file.is_edited() => Case::Kept,
+            None => Case::Missing,
+            Some((item, _)) if file.is_replaceable() => Case::Outdated(supply.next_owner(file, item)),
+            Some(_) => Case::Conflict,
+        })
     }
 
     /// Forgets the conflicts that are resolved, and returns the others below a path.
@@ -155,51 +217,64 @@ impl Record {
         Ok(self.conflicts.iter().filter(|path| path.starts_with(top)).cloned().collect())
     }
 
+    /// Returns the removals, and the paths that stay.
     fn plan_removals(
         &mut self,
-        top: &Path,
+        supply: Supply<'_>,
         offered: &Listing,
         look: Look<'_>,
-        (changes, skipped): (&mut Changes, &mut Skipped),
-    ) -> io::Result<()> {
+    ) -> io::Result<(Changes, Vec<PathBuf>)> {
         let filled: BTreeSet<&Path> =
             offered.iter().filter(is_content).flat_map(|(path, _)| path.ancestors()).collect();
-        let missing =
-            self.items.iter().filter(|(path, _)| path.starts_with(top) && !offered.contains_key(*path));
+        let missing = self
+            .items
+            .iter()
+            .filter(|(path, _)| path.starts_with(supply.path) && !offered.contains_key(*path));
+        let (mut changes, mut kept) = (Changes::new(), Vec::<PathBuf>::new());
         for (path, old) in missing.map(|(path, item)| (path.clone(), *item)).collect::<Vec<_>>() {
-            if skipped.not_removed.last().is_some_and(|it| path.starts_with(it)) {
-                continue;
-            }
-            let is_deleted = !self.keeps_files
-                && old.content != Content::Folder
-                && path.parent().is_some_and(|it| filled.contains(it))
-                || !filled.is_empty() && self.added.remove(&path);
-            match look(&path)? {
-                None => drop(self.items.remove(&path)),
-                Some((present, _))
-                    if is_deleted && present.content == old.content && !is_foreign_journal(&path, &[]) =>
-                {
+            let is_deleted = match (self.origins.get(&path), supply.checkout) {
+                (Some(Origin::Tracked), checkout) => checkout.is_some() || !filled.is_empty(),
+                (Some(Origin::Untracked(id)), Some(own)) => id.is_some() && id.as_deref() == own.id,
+                (Some(Origin::Untracked(_)), None) => false,
+                // The rest of its folder is the only evidence.
+                (None, _) => {
+                    old.content != Content::Folder && path.parent().is_some_and(|top| filled.contains(top))
+                }
+            };
+            let leftover = match look(&path)? {
+                None => Leftover::Gone,
+                Some((present, _)) if present.content != old.content => Leftover::MayBeData,
+                Some(_) if is_deleted && !is_foreign_journal(&path, &[]) => Leftover::Deleted,
+                Some(_) => Leftover::MayBeData,
+            };
+            match leftover {
+                Leftover::Gone => drop(self.items.remove(&path)),
+                Leftover::Deleted => {
                     self.items.remove(&path);
                     changes.push((path, Change::Remove));
                 }
-                Some(_) => skipped.not_removed.push(path),
+                Leftover::MayBeData if kept.last().is_some_and(|folder| path.starts_with(folder)) => {}
+                Leftover::MayBeData => kept.push(path),
             }
         }
         // Folders are removed after their content.
         changes.reverse();
-        Ok(())
+        Ok((changes, kept))
     }
 
     /// Returns pairs of a description and a path, each of which ends with a null byte.
     pub(super) fn encode(&self) -> Vec<u8> {
         let adopted = self.is_adopted.then(|| pair("adopted", Path::new("")));
         let mounts = self.mounts.iter().map(|(id, hash)| pair(&format!("mount {hash}"), id));
-        let keeps = self.keeps_files.then(|| pair("keeps", Path::new("")));
+        let origins = self.origins.iter().map(|(path, origin)| match origin {
+            Origin::Tracked => pair("tracked", path),
+            Origin::Untracked(None) => pair("untracked", path),
+            Origin::Untracked(Some(id)) => pair(&format!("untracked {id}"), path),
+        });
         adopted
             .into_iter()
-            .chain(keeps)
             .chain(mounts)
-            .chain(self.added.iter().map(|path| pair("added", path)))
+            .chain(origins)
             .chain(self.conflicts.iter().map(|path| pair("conflict", path)))
             .chain([encode_items(&self.items)])
             .flatten()
@@ -209,55 +284,81 @@ impl Record {
     /// Leaves out damaged entries, whose files then count as those of containers.
     pub(super) fn decode(bytes: &[u8]) -> Record {
         let (mut record, mut parts) = (Record::default(), bytes.split(|byte| *byte == 0));
+        let mut keeps_all = false;
         while let (Some(text), Some(path)) = (parts.next(), parts.next()) {
             let (text, path) = (String::from_utf8_lossy(text), PathBuf::from(OsStr::from_bytes(path)));
             match text.split(' ').collect::<Vec<_>>()[..] {
                 ["adopted"] => record.is_adopted = true,
-                ["added"] => drop(record.added.insert(path)),
+                // Feature level 22 wrote `added` and `keeps`.
+                ["tracked" | "added"] => drop(record.origins.insert(path, Origin::Tracked)),
+                ["keeps"] => keeps_all = true,
+                ["untracked", ref id @ ..] => {
+                    record.origins.insert(path, Origin::Untracked(id.first().map(|id| (*id).to_owned())));
+                }
                 ["conflict"] => drop(record.conflicts.insert(path)),
-                ["keeps"] => record.keeps_files = true,
                 ["mount", hash] => record.mounts.extend(hash.parse().map(|hash| (path, hash))),
                 ref words => record.items.extend(decode_item(words).map(|item| (path, item))),
             }
+        }
+        for path in record.items.keys().filter(|_| keeps_all) {
+            record.origins.entry(path.clone()).or_insert(Origin::Untracked(None));
         }
         record
     }
 }
 
-/// Both the supply and a container have changed a file.
-struct Conflict;
+impl Versions<'_> {
+    /// Whether the project has changed the content.
+    fn is_edited(self) -> bool {
+        self.recorded.is_none_or(|old| old.content != self.new.content)
+    }
+
+    /// Whether the volume has only the empty file or folder that another mount has left.
+    fn is_mount_point(self) -> bool {
+        matches!(self.present, Some((_, State::Empty)))
+            && self.recorded.is_none_or(|old| old.content == Content::Folder && self.is_edited())
+    }
+
+    /// Whether the new file can take the place of the present one without a loss.
+    fn is_replaceable(self) -> bool {
+        let is_as_supplied = self.present.is_some_and(|(present, state)| match self.recorded {
+            Some(old) => old.content == present.content && present.content != Content::Folder,
+            None => state == State::Stamped,
+        });
+        self.new.content != Content::Folder && (is_as_supplied || self.is_mount_point())
+    }
+
+    fn needs_owner(self, owner: Owner) -> bool {
+        !matches!(self.new.content, Content::Link(_))
+            && self.present.is_some_and(|(item, _)| item.owner != owner)
+    }
+}
 
 impl Supply<'_> {
-    fn compare(
-        self,
-        old: Option<Item>,
-        new: Item,
-        present: Option<(Item, State)>,
-    ) -> Result<Option<Change>, Conflict> {
-        let is_edited = old.is_none_or(|old| old.content != new.content);
-        let Some((present, state)) = present else {
-            let create = if new.content == Content::Folder { Change::Create } else { Change::Copy };
-            return Ok(is_edited.then(|| create(self.owner(new))));
-        };
-        let is_mount_point =
-            state == State::Empty && old.is_none_or(|old| old.content == Content::Folder && is_edited);
+    /// Whether the supply is this single file, which its mount needs in any case.
+    fn is_only_file(self, path: &Path, item: Item) -> bool {
+        path == self.path && item.content != Content::Folder
+    }
+
+    fn origin(self, path: &Path) -> Option<Origin> {
+        let checkout = self.checkout?;
+        let inner = path.strip_prefix(self.path).ok()?;
+        Some(match checkout.untracked.iter().any(|top| top == "." || inner.starts_with(top)) {
+            true => Origin::Untracked(checkout.id.map(str::to_owned)),
+            false => Origin::Tracked,
+        })
+    }
+
+    /// Returns the owner for a file that the volume has.
+    fn next_owner(self, file: Versions<'_>, present: Item) -> Owner {
         // Programs often give their files to their own user.
-        let is_as_supplied = old.map_or(present.owner.uid == 0, |old| present.owner == self.owner(old));
-        let owner = if is_as_supplied || is_mount_point { self.owner(new) } else { present.owner };
+        let is_as_supplied =
+            file.recorded.map_or(present.owner.uid == 0, |old| present.owner == self.owner(old));
+        let owner =
+            if is_as_supplied || file.is_mount_point() { self.owner(file.new) } else { present.owner };
         // The checkout of another user must not lock the program out.
-        let is_of_user = self.user.0 != 0 && present.owner.uid == self.user.0 && !is_edited;
-        let owner = if is_of_user { Owner { mode: owner.mode, ..present.owner } } else { owner };
-        if present.content == new.content {
-            let is_link = matches!(new.content, Content::Link(_));
-            return Ok((owner != present.owner && !is_link).then_some(Change::Give(owner)));
-        }
-        let is_unchanged = state == State::Stamped && old.is_none()
-            || present.content != Content::Folder && old.is_some_and(|old| old.content == present.content);
-        match (is_edited, new.content != Content::Folder && (is_unchanged || is_mount_point)) {
-            (false, _) => Ok(None),
-            (true, true) => Ok(Some(Change::Copy(owner))),
-            (true, false) => Err(Conflict),
-        }
+        let is_of_user = self.user.0 != 0 && present.owner.uid == self.user.0 && !file.is_edited();
+        if is_of_user { Owner { mode: owner.mode, ..present.owner } } else { owner }
     }
 
     fn owner(self, Item { owner, .. }: Item) -> Owner {
