@@ -123,6 +123,39 @@ fn written_files_outlive_edits_and_checkouts_and_can_be_fetched() {
 }
 
 #[test]
+fn project_files_tie_nothing_to_a_host_until_a_container_writes_to_them() {
+    let hosts = Hosts::start(2);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  web:
+    <<: *idle
+    command: sh -c 'busybox chown -R 33 /site; exec sleep 9999'
+    scale: 2
+    volumes: ['./site:/site', './app.conf:/site/app.conf']
+  tool: {<<: *idle, volumes: ['./site:/site']}",
+    );
+    shop.ok(
+        "mkdir -p site/install; echo 1 | tee app.conf site/index site/install/index; git init -q; git add .",
+    );
+    shop.ok("mkdir site/uploads; echo up >site/uploads/a; wharf up -d; echo 2 >app.conf; wharf up -d");
+    shop.wait_for(
+        "echo on $(wharf ps web -o 'jsonpath={[*].node}' | xargs -n 1 | sort).",
+        "on host-1 host-2.",
+    );
+    assert_eq!(shop.ok("wharf volume ls -o name"), "");
+    let clone =
+        "rm -rf /tmp/shop; git checkout-index -a --prefix /tmp/shop/; cd /tmp/shop; git init -q; git add .";
+    shop.says(&format!("{clone}; wharf up -d"), 1, &["uploads", "--change-mounts"]);
+
+    shop.ok("wharf exec tool -- sh -c 'echo w >/site/cert'");
+    assert_eq!(shop.ok("for n in 1 2; do wharf exec web.$n -- cat /site/cert; done"), "w\nw\n");
+    shop.ok(&format!("git rm -qrf site/install; {clone}; wharf down; wharf up -d"));
+    assert_eq!(shop.ok("wharf volume files dir--site -o name | grep -v app.conf"), "cert\nindex\nuploads/\n");
+    hosts.end();
+}
+
+#[test]
 fn drain_moves_the_volume_of_an_image() {
     let hosts = Hosts::start(2);
     let shop = Project::on(hosts.host(1));

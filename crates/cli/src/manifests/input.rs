@@ -178,7 +178,8 @@ impl Input {
                         ObjectKey::Namespace(_) => {}
                     }
                 }
-                volumes.extend(service.spec.template.volumes().into_iter().cloned());
+                let template = &service.spec.template;
+                volumes.extend(template.volumes().into_iter().chain(template.on_write_volumes()).cloned());
             }
         }
         self.manifests.objects.retain(|object| match object {

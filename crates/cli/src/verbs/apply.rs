@@ -1,5 +1,6 @@
 //! `wharf apply`: prints the planned changes, applies the manifests, and prunes. Start at [`deploy`].
 
+mod checkouts;
 pub mod deployed;
 mod earlier_volumes;
 pub mod local_data;

@@ -145,6 +145,7 @@ pub(super) fn warn_of_own_volumes(key: &ServiceKey, spec: &ServiceSpec) {
     for mount in &spec.template.main.mounts {
         if let Mount::Volume { name, target, shared: false, .. } = mount
             && !is_anonymous(name)
+            && !mount.is_unwritten()
         {
             apply::warn_of(&[format!(
                 "the command runs without the volume {name}, and its files in {target} are lost; mount it with \

@@ -30,6 +30,9 @@ pub(super) fn translate<'a>(
         let mut json = match &mount.source {
             Source::Volume { name, sub_path } => {
                 let mut json = json!({ "volume": name.as_str(), "readOnly": mount.is_read_only, "shared": storage.is_shared(name) });
+                if storage.is_on_write(name) {
+                    json["onWrite"] = true.into();
+                }
                 sub_path.iter().for_each(|path| json["subPath"] = path.as_str().into());
                 storage.size(name, mount.field).into_iter().for_each(|bytes| json["size"] = bytes.into());
                 json

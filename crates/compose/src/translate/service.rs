@@ -111,6 +111,7 @@ impl<'a> Assembler<'a> {
             spec.remove(&["dependsOnOptional".to_owned()]);
         }
         routes::complete(workload, &mut spec);
+        lifecycle::keep_stated_order(workload, &mut spec);
         lifecycle::warn_about_gap(workload, &spec);
         if !context.is_stack && !workload.needs_several_nodes() {
             mounts::share_with_later_replicas(&self.storage, owner, &mut spec);

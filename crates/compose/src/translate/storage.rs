@@ -167,6 +167,15 @@ impl<'a> Storage<'a> {
         self.shared.contains(volume)
     }
 
+    /// Whether a volume consists of project files, so that only the first write has to create it. A writable path that is
+    /// missing or empty is meant for data.
+    pub(super) fn is_on_write(&self, volume: &Name) -> bool {
+        let all = self.mounts.values().flatten();
+        let mut mounts =
+            all.filter(|mount| matches!(&mount.source, Source::Volume { name, .. } if name == volume));
+        mounts.all(|mount| mount.files.as_ref().is_some_and(|files| mount.is_read_only || !files.is_blank()))
+    }
+
     /// Whether further replicas and runs of its only user get the data of a volume, as under Compose.
     pub(super) fn is_common(&self, volume: &str) -> bool {
         match self.volumes.get(volume) {

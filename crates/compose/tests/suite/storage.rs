@@ -1,7 +1,7 @@
 //! What folders and volumes become, and what must not change that.
 
 use compose::Translation;
-use model::{Declaration, Mount};
+use model::{Declaration, Mount, UpdateOrder};
 
 use crate::{memory::Memory, translations::translate};
 
@@ -12,7 +12,8 @@ fn mounts(translation: &Translation) -> Vec<String> {
     let describe = |mount: &Mount| match mount {
         Mount::Volume { name, sub_path, shared, .. } => {
             let sub_path = sub_path.as_ref().map(|path| format!("/{path}")).unwrap_or_default();
-            format!("{name}{sub_path}{}", if *shared { " shared" } else { "" })
+            let on_write = if mount.is_unwritten() { " on write" } else { "" };
+            format!("{name}{sub_path}{}{on_write}", if *shared { " shared" } else { "" })
         }
         Mount::Values { mode, .. } => format!("files {:o}", mode.unwrap_or(0o444)),
         Mount::HostPath { source, pin, .. } => {
@@ -34,13 +35,13 @@ fn files() -> Memory {
 #[test]
 fn mounts_become_configs_or_volumes_whatever_their_names() {
     for (mount, expected, warning) in [
-        ("./conf:/app/conf", "files 644, dir--conf shared", ""),
+        ("./conf:/app/conf", "files 644, dir--conf shared on write", ""),
         ("./conf:/app/conf:ro", "files 644", ""),
         ("./db:/var/lib/data:ro", "files 644", ""),
         ("./missing:/etc/app", "files 444, dir--missing shared", ""),
         ("./large:/large:ro", "image", ""),
-        ("./large:/large", "image, dir--large shared", ""),
-        ("./large/blob:/blob", "image, file--large--blob/blob shared", ""),
+        ("./large:/large", "image, dir--large shared on write", ""),
+        ("./large/blob:/blob", "image, file--large--blob/blob shared on write", ""),
         ("./app.db:/app.db:ro", "files 444", "`./app.db` is missing"),
         ("./postgres:/data", "dir--postgres shared", "deploys do not send `./postgres`"),
         ("./keys/a.key:/key:ro", "files 600", ""),
@@ -69,7 +70,7 @@ volumes: {v: }";
         let translation = translate(&files().with(".env", env.as_bytes(), 0o644), text).unwrap();
         assert_eq!(
             mounts(&translation),
-            ["files 444", "dir--data/db shared", "files 644", "dir--conf shared", "v shared"],
+            ["files 444", "dir--data/db shared", "files 644", "dir--conf shared on write", "v shared"],
             "{env}"
         );
     }
@@ -111,13 +112,56 @@ secrets: {key: {file: keys/a.key}}";
 #[test]
 fn services_that_need_different_nodes_are_not_tied_together() {
     let on = |node: &str| format!("placement: {{constraints: [node.hostname == {node}]}}");
-    for (a, b) in [("mode: global".to_owned(), String::new()), (on("one"), on("two"))] {
+    let own = format!("{}/a.yml on write", model::volume_names::joined("file", "conf/a.yml/of-a"));
+    for (a, b, expected, warning) in [
+        (
+            "mode: global".to_owned(),
+            String::new(),
+            vec!["files 644", &own, "/srv/logs"],
+            "each other's writes",
+        ),
+        (on("one"), on("two"), vec!["files 644", "/srv/logs"], "is read-only"),
+    ] {
         let common = "image: a, restart: always, volumes: ['./conf/a.yml:/a.yml', '/srv/logs:/logs']";
         let text =
             format!("services: {{a: {{{common}, deploy: {{{a}}}}}, b: {{{common}, deploy: {{{b}}}}}}}");
         let translation = translate(&files(), &text).unwrap();
-        assert_eq!(mounts(&translation), ["files 644", "/srv/logs"], "{a}");
+        assert_eq!(mounts(&translation), expected, "{a}");
         let warnings: String = translation.warnings.iter().map(|it| it.message.as_str()).collect();
-        assert!(warnings.contains("is read-only") && warnings.contains("of its own node"), "{warnings}");
+        assert!(warnings.contains(warning) && warnings.contains("of its own node"), "{warnings}");
+    }
+}
+
+#[test]
+fn writable_project_files_exclude_no_way_of_running_or_updating() {
+    for settings in [
+        "scale: 1",
+        "deploy: {mode: global}",
+        "deploy: {replicas: 2, placement: {max_replicas_per_node: 1}}",
+        "x-wharf: {update: {blueGreen: {}}, routes: [{host: a.test, port: 80}]}",
+    ] {
+        let text =
+            format!("services: {{a: {{image: a, restart: always, volumes: ['./conf:/c'], {settings}}}}}");
+        let translation = translate(&files(), &text).unwrap();
+        let spec = &translation.services().next().unwrap().spec;
+        assert_eq!(
+            (spec.template.volumes().len(), spec.update.order),
+            (0, UpdateOrder::StartFirst),
+            "{settings}"
+        );
+    }
+}
+
+#[test]
+fn written_project_files_make_updates_stop_first_unless_the_order_is_stated() {
+    for (settings, expected) in [
+        ("scale: 1", UpdateOrder::StopFirst),
+        ("deploy: {update_config: {order: start-first}}", UpdateOrder::StartFirst),
+    ] {
+        let text =
+            format!("services: {{a: {{image: a, restart: always, volumes: ['./conf:/c'], {settings}}}}}");
+        let translation = translate(&files(), &text).unwrap();
+        let spec = &translation.services().next().unwrap().spec;
+        assert_eq!(spec.with_template(spec.template.clone().with_written(|_| true)).update.order, expected);
     }
 }

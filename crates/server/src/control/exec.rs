@@ -3,11 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use manager::{Request, RunRequest, View};
-use model::{AccessRole, FeatureLevel, Name, NodeId, Phase, Replica, ReplicaId, RunNumber, ServiceKey};
-use proto::v1::{self, relay_frame::Frame};
+use model::{
+    AccessRole, FeatureLevel, Millis, Name, NodeId, Phase, Replica, ReplicaId, ReplicaTemplate, RestartWhen,
+    RunNumber, ServiceKey,
+};
+use proto::v1::{self, exec_settings::Lifetime, relay_frame::Frame};
 use store::TrustChange;
 use supervision::contain;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -22,6 +28,9 @@ const QUEUE: usize = 256;
 
 /// The time in which a node reports the end of a run whose client has disconnected.
 const ABANDONED_RUN_DELAY: Duration = Duration::from_secs(3);
+
+/// The time after the first write to a volume in which commands wait for replicas that do not have it yet.
+const JOIN_WAIT: Millis = Millis::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
@@ -49,10 +58,21 @@ impl Control {
         let view = self.view_with_agents(|view, node| chosen.is_on(view, node)).await?;
         chosen.check(&view)?;
         super::grants::check(&view.state, &binding, |check| check.service(chosen.key()))?;
+        let view = self.await_written_files(&chosen, view).await?;
         let (replica, node) = self.select_replica(&chosen, &view)?;
         let attached = view.state.replica(replica).and_then(|replica| replica.run).filter(|_| start.attach);
         let wanted = first.input.and_then(|first| v1::open::NodeExec::of(replica.0, first));
         let wanted = v1::open::NodeExec { needs_restriction, ..wanted.ok_or_else(no_start)? };
+        let lifetime = wanted.start_with.as_ref().and_then(|with| Some(with.settings.as_ref()?.lifetime()));
+        if matches!(lifetime, Some(Lifetime::Detached | Lifetime::Staged))
+            && view.observed.node(node).is_none_or(|report| report.level < FeatureLevel::COMPOSE_SEMANTICS)
+        {
+            let node = view.state.node_name(node);
+            let message = format!(
+                "the agent of node {node} is too old to detach a command or to give it files; upgrade it"
+            );
+            return Err(refuse(v1::Reason::NodesTooOld, message));
+        }
         if needs_restriction {
             self.restrict_for(&chosen.key().namespace, node, &view).await?;
         }
@@ -66,6 +86,25 @@ impl Control {
             }
         }));
         Ok(Box::pin(ReceiverStream::new(outbound)))
+    }
+
+    /// Gives the replicas time to get a volume that a first write has just created, so that a command sees the files of
+    /// the previous one.
+    async fn await_written_files(&self, chosen: &Chosen, view: View) -> Result<View, Status> {
+        let volumes = view.state.volumes().of_namespace(&chosen.key().namespace);
+        let template = view.state.service(chosen.key()).map(|service| &service.spec.template);
+        let written = Vec::from_iter(template.into_iter().flat_map(ReplicaTemplate::written_volumes));
+        let created =
+            volumes.filter(|volume| written.contains(&&volume.key.name)).map(|volume| volume.created_at);
+        let Some(created_at) = created.max().filter(|_| chosen.replica_id().is_none()) else {
+            return Ok(view);
+        };
+        let left = (created_at + JOIN_WAIT).since(view.clock.cluster_time(crate::clock::now()));
+        let mut views = self.event_loop.views();
+        let has_joined = views
+            .wait_for(|view| !chosen.existing(view).into_iter().any(|replica| is_joining(view, replica)));
+        let _in_time = timeout(Duration::from_millis(left.0), has_joined).await.is_ok();
+        self.leaders_view().await
     }
 
     /// Restricts a namespace before the role `ci` starts a process in it. The node waits until it has the restriction.
@@ -122,6 +161,16 @@ impl Control {
             }
         }
     }
+}
+
+/// Whether a replica is about to be replaced for written files, or to start for the first time.
+fn is_joining(view: &View, replica: &Replica) -> bool {
+    let main = view.observed.replica(replica.id).and_then(|seen| seen.containers.last());
+    let is_new = main.is_none_or(|main| main.pid().is_none() && main.last_exit.is_none());
+    let is_script =
+        view.state.template_of(replica).is_some_and(|template| template.restart.when == RestartWhen::Once);
+    let is_halted = view.state.service(&replica.service).is_some_and(|service| service.halt().is_some());
+    replica.run.is_none() && !is_halted && (is_new || view.state.misses_written_files(replica) && !is_script)
 }
 
 /// Copies both directions until the command exits or one side disconnects. Dropping the relay ends the command.

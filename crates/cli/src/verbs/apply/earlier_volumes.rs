@@ -49,8 +49,7 @@ impl Findings {
 
         let others = volumes.iter().map(|found| &found.volume).filter(|other| {
             let name = &other.key.name;
-            relatives.contains(name)
-                && project.services().all(|it| !it.spec.template.volumes().contains(name))
+            relatives.contains(name) && project.services().all(|it| !it.spec.template.mounts_volume(name))
         });
         for other in others {
             let (old, new) = (&other.key, describe(mount));

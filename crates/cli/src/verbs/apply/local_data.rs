@@ -1,15 +1,17 @@
 //! Advice about data that a Compose project has on this host, and that its new volumes will lack.
 
 use std::{
+    collections::BTreeMap,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
 
-use client::{text::shell_word, volumes::VolumeView};
+use client::{Client, text::shell_word, volumes::VolumeView};
 use compose::{DataFolder, Translation};
 use model::{Declaration, Mount, Name, Node, Volume};
 
 use super::{Mode, deployed::Deployed};
+use crate::manifests::Input;
 
 /// The folder with the volumes of Docker. Only root can read it.
 const DOCKER_VOLUMES: &str = "/var/lib/docker/volumes";
@@ -62,6 +64,36 @@ pub(super) fn output_notes(project: &Translation) -> impl Iterator<Item = String
     })
 }
 
+/// Returns the names of the volumes with `onWrite` by their namespaces.
+pub(super) fn on_write_volumes(input: &Input) -> BTreeMap<Name, Vec<Name>> {
+    let mut all: BTreeMap<Name, Vec<Name>> = BTreeMap::new();
+    for service in input.manifests.services() {
+        for name in service.spec.template.on_write_volumes() {
+            all.entry(service.key.namespace.clone()).or_default().push(name.clone());
+        }
+    }
+    all
+}
+
+/// Returns a warning for each copy that a replica has written to before it got one of these volumes. The deploy is over,
+/// so a failed request is ignored: `wharf status` names the same copies.
+pub(super) async fn split_writes(client: &mut Client, on_write: &BTreeMap<Name, Vec<Name>>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (namespace, names) in on_write {
+        let listing = client::volumes::list_again(client, Some(namespace)).await.unwrap_or_default();
+        for copy in
+            listing.unknown.iter().filter(|copy| !copy.is_partial && names.contains(&copy.volume.name))
+        {
+            let (volume, node) = (&copy.volume, &copy.node);
+            warnings.push(format!(
+                "volume {volume} lacks what a replica has written to its own copy on node {node}; \
+                 `wharf volume describe {volume}` shows where these files are"
+            ));
+        }
+    }
+    warnings
+}
+
 /// Whether a replica has created the volume, and no import has replaced its data. A replaced copy is kept only for a
 /// while, so this is `false` for older volumes.
 fn has_started_empty(found: &VolumeView, deployed: &Deployed) -> bool {
@@ -86,7 +118,7 @@ fn folders<'a>(project: &'a Translation, docker_volumes: &Path) -> Vec<(&'a Name
 /// Returns the command that copies a folder into a volume, on a node where its services may run.
 pub fn import_command(project: &Translation, volume: &Name, folder: &str) -> String {
     let services = project.objects.iter().filter_map(Declaration::as_service);
-    let users = services.filter(|service| service.spec.template.volumes().contains(volume));
+    let users = services.filter(|service| service.spec.template.mounts_volume(volume));
     let required: Vec<_> = users.flat_map(|service| &service.spec.placement.nodes).collect();
     let node = match required.iter().find(|(label, _)| *label == Node::NAME_LABEL) {
         Some((_, name)) => format!(" --node {}", shell_word(name)),

@@ -83,6 +83,8 @@ pub(super) fn omit_container_settings(input: &mut Input) {
         spec.depends_on_optional.clear();
         spec.check_timing.clear();
         spec.container_files = ContainerFiles::Discard;
+        spec.create_immediately(|_| true);
+        spec.template = spec.template.clone().with_checkouts_of(None);
     }
 }
 

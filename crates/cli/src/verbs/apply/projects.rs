@@ -12,7 +12,7 @@ use model::{Declaration, Digest, FeatureLevel, Kind, ObjectKey, ServiceKey};
 use proto::v1::Reason;
 
 use super::{
-    ANNOTATION, Deployed, Mode, Ownership, earlier_volumes, local_data, older_servers,
+    ANNOTATION, Deployed, Mode, Ownership, checkouts, earlier_volumes, local_data, older_servers,
     origin::Origin,
     running_mounts::{self, dropped_image_volumes},
     sharing, warn_of,
@@ -35,13 +35,19 @@ pub async fn deploy(
 ) -> Result<Code, Failure> {
     let (ownership, warnings) = prepare(client, &mut input, ownership).await?;
     let only_started = std::mem::take(&mut input.only_started);
+    let on_write = local_data::on_write_volumes(&input);
+    let started_later = std::mem::take(&mut input.started_later);
     let mut deployment = plan(client, input, &ownership, &[]).await?;
+    deployment.started_later = started_later;
     // They are the last lines of the output, and also precede a wait, which may be long or be killed.
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
     }
     let result = super::execute(client, deployment, &ownership, waiting, &only_started).await;
     warn_of(&warnings);
+    if result.is_ok() {
+        warn_of(&local_data::split_writes(client, &on_write).await);
+    }
     result
 }
 
@@ -162,6 +168,8 @@ async fn adapt(
         ownership.of_orphans = orphans.iter().find_map(|it| it.annotations.get(ANNOTATION)).cloned();
         warnings.extend(orphans.iter().filter(|_| !ownership.prune).map(|it| orphan_warning(&it.key)));
     }
+    checkouts::describe(input);
+    checkouts::create_data_volumes(input, &deployed);
     let mut findings = earlier_volumes::find(input, &deployed);
     running_mounts::protect(client, input, &deployed, &mut findings).await?;
     if !input.may_change_mounts {

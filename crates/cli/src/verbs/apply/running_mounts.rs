@@ -9,8 +9,8 @@ use std::{collections::BTreeSet, path::PathBuf};
 use client::{Client, deploy::ServiceChange, text::one_line, value_sets};
 use compose::{LocalSource, Translation, is_folder_volume};
 use model::{
-    ImageVolumes, Mount, MountedValues, Name, Service, ServiceDeclaration, ServiceSpec, ValueSetKey,
-    image_volumes::is_expendable, volume_names::is_anonymous,
+    Creation, ImageVolumes, Mount, MountedValues, Name, Service, ServiceDeclaration, ServiceSpec,
+    ValueSetKey, image_volumes::is_expendable, volume_names::is_anonymous,
 };
 
 use super::{
@@ -60,9 +60,14 @@ pub(super) async fn protect(
             for old in &container.mounts {
                 let new = counterparts(&service.spec, &container.name, old);
                 match old.has_files() {
-                    true => findings
-                        .losses
-                        .extend(change.lost_files(client, old, container.is_supply(old), &new).await?),
+                    true => {
+                        let volume =
+                            container.mounts.iter().find(|other| container.supply_of(other) == Some(old));
+                        let is_in_volume = volume.is_some_and(|volume| !volume.is_unwritten());
+                        let loss = change.lost_files(client, old, is_in_volume, &new).await?;
+                        let unwritten = volume.filter(|_| !is_in_volume);
+                        findings.losses.extend(loss.or_else(|| change.left_behind(unwritten?, new.first()?)));
+                    }
                     false => change.check_data(old, new.first().copied(), findings),
                 }
             }
@@ -95,8 +100,9 @@ fn keep_volumes(
     for container in template.containers_mut() {
         for (index, files) in container.mounts.clone().iter().enumerate().rev() {
             let mut old = counterparts(before, &container.name, files).first().copied().cloned();
-            if let Some(Mount::Volume { name, target, read_only, .. }) = &mut old
+            if let Some(Mount::Volume { name, target, read_only, creation, .. }) = &mut old
                 && is_folder_volume(name)
+                && *creation != Creation::Unwritten
                 && files.has_files()
                 && !container.is_supply(files)
                 && source(project, &key.name, files).is_some_and(|it| !it.is_chosen)
@@ -129,7 +135,7 @@ impl Change<'_> {
     fn check_data(&self, old: &Mount, new: Option<&Mount>, findings: &mut Findings) {
         let ServiceDeclaration { key, spec, .. } = self.service;
         let has_data = match old {
-            Mount::Volume { .. } => true,
+            Mount::Volume { .. } => !old.is_unwritten(),
             Mount::HostPath { read_only, pin, .. } => !read_only && (pin.is_some() || new.is_some()),
             Mount::Nfs { export, .. } => !export.read_only,
             Mount::Tmpfs { .. } | Mount::Values { .. } | Mount::Image { .. } => false,
@@ -238,6 +244,19 @@ impl Change<'_> {
             }
         };
         Ok(reason.map(|reason| format!("{key} has files at {target}, and would get {reason}")))
+    }
+
+    /// Describes untracked files of another checkout that this one lacks. No volume keeps them while they are unwritten.
+    fn left_behind(&self, old: &Mount, new: &Mount) -> Option<String> {
+        let (key, target) = (&self.service.key, old.target());
+        let (earlier, own) = (old.checkout()?, new.checkout()?);
+        let folder = &source(self.project, &key.name, old)?.path;
+        let missing =
+            earlier.untracked.iter().find(|path| earlier.id != own.id && !folder.join(path).exists())?;
+        let local = shown(folder);
+        Some(format!(
+            "{key} has files at {target}, and would get {local} without {missing}, which Git does not track"
+        ))
     }
 
     fn set_of(&self, mount: &Mount) -> Option<ValueSetKey> {

@@ -32,8 +32,10 @@ pub(super) fn protect_spread<'a>(context: &Context<'a>, wanted: &mut [(&'a str, 
     for ((path, is_file), users) in users {
         let rules = Vec::from_iter(users.iter().filter_map(|(it, _)| it.node_rules()));
         let is_spread = users.len() > 1 && users.iter().any(|(it, _)| it.needs_several_nodes());
-        let are_apart = is_file && is_spread
-            || rules.iter().any(|it| *it != rules[0]) && has_content(context.files, &path);
+        let are_apart = match has_content(context.files, &path) {
+            true => rules.iter().any(|it| *it != rules[0]),
+            false => is_file && is_spread,
+        };
         for (_, mount) in users.into_iter().filter(|(_, mount)| are_apart && !mount.is_read_only) {
             mount.is_read_only = true;
             let shown = names::relative(&path, &context.project.directory);
@@ -74,7 +76,8 @@ pub(super) fn resolve<'a>(
         let mount = match &mount.source {
             Wanted::Source(source) => mount.with(source.clone()),
             Wanted::Local(local) => {
-                Mount { path: Some(local.path.clone()), ..folders.mount(storage, mount, local) }
+                let apart = folders.is_apart(service, local, wanted).then_some(*service);
+                Mount { path: Some(local.path.clone()), ..folders.mount(storage, mount, local, apart) }
             }
         };
         storage.mounts.entry(service).or_default().push(mount);
@@ -96,7 +99,28 @@ impl<'a, 'w> Folders<'a, 'w> {
         self.shipments.entry((path, used)).or_insert_with(read).clone()
     }
 
-    fn mount(&mut self, storage: &mut Storage<'a>, mount: &Mount<'a, Wanted>, local: &'w Local) -> Mount<'a> {
+    /// Whether a service that runs on several nodes has files in a volume of another one, which it cannot share.
+    fn is_apart(&self, service: &str, local: &Local, wanted: &[(&'a str, Mount<'a, Wanted>)]) -> bool {
+        let workloads = &self.context.workloads;
+        let Some(own) = workloads.of_service(service).filter(|own| own.needs_several_nodes()) else {
+            return false;
+        };
+        let Some(root) = self.data.keys().find(|root| self.contains(root, &local.path)) else { return false };
+        let is_other_user = |(user, mount): &(&str, Mount<'a, Wanted>)| {
+            matches!(&mount.source, Wanted::Local(other) if self.contains(root, &other.path))
+                && workloads.of_service(user).is_none_or(|other| other.name != own.name)
+        };
+        local.is_sent && has_content(self.context.files, &local.path) && wanted.iter().any(is_other_user)
+    }
+
+    /// `apart` is the service if it needs a volume of its own.
+    fn mount(
+        &mut self,
+        storage: &mut Storage<'a>,
+        mount: &Mount<'a, Wanted>,
+        local: &'w Local,
+        apart: Option<&str>,
+    ) -> Mount<'a> {
         let (path, directory) = (local.path.as_path(), &self.context.project.directory);
         // The map is sorted, so the outermost folder comes first.
         let around: Vec<&Local> =
@@ -107,7 +131,14 @@ impl<'a, 'w> Folders<'a, 'w> {
                 ..mount.with(Source::Files(None))
             };
         };
-        let shown = names::relative(&root.path, directory);
+        let mut shown = names::relative(&root.path, directory);
+        if let Some(service) = apart {
+            mount.field.warn(
+                format!("`{service}` runs on several nodes, so it and other services do not see each other's writes to `{shown}`"),
+                "add `:ro` to all its mounts if nothing writes to it",
+            );
+            shown = format!("{shown}/of-{service}");
+        }
         let (name, top) = match root.path.parent().filter(|_| root.is_file) {
             Some(parent) => (volume_names::of_file(&shown), parent),
             None => (volume_names::of_folder(&shown), root.path.as_path()),
