@@ -5,6 +5,7 @@ mod applications;
 mod backups;
 mod certificates;
 mod compose_application;
+mod compose_commands;
 mod compose_lifecycle;
 mod compose_page;
 mod compose_projects;

@@ -137,12 +137,15 @@ async fn a_service_beyond_the_grants_that_another_role_deployed_is_out_of_reach(
     let clear = |dry_run| {
         ci.sends(v1::ClearNamespaceRequest { name: "shop".to_owned(), dry_run, spare_volumes: true })
     };
+    let in_its_place = "name: task, namespace: shop, annotations: {wharf/run-of: web}";
+    let in_its_place = object("Job", in_its_place, "{image: hello, trigger: request}");
     for message in [
         refusal(control.clear_namespace(clear(true)).await),
         refusal(control.clear_namespace(clear(false)).await),
         refusal(ci.apply(&web).await),
         refusal(ci.apply(&service("web", "")).await),
         refusal(ci.apply(&secret("new")).await),
+        refusal(ci.apply(&in_its_place).await),
         refusal(ci.apply(&service("other", &format!("mounts: [{volume}]"))).await),
         refusal(control.scale(ci.sends(v1::ScaleRequest { service: key.clone(), replicas: 1 })).await),
         refusal(control.restart(ci.sends(v1::RestartRequest { service: key.clone() })).await),

@@ -324,3 +324,33 @@ fn an_image_of_a_registry_has_its_copies_on_each_platform() {
     let missing = missing_copies(&cluster.state, &cluster.observed, &BTreeSet::new());
     assert!(matches!(missing[..], [MissingCopy { to: NodeId(4), all_platforms: false, .. }]), "{missing:?}");
 }
+
+#[test]
+fn the_last_pull_or_push_of_a_name_decides_and_old_unused_names_give_way() {
+    let mut state = State::default();
+    state.say(Command::Raise { to: FeatureLevel::COMPOSE_SEMANTICS }).unwrap();
+    let namespace = name("default");
+    let of_registry = |text: &str, number| model::ImageRef {
+        digest: Some(digest(number)),
+        from_registry: true,
+        ..model::ImageRef::named(text)
+    };
+    let pull = |state: &mut State, text: &str, number: u8| {
+        let image =
+            model::PulledImage::of(&namespace, text, &of_registry(text, number), Timestamp(number.into()));
+        state.say(Command::PushImage(PushChange::Pull(image.unwrap()))).unwrap();
+    };
+    let pulled = |state: &State, text| state.pulled_image(&namespace, text).map(|image| image.digest.clone());
+    let mut deployed = model::ServiceSpec { image_policy: model::ImagePolicy::Missing, ..spec(1, 1, &[]) };
+    deployed.template.main.image = of_registry("used", 0);
+    state.apply_spec("web", deployed).unwrap();
+    pull(&mut state, "docker.io/library/app", 1);
+    assert_eq!([pulled(&state, "used:latest"), pulled(&state, "app")], [Some(digest(0)), Some(digest(1))]);
+    push(&mut state, "default/app:latest", 2);
+    assert_eq!(pulled(&state, "app"), None);
+
+    (1..=201).for_each(|number| pull(&mut state, &format!("app:{number}"), number));
+    let state = crate::support::restored(&state);
+    let known = ["used", "app:2", "app:3", "app:201"].map(|text| pulled(&state, text).is_some());
+    assert_eq!(known, [true, false, true, true]);
+}
