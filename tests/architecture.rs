@@ -454,6 +454,7 @@ fn pure_crates_use_no_io_clock_or_randomness() {
 /// certificates and tokens depends on the wall clock, because hosts have to agree on it.
 const USES_MONOTONIC_CLOCK: &[&str] = &[
     "event_loop/worker.rs",
+    "control/exec.rs",
     "control/history.rs",
     "control/logs/sources.rs",
     "control/namespaces.rs",
