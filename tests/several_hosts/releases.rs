@@ -180,6 +180,21 @@ volumes: {data: {}}",
 }
 
 #[test]
+fn a_dependency_that_exits_fails_a_deploy_at_once_unless_it_is_optional() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        r"
+  db: {image: 'box:1', command: sh -c 'exit 1', healthcheck: {test: 'true'}}
+  web: {<<: *idle, depends_on: {db: {condition: service_healthy, required: '${REQUIRED:-false}'}}}",
+    );
+    shop.says("REQUIRED=true wharf compose up -d --wait-timeout 120", 4, &["exited 1"]);
+    shop.says("wharf compose up -d", 0, &["shop/db is an optional dependency", "shop/web runs"]);
+    shop.ok("wharf compose stop; wharf compose start; wharf exec web -- sh -c :");
+    hosts.end();
+}
+
+#[test]
 fn hosts_whose_replicas_do_not_reach_each_other_are_avoided_and_named() {
     let hosts = Hosts::start(2);
     let shop = Project::on(hosts.host(1));

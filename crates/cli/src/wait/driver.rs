@@ -131,6 +131,12 @@ impl Driver {
         Some(outcome)
     }
 
+    /// Keeps the failure of an object out of the exit code. `reason` continues its name.
+    pub fn excuse(&mut self, name: &str, reason: &str) {
+        self.progress.note(&format!("{name} {reason}"));
+        self.ended.insert(name.to_owned(), Outcome::Done);
+    }
+
     pub fn worst(&self) -> Code {
         self.ended.values().copied().map(Code::from).fold(Code::Done, Code::worse)
     }

@@ -167,6 +167,9 @@ impl Follower {
             format!("not finished within the timeout; the change continues: {state}")
         };
         let outcome = driver.update(&name, verdict, overdue)?;
+        if self.last.as_ref().is_some_and(|answer| rollouts::may_fail(target, outcome, answer)) {
+            driver.excuse(&name, "is an optional dependency, so its failure is ignored");
+        }
         self.outputs.stop(key);
         self.results.insert(key.clone(), outcome);
         Some(outcome)

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    ContainerState, Desired, ExitCause, Instruction, NodeReadiness, Observed, Operation, Phase, RunNumber,
-    RunResult,
+    ContainerState, Desired, ExitCause, Instruction, Millis, NodeReadiness, Observed, Operation, Phase,
+    RunNumber, RunResult, ServiceSpec,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, rollouts};
@@ -18,6 +18,8 @@ pub enum Goal {
     CarriedOut(Instruction),
     /// Each slot has a ready replica.
     Ready,
+    /// Like `Ready`, with only the patience of the health check, and none for exits.
+    ReadyUnlessUnhealthy,
     RunStarted(RunNumber),
     /// The newest run of a job has succeeded.
     Succeeded,
@@ -30,7 +32,11 @@ pub fn evaluate(goal: Goal, found: Option<&ServiceView>, nodes: &[NodeView]) -> 
     let runs = &found.service.runs;
     let (run, is_start_enough) = match goal {
         Goal::CarriedOut(given) => return carried_out(given, found, nodes),
-        Goal::Ready => return ready(found),
+        Goal::Ready => {
+            let update = &found.service.spec.update;
+            return ready(found, update.healthy_deadline, update.fail_fast);
+        }
+        Goal::ReadyUnlessUnhealthy => return ready(found, unhealthy_after(found), true),
         Goal::Idle if runs.own().all(|run| run.end.is_some()) => return done("stopped"),
         Goal::Idle => return Verdict::Open(step("stopping", None), None),
         Goal::RunStarted(number) => (runs.get(number), true),
@@ -100,8 +106,26 @@ fn has_started(seen: &Observed) -> bool {
         || seen.containers.last().is_some_and(|main| main.state != ContainerState::Waiting)
 }
 
-fn ready(found: &ServiceView) -> Verdict {
-    let has_ended = |seen: &Observed| seen.has_ended() || seen.is_stopped();
+/// Returns the time after which the readiness probe of the main container has failed too often.
+fn unhealthy_after(found: &ServiceView) -> Millis {
+    let ServiceSpec { template, check_timing, update, .. } = &found.service.spec;
+    let seen = found
+        .replicas
+        .iter()
+        .find_map(|view| view.observed.as_ref()?.containers.last()?.image_probe.as_ref());
+    let period =
+        check_timing.get(&template.main.name).and_then(|timing| timing.start_period).unwrap_or_default();
+    template.main.health.readiness.as_ref().or(seen).map_or(update.healthy_deadline, |probe| {
+        Millis(period.0 + probe.interval.0 * (u64::from(probe.failures) + 1))
+    })
+}
+
+fn ready(found: &ServiceView, limit: Millis, fails_at_exit: bool) -> Verdict {
+    let backs_off = |seen: &Observed| {
+        seen.containers.iter().any(|container| matches!(container.state, ContainerState::BackingOff { .. }))
+    };
+    let has_ended =
+        |seen: &Observed| seen.has_ended() || seen.is_stopped() || fails_at_exit && backs_off(seen);
     let mut kept = found.replicas.iter().filter(|view| view.replica.fills_slot());
     if let Some(ended) = kept.find(|view| view.observed.as_ref().is_some_and(has_ended)) {
         let cause = ended.exit().map(|exit| format!(" ({})", exit.cause)).unwrap_or_default();
@@ -110,7 +134,7 @@ fn ready(found: &ServiceView) -> Verdict {
     if found.ready >= found.wanted {
         return done("is ready");
     }
-    let (step, limit) = (rollouts::current_step(found), found.service.spec.update.healthy_deadline);
+    let step = rollouts::current_step(found);
     let text = format!("was not ready within {limit}: {}", step.text());
     Verdict::Open(
         step,

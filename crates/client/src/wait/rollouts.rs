@@ -228,6 +228,18 @@ pub fn failed_dependency(found: &ServiceView, results: &BTreeMap<ServiceKey, Out
     })
 }
 
+/// Whether a failed start does not fail the wait, because all services that depend on this one call it optional. A
+/// rollback still does, because it leaves another revision running.
+pub fn may_fail(target: &WaitTarget, outcome: Outcome, answer: &ClusterStatus) -> bool {
+    let WaitTarget::Starts { service: key, .. } = target else { return false };
+    let services = answer.services.iter().map(|found| &found.service);
+    let mut dependents =
+        services.filter(|other| other.dependencies().any(|needed| needed == *key)).peekable();
+    outcome == Outcome::FailedAndPaused
+        && dependents.peek().is_some()
+        && dependents.all(|other| other.spec.depends_on_optional.contains(&key.name))
+}
+
 /// Returns the doubt about a replica that has missed its deadline during the wait, and for which the rollout waits because
 /// of `awaitUpgrades`. A wait that begins later continues, so that users can wait for the end of a long upgrade.
 pub fn slow_upgrade(found: &ServiceView, wait: RangeInclusive<Timestamp>) -> Option<Doubt> {

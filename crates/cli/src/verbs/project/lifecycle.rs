@@ -242,8 +242,8 @@ impl<'a> Containers<'a> {
         }
         for wave in self.waves(chosen, |key| self.dependencies(key)) {
             let idle = Vec::from_iter(wave.into_iter().filter(|key| needs_start(&self.all[key])));
-            let awaited = idle.iter().flat_map(|key| self.conditions(key, &self.dependencies(key) & chosen));
-            let code = match self.await_health(awaited.collect()).await? {
+            let awaited = idle.iter().map(|key| (key, &self.dependencies(key) & chosen)).collect();
+            let code = match self.await_conditions(awaited).await? {
                 Code::Done => self.instruct(idle, Instruction::of(Operation::Start)).await?,
                 code => code,
             };
@@ -275,8 +275,8 @@ impl<'a> Containers<'a> {
     async fn restart(&mut self, chosen: &Keys, grace: Option<Millis>) -> Result<Code, Failure> {
         let instruction = Instruction { grace, ..Instruction::of(Operation::Restart) };
         for wave in self.waves(chosen, |key| self.restarts_with(key)) {
-            let awaited = wave.iter().flat_map(|key| self.conditions(key, &self.restarts_with(key) & chosen));
-            let mut code = self.await_health(awaited.collect()).await?;
+            let awaited = wave.iter().map(|key| (key, &self.restarts_with(key) & chosen)).collect();
+            let mut code = self.await_conditions(awaited).await?;
             let (in_turn, at_once): (Vec<_>, Vec<_>) =
                 wave.into_iter().partition(|key| can_take_turns(&self.all[key]));
             if code == Code::Done {
@@ -339,16 +339,31 @@ impl<'a> Containers<'a> {
         }
     }
 
-    /// Returns those of the dependencies of a service for which a start is not enough.
-    fn conditions(&self, key: &ServiceKey, mut dependencies: Keys) -> Keys {
-        dependencies.retain(|other| !self.all[key].service.spec.depends_on_start.contains(&other.name));
-        dependencies
+    /// Waits for those of the dependencies of services for which a start is not enough. Optional ones may fail.
+    async fn await_conditions(&mut self, dependents: Vec<(&ServiceKey, Keys)>) -> Result<Code, Failure> {
+        let (mut required, mut optional) = (Keys::new(), Keys::new());
+        for (key, dependencies) in dependents {
+            let spec = &self.all[key].service.spec;
+            for other in dependencies.into_iter().filter(|other| !spec.depends_on_start.contains(&other.name))
+            {
+                let is_optional = spec.depends_on_optional.contains(&other.name);
+                if is_optional { &mut optional } else { &mut required }.insert(other);
+            }
+        }
+        match self.await_goal(&optional - &required, Goal::ReadyUnlessUnhealthy).await? {
+            Code::Interrupted => Ok(Code::Interrupted),
+            _ => self.await_health(required).await,
+        }
     }
 
     /// Waits until services are ready, and jobs have succeeded.
     pub async fn await_health(&mut self, keys: Keys) -> Result<Code, Failure> {
+        self.await_goal(keys, Goal::Ready).await
+    }
+
+    async fn await_goal(&mut self, keys: Keys, of_services: Goal) -> Result<Code, Failure> {
         let goal = |key: &ServiceKey| {
-            if self.all[key].service.spec.is_job() { Goal::Succeeded } else { Goal::Ready }
+            if self.all[key].service.spec.is_job() { Goal::Succeeded } else { of_services }
         };
         let goals =
             keys.into_iter().filter(|key| self.all.contains_key(key)).map(|key| (goal(&key), key)).collect();
