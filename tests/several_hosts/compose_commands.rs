@@ -229,6 +229,9 @@ fn up_down_and_the_lists_treat_the_containers_that_docker_would() {
     shop.ok(": >/srv/log/ends; wharf compose down db");
     assert_eq!(shop.ok("xargs </srv/log/ends"), "web web db\n");
     assert_eq!(listed("-a --services"), "backup\n");
+    shop.write("\n  sick: {<<: *idle, healthcheck: {test: 'false', interval: 1s}}");
+    let kill = "until wharf compose ps --services | grep -q sick; do :; done; wharf compose kill sick";
+    shop.says(&format!("wharf compose up --wait & {kill}; wait $!"), 7, &["was stopped during its rollout"]);
     assert_eq!(shop.ok("cd /; wharf compose -p shop down >&2; wharf get services -n shop -o name"), "");
     hosts.end();
 }

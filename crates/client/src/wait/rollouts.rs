@@ -67,6 +67,12 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
             if rollout.generation < *generation {
                 return open(found);
             }
+            // A halt completes a rollout without showing that its revision works. Its number is its time.
+            if let (Some(halt), RolloutPhase::Completed { at }) = (service.halt(), &rollout.phase)
+                && (rollout.started_at.0 + 1..=at.0).contains(&service.instruction.number)
+            {
+                return Verdict::Ended(Outcome::Superseded, format!("was {halt} during its rollout"));
+            }
             match rollout_result(found) {
                 Some((code, text)) if service.spec.is_job() => Verdict::Ended(code, text),
                 // The previous replicas stay on purpose.
