@@ -114,7 +114,9 @@ impl<C: Codec> Manager<C> {
         }
         // Some agents copy files only into ordinary volumes. A service that already has `onWrite` does without them.
         let mut reports = state.nodes().filter_map(|node| self.observed.node(node.info.id));
-        if reports.any(|report| (FeatureLevel::KEPT_FILES..FeatureLevel::ON_WRITE).contains(&report.level)) {
+        if reports
+            .any(|report| (FeatureLevel::KEPT_FILES..FeatureLevel::COMPOSE_SEMANTICS).contains(&report.level))
+        {
             let had: Vec<_> = running.into_iter().flat_map(ReplicaTemplate::on_write_volumes).collect();
             spec.create_immediately(|name| !had.contains(&name));
         }

@@ -127,7 +127,7 @@ impl ContainerSpec {
             (self.keeps_files(), FeatureLevel::KEPT_FILES),
             (restart.is_some(), FeatureLevel::SCRIPTS),
             (has_volume_owner, FeatureLevel::VOLUME_OWNERS),
-            (mounts.iter().any(|mount| mount.on_write_volume().is_some()), FeatureLevel::ON_WRITE),
+            (mounts.iter().any(|mount| mount.on_write_volume().is_some()), FeatureLevel::COMPOSE_SEMANTICS),
         ];
         needs.into_iter().filter(|(is_used, _)| *is_used).map(|(_, level)| level).max().unwrap_or_default()
     }

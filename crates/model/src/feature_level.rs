@@ -144,8 +144,6 @@ impl FeatureLevel {
     pub const SITE_MOVES: FeatureLevel = FeatureLevel(22);
     /// Containers, health checks and project files that behave as under Docker.
     pub const COMPOSE_SEMANTICS: FeatureLevel = FeatureLevel(23);
-    /// [`crate::Creation`] and [`crate::Checkout`]. Only servers need this level for the latter.
-    pub const ON_WRITE: FeatureLevel = FeatureLevel(23);
     /// The level of clients that do not state theirs.
     pub const OF_OLDER_CLIENTS: FeatureLevel = FeatureLevel(14);
 
