@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Millis, Name};
+use crate::{ContainerObserved, ContainerSpec, Millis, Name, ServiceSpec};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
@@ -73,5 +73,16 @@ impl CheckTiming {
             failures: self.failures.unwrap_or(probe.failures),
             ..probe.clone()
         }
+    }
+}
+
+impl ServiceSpec {
+    /// Returns the time after its start from which a container that is not ready counts as unhealthy. `None` without a
+    /// readiness probe. The last failure takes up to another interval to be reported.
+    pub fn unhealthy_after(&self, container: &ContainerSpec, seen: &ContainerObserved) -> Option<Millis> {
+        let probe = container.health.readiness.as_ref().or(seen.image_probe.as_ref())?;
+        let start_period = self.check_timing.get(&container.name).and_then(|timing| timing.start_period);
+        let checks_ms = probe.interval.0.saturating_mul(u64::from(probe.failures) + 1);
+        Some(Millis(start_period.unwrap_or_default().0.saturating_add(checks_ms)))
     }
 }

@@ -69,20 +69,13 @@ fn skipped_from(draft: &Draft<'_>, dependency: &Service) -> Option<Timestamp> {
     }
 }
 
-/// Returns when a container has exited, or when its readiness probe will have failed too often. The last failure takes
-/// up to another interval to be reported.
+/// Returns when a container has exited, or when its readiness probe will have failed too often.
 fn unhealthy_from(service: &Service, spec: &ContainerSpec, seen: &ContainerObserved) -> Option<Timestamp> {
     if startup::ends(seen) > 0 {
         return seen.last_exit.as_ref().map(|exit| exit.at);
     }
     let ContainerState::Running { since, ready: false, .. } = seen.state else { return None };
-    let probe = spec.health.readiness.as_ref().or(seen.image_probe.as_ref())?;
-    let period = service.spec.check_timing.get(&spec.name).and_then(|timing| timing.start_period);
-    Some(
-        since
-            + period.unwrap_or_default()
-            + Millis(probe.interval.0.saturating_mul(u64::from(probe.failures) + 1)),
-    )
+    Some(since + service.spec.unhealthy_after(spec, seen)?)
 }
 
 /// Whether a dependency that only has to start has a replica about which this leader has no report yet.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     ContainerState, Desired, ExitCause, Instruction, Millis, NodeReadiness, Observed, Operation, Phase,
-    RunNumber, RunResult, ServiceSpec,
+    RunNumber, RunResult,
 };
 
 use super::{Doubt, Outcome, Step, Verdict, rollouts};
@@ -108,16 +108,10 @@ fn has_started(seen: &Observed) -> bool {
 
 /// Returns the time after which the readiness probe of the main container has failed too often.
 fn unhealthy_after(found: &ServiceView) -> Millis {
-    let ServiceSpec { template, check_timing, update, .. } = &found.service.spec;
-    let seen = found
-        .replicas
-        .iter()
-        .find_map(|view| view.observed.as_ref()?.containers.last()?.image_probe.as_ref());
-    let period =
-        check_timing.get(&template.main.name).and_then(|timing| timing.start_period).unwrap_or_default();
-    template.main.health.readiness.as_ref().or(seen).map_or(update.healthy_deadline, |probe| {
-        Millis(period.0 + probe.interval.0 * (u64::from(probe.failures) + 1))
-    })
+    let spec = &found.service.spec;
+    let mut seen = found.replicas.iter().filter_map(|view| view.observed.as_ref()?.containers.last());
+    seen.find_map(|main| spec.unhealthy_after(&spec.template.main, main))
+        .unwrap_or(spec.update.healthy_deadline)
 }
 
 fn ready(found: &ServiceView, limit: Millis, fails_at_exit: bool) -> Verdict {

@@ -126,14 +126,9 @@ impl Container<'_> {
     /// Returns Docker's word for the result of the health check. Empty without a check, or while nothing runs.
     pub fn health(&self, now: Timestamp) -> &'static str {
         let Some(seen) = self.observed() else { return "" };
-        let probe = self.spec.health.readiness.as_ref().or(seen.image_probe.as_ref());
-        let (Some(probe), ContainerState::Running { since, ready, .. }) = (probe, seen.state) else {
-            return "";
-        };
-        let timing = self.service.service.spec.check_timing.get(&self.spec.name);
-        let start_period = timing.and_then(|timing| timing.start_period).unwrap_or_default();
-        let has_had_time = now.since(since).0 > start_period.0 + probe.interval.0 * u64::from(probe.failures);
-        match (ready, has_had_time) {
+        let Some(patience) = self.service.service.spec.unhealthy_after(self.spec, seen) else { return "" };
+        let ContainerState::Running { since, ready, .. } = seen.state else { return "" };
+        match (ready, now.since(since) > patience) {
             (true, _) => "healthy",
             (false, true) => "unhealthy",
             (false, false) => "starting",
