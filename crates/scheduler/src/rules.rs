@@ -27,7 +27,7 @@ pub struct Related {
     /// The services that have to be on nodes with this one.
     pub followers: Vec<ServiceKey>,
     /// The services, including this one, whose replicas would have unwritten files in common with one on their node.
-    pub sharing: Vec<ServiceKey>,
+    pub sharing: BTreeSet<ServiceKey>,
 }
 
 impl Related {
@@ -47,7 +47,9 @@ pub(crate) fn relations(state: &State) -> BTreeMap<ServiceKey, Arc<Related>> {
             all.entry(key.clone()).or_default().with.push(other);
         }
         for other in sharing(state, service) {
-            all.entry(key.clone()).or_default().sharing.push(other);
+            // Either one can be placed first.
+            all.entry(other.clone()).or_default().sharing.insert(key.clone());
+            all.entry(key.clone()).or_default().sharing.insert(other);
         }
         for other in avoided(service) {
             let (own, reverse) = (format!("apartFrom: {}", other.name), format!("apartFrom of {}", key.name));
