@@ -97,7 +97,10 @@ impl Survey {
         let mut silent = state.nodes().filter(|node| !observed.is_ready(node.info.id));
         let is_in_doubt = match &open.service {
             Some(key) => {
-                let mut nodes = state.replicas_of(key).filter(|it| it.fills_slot()).filter_map(|it| it.node);
+                let kept = state
+                    .replicas_of(key)
+                    .filter(|replica| replica.fills_slot() && !state.has_substitute(replica));
+                let mut nodes = kept.filter_map(|it| it.node);
                 // A new leader needs some time to confirm the errors.
                 let has_errors = open.kind == ProblemKind::RequestsFail.as_str()
                     && observed

@@ -18,7 +18,7 @@ pub(crate) use tracks::Track;
 use crate::{
     error_rates,
     eviction::Eviction,
-    holding,
+    failback, holding,
     limits::RolloutLimits,
     moves,
     slot_replica::SlotReplica,
@@ -244,7 +244,8 @@ impl<'a> Draft<'a> {
         let is_out_of_the_way = |replica: &SlotReplica<'_>| {
             let is_given_up =
                 !replica.is_kept() && (replica.eviction.is_lost() || replica.has_discarded_copy);
-            replica.has_ended() || replica.desired == Desired::Prepared || is_given_up
+            let may_return = replica.eviction.is_lost() && failback::awaited_until(self, replica).is_some();
+            replica.has_ended() || replica.desired == Desired::Prepared || is_given_up || may_return
         };
         self.slot(slot).iter().all(is_out_of_the_way)
     }

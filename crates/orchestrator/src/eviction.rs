@@ -8,7 +8,7 @@
 //! A replica on a lost node does not count for surge or availability, but it may still run and serve. So it is told to
 //! stop only once its replacement is available or, with stop-first, prepared. If the node returns before that, the
 //! replica stays and the replacement is stopped. If the replica cannot be replaced, for example on the only node, it
-//! is never told to stop, so it still runs when the node returns after a long time.
+//! is never told to stop, so it still runs when the node returns after a long time. See also `failback`.
 //!
 //! Each service sets the delay between the decision that a node is down and the replacement of its replicas. Replicas
 //! with `onPartition: stop` are also not replaced before the end of the lease that their node may hold. That end is

@@ -9,7 +9,7 @@
 //!   where shared volumes make that impossible (`shared_volumes`).
 //! - At most `max_surge` slots have two live replicas, so at most `wanted + max_surge` replicas are live.
 //! - A slot has two live replicas of one revision only while one of them is evicted from its node. With stop-first, a
-//!   slot never has two live replicas.
+//!   slot never has two live replicas, except while one returns with its node (`failback`).
 //! - Replicas on a lost node do not count as live or available. They are replaced at once, or after the delay that
 //!   their service asks for, and are told to stop only when their replacements serve.
 //! - A replica without a report is unknown, which is neither ready nor failed. So a new leader stops nothing before it
@@ -34,6 +34,7 @@ mod draft;
 mod early_start;
 mod error_rates;
 mod eviction;
+mod failback;
 mod failure;
 mod global;
 mod halts;

@@ -12,7 +12,7 @@
 use model::{Desired, IdSource, Millis, RolloutPhase, Slot, StopReason, Timestamp, UpdateOrder};
 
 use crate::{
-    draft::Draft, error_rates, eviction::Eviction, failure, global, holding, scale,
+    draft::Draft, error_rates, eviction::Eviction, failback, failure, global, holding, scale,
     slot_replica::SlotReplica, stages,
 };
 
@@ -105,6 +105,9 @@ enum MayStop {
 }
 
 fn may_stop(draft: &Draft<'_>, old: &SlotReplica<'_>, available: u32) -> MayStop {
+    if failback::keeps(draft, old) {
+        return MayStop::NotYet;
+    }
     if old.is_idle()
         && !holding::keeps(draft, old)
         && !has_returned(draft, old)

@@ -7,7 +7,7 @@ use crate::{
     draft::Draft,
     early_start,
     eviction::{Awaited, Eviction},
-    failure, global, halts, holding, moves,
+    failback, failure, global, halts, holding, moves,
     rollout::{all_outdated, silent_too_long_from},
     scale::{REPLACE_FAILED_AFTER, replaced_from},
     slot_replica::SlotReplica,
@@ -149,11 +149,14 @@ fn wake_at(draft: &Draft<'_>) -> Option<Timestamp> {
     let kept = draft.replicas().filter(|replica| replica.is_kept());
     let evicted = kept.filter_map(|replica| replica.eviction.changes_at());
     let held = if holding::is_held_back(draft) { all_outdated(draft) } else { Vec::new() };
+    let contested = draft.replicas().filter(|replica| draft.slot(replica.slot).len() > 1);
+    let awaited = contested.filter_map(|replica| failback::awaited_until(draft, replica));
     available
         .chain(held.iter().filter_map(holding::replaced_from))
         .chain(replaced)
         .chain(silent)
         .chain(evicted)
+        .chain(awaited)
         .chain(deadlines(draft))
         .chain(moves::deadlines(draft))
         .chain(early_start::next_skip(draft))

@@ -99,7 +99,8 @@ impl Workload<'_> {
             new.node.is_none()
                 || self.view.observed.replica(new.id).is_some_and(|it| it.timeline.ready.is_none())
         };
-        let in_slot = || self.replicas().filter(|new| new.fills_slot() && new.slot == lost.slot);
+        let in_slot =
+            || self.replicas().filter(|new| new.fills_slot() && new.slot == lost.slot && new.id != lost.id);
         in_slot().any(|new| new.revision == lost.revision) && in_slot().all(is_missing)
     }
 
@@ -132,7 +133,8 @@ impl Workload<'_> {
         let mut is_affected = false;
         for replica in self.replicas() {
             let Some(problem) = replica.node.and_then(|node| lost.get_mut(&node)) else { continue };
-            if replica.desired != Desired::Stopped || self.awaits_successor(replica) {
+            let is_replaced = replica.desired == Desired::Stopped || self.view.state.has_substitute(replica);
+            if !is_replaced || self.awaits_successor(replica) {
                 problem.affected.push(self.service.key.clone());
                 is_affected = true;
             }

@@ -38,6 +38,7 @@ mod routing;
 mod runs;
 mod snapshot;
 pub mod state;
+mod substitutes;
 mod time;
 mod value_sets;
 mod virtual_addresses;

@@ -99,6 +99,7 @@ impl Chosen {
     pub(super) fn started<'a>(&self, view: &'a View, unobserved: Unobserved) -> Vec<&'a Arc<Replica>> {
         let mut found = self.existing(view);
         found.retain(|replica| has_started(view, replica, unobserved));
+        found.retain(|replica| self.replica_id().is_some() || !view.state.has_substitute(replica));
         if let Some(Only::Slot(_)) = self.only {
             found.truncate(1);
         }

@@ -37,6 +37,7 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
             spec.depends_on_optional.push(model::Name::new(value).ok()?);
         }
         "await-upgrades" => update.await_upgrades = value.parse().ok()?,
+        "files" if value == "keep" => spec.container_files = model::ContainerFiles::Keep,
         "fail-fast" => update.fail_fast = value.parse().ok()?,
         "writes" => {
             let (source, target) = (value.to_owned(), value.to_owned());
