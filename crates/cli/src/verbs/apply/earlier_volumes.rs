@@ -41,7 +41,8 @@ impl Findings {
     ) {
         let (key, target) = (&service.key, mount.target());
         let Some(relatives) = project.relatives.get(&(key.name.clone(), target.to_owned())) else { return };
-        let is_own = |found: &&VolumeView| matches!(mount, Mount::Volume { name, .. } if *name == found.volume.key.name);
+        let is_own =
+            |found: &&VolumeView| mount.volume().or(mount.on_write_volume()) == Some(&found.volume.key.name);
         let own = volumes.iter().find(is_own);
         if own.is_some_and(|own| !own.users().is_empty()) {
             return;

@@ -1,6 +1,6 @@
 //! The volumes that the data of a mount would be in after another edit of the project, or with other local files.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use model::Name;
 
@@ -40,11 +40,17 @@ impl<'a> Storage<'a> {
         for workload in &context.workloads.all {
             for member in workload.members() {
                 for mount in self.mounts_of(member.key) {
-                    let Some(folder) =
-                        mount.path.as_ref().filter(|_| !matches!(mount.source, Source::Files(Some(_))))
-                    else {
-                        continue;
+                    let folder = match &mount.source {
+                        Source::Files(Some(_)) => None,
+                        // A variable can spell a folder of the project as an absolute path.
+                        Source::Other("hostPath", source) => {
+                            source["path"].as_str().map(Path::new).filter(|path| path.starts_with(directory))
+                        }
+                        Source::Files(None) | Source::Volume { .. } | Source::Other(..) => {
+                            mount.path.as_deref()
+                        }
                     };
+                    let Some(folder) = folder else { continue };
                     // The project directory does not contain the other volumes.
                     let folders = folder.ancestors().take_while(|outer| !directory.starts_with(outer));
                     let mut names: Vec<Name> =
@@ -55,6 +61,7 @@ impl<'a> Storage<'a> {
                     let shown = names::relative(folder, directory);
                     names.extend([volume_names::of_folder(&shown), volume_names::of_file(&shown)]);
                     names.push(volume_names::of_anonymous(member.key, &mount.target));
+                    names.push(model::volume_names::of_host_path(&folder.to_string_lossy()));
                     all.insert((workload.name.clone(), mount.target.clone()), Relatives { names, inner });
                 }
             }
