@@ -22,6 +22,9 @@ impl Project {
                     self.complete(key, resource);
                 }
             }
+            if section == "services" {
+                value.as_object_mut().into_iter().flat_map(Map::values_mut).for_each(complete_service);
+            }
             document.insert(section.to_owned(), value);
         }
         document.into()
@@ -35,6 +38,24 @@ impl Project {
         resource.entry("name").or_insert(name.into());
         if resource.contains_key("environment") {
             resource.shift_remove("content");
+        }
+    }
+}
+
+/// Writes defaults as Compose does.
+fn complete_service(service: &mut Json) {
+    for port in service.get_mut("ports").and_then(Json::as_array_mut).into_iter().flatten() {
+        let Some(port) = port.as_object_mut() else { continue };
+        port.entry("mode").or_insert("ingress".into());
+        for key in ["protocol", "published", "target", "host_ip", "mode"] {
+            if let Some(value) = port.shift_remove(key) {
+                port.shift_insert(0, key.to_owned(), value);
+            }
+        }
+    }
+    for (_, network) in service.get_mut("networks").and_then(Json::as_object_mut).into_iter().flatten() {
+        if network.as_object().is_some_and(Map::is_empty) {
+            *network = Json::Null;
         }
     }
 }
