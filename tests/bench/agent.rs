@@ -196,6 +196,7 @@ fn running(replica: u64) -> v1::Observed {
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,
+        hooks: Default::default(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Operations on running containers: probes, commands, stops and measurements.
 
 pub(crate) mod exec;
+pub(crate) mod hooks;
 pub(crate) mod ipv6;
 mod limits;
 pub(crate) mod monitor;

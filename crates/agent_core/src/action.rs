@@ -13,7 +13,8 @@ use std::{
 };
 
 use model::{
-    Assignment, Directory, Exit, ImageRef, Millis, Name, Observed, Phase, ReplicaId, ServiceKey, Slot, Stop,
+    Assignment, Directory, Exit, Hook, HookKind, ImageRef, Millis, Name, Observed, Phase, ReplicaId,
+    ServiceKey, Slot, Stop,
 };
 
 use subnet::Policies;
@@ -44,6 +45,8 @@ pub enum Action {
     StartContainer { id: ContainerId, assignment: Assignment, address: Ipv4Addr },
     /// Apply the changed restriction to the sandbox, if that exists.
     Restrict { replica: ReplicaId, restriction: Option<Arc<model::Restriction>> },
+    /// Run these commands in order, until one fails. Answered by `HooksEnded`. Later actions do not wait for that.
+    RunHooks { id: ContainerId, kind: HookKind, hooks: Vec<Hook> },
     /// Send the stop signal.
     Signal { id: ContainerId, signal: StopSignal },
     /// Send a signal to the program, which does not have to end.
@@ -111,6 +114,7 @@ impl Action {
             | Action::StartContainer { .. }
             | Action::Restrict { .. }
             | Action::Await { .. }
+            | Action::RunHooks { .. }
             | Action::Signal { .. }
             | Action::Notify { .. }
             | Action::Freeze { .. }
@@ -187,6 +191,7 @@ impl fmt::Display for Action {
             }
             Action::StartContainer { id, .. } => write!(f, "start {id}"),
             Action::Signal { id, signal } => write!(f, "signal {id} {signal}"),
+            Action::RunHooks { id, kind, .. } => write!(f, "run {kind} of {id}"),
             Action::Kill { id } => write!(f, "kill {id}"),
             Action::Probe { id, kind, target, timeout } => {
                 write!(f, "probe {id} {} {target} within {timeout}", kind.as_str())

@@ -120,6 +120,7 @@ impl Replica {
             Ok(Started { pid, at }) => {
                 self.record.timeline.started.get_or_insert(now);
                 self.begin_running(index, pid, at.unwrap_or(now));
+                self.run_post_start(index, out);
             }
             Err(ActionError { reason, fault: Fault::Node }) => {
                 // The attempt number is not reused, because the start may have left files behind.
@@ -179,6 +180,7 @@ impl Replica {
             Stage::Waiting | Stage::BackingOff { .. } | Stage::Ended => return,
         }
         let exit = self.explain(index, exit);
+        self.repeat_unfinished_post_start(index, &exit.cause);
         self.stop_if_signalled(now, index);
         let ending = std::mem::take(&mut self.live[index]).ending;
         let has_command_exit = self.is_idle(index) && self.record.containers[index].last_exit.is_some();

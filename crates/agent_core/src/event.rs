@@ -46,6 +46,8 @@ pub enum Event {
     PortsObserved { id: ContainerId, ports: Ports },
     /// The result of `Await`: the condition holds, or its time is over.
     Awaited { id: ContainerId },
+    /// The result of `RunHooks`.
+    HooksEnded { id: ContainerId, kind: model::HookKind, result: Result<(), String> },
     /// The result of `Probe`.
     Probed { id: ContainerId, kind: ProbeKind, result: Result<(), ActionError> },
     /// The result of `Freeze`: whether the containers are frozen now, or the reason of a failure.
@@ -123,6 +125,7 @@ impl Event {
             | Event::Ipv6Observed { .. }
             | Event::PortsObserved { .. }
             | Event::Awaited { .. }
+            | Event::HooksEnded { .. }
             | Event::Probed { .. }
             | Event::Frozen { .. }
             | Event::Attached { .. }
@@ -152,6 +155,7 @@ impl Event {
             Event::Ipv6Observed { .. } => "IPv6 observed",
             Event::PortsObserved { .. } => "ports observed",
             Event::Awaited { .. } => "awaited",
+            Event::HooksEnded { .. } => "hooks ended",
             Event::Probed { .. } => "probed",
             Event::Frozen { .. } => "frozen",
             Event::Attached { .. } => "attached",

@@ -65,6 +65,9 @@ impl Replica {
         };
         if is_done {
             self.record.carried_out = given;
+            if self.record.phase < Phase::Running {
+                self.hooks.due.extend(0..self.live.len());
+            }
         }
     }
 

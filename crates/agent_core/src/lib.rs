@@ -28,6 +28,7 @@ mod container;
 mod dispatch;
 mod endpoints;
 mod health;
+mod hooks;
 mod instructions;
 mod lease;
 mod observe;
@@ -319,6 +320,9 @@ impl Core {
             }
             Event::Awaited { id } => {
                 self.with_container(&id, out, |r, index, _| r.live[index].awaited = None)
+            }
+            Event::HooksEnded { id, kind, result } => {
+                self.with_container(&id, out, |r, index, _| r.hooks_ended(index, kind, result))
             }
             Event::Probed { id, kind, result } => {
                 self.with_container(&id, out, |r, index, _| r.probed(now, index, kind, result))

@@ -6,7 +6,7 @@ use crate::{
     event::{ActionError, Fault},
     probes::Prober,
     record::Stage,
-    replica::{Replica, Role, Sandbox},
+    replica::{HookState, Replica, Role, Sandbox},
 };
 
 /// The observed state of a replica, with its service and slot.
@@ -52,6 +52,7 @@ impl Replica {
             containers: containers.collect(),
             message: self.message(),
             instruction: record.carried_out,
+            hooks: self.observed_hooks(),
             // The main container is the last one.
             closed_ports: self.live.last().map(|main| main.ports.closed.clone()).unwrap_or_default(),
             listens: self.live.last().is_some_and(|main| main.ports.is_any_open),
@@ -121,6 +122,7 @@ impl Replica {
         of_container
             .into_iter()
             .chain(self.loopback_problem())
+            .chain(self.observed_hooks().failure)
             .reduce(|first, second| format!("{first}; {second}"))
     }
 
@@ -139,6 +141,9 @@ impl Replica {
     fn container_problem(&self, index: usize) -> Option<String> {
         let (container, live) = (&self.record.containers[index], &self.live[index]);
         let name = &self.spec(index).name;
+        if let HookState::Running(kind) = live.hooks {
+            return Some(format!("container {name}: {kind} is running"));
+        }
         match container.stage {
             Stage::BackingOff { .. } => {
                 let exit = container.last_exit.as_ref()?;

@@ -4,11 +4,11 @@
 //! no longer changes. The order of events therefore does not matter, nor does the loss of events when the agent
 //! restarts. Start reading at [`next_step`].
 
-use std::{fmt, net::Ipv4Addr};
+use std::{collections::BTreeSet, fmt, net::Ipv4Addr};
 
 use model::{
-    Bytes, ContainerSpec, Desired, LimitHits, Name, Observed, ObservedIpv6, OnPartition, Phase, ReplicaId,
-    RevisionNumber, Timestamp,
+    Bytes, ContainerSpec, Desired, HookKind, LimitHits, Name, Observed, ObservedIpv6, OnPartition, Phase,
+    ReplicaId, RevisionNumber, Timestamp,
 };
 
 use crate::{
@@ -38,6 +38,7 @@ pub(super) struct Replica {
     pub(super) has_proxy_requests: bool,
     pub(super) cleaning: Attempts,
     pub(super) freezing: Attempts,
+    pub(super) hooks: Hooks,
     /// Whether an instruction has frozen the containers. `None` if that is unknown.
     pub(super) is_frozen: Option<bool>,
     /// The run permission at the last step.
@@ -85,11 +86,30 @@ pub(super) struct Live {
     /// The last observation while the container runs.
     pub(super) ipv6: Option<ObservedIpv6>,
     pub(super) ports: Ports,
+    pub(super) hooks: HookState,
     pub(super) awaited: Option<Condition>,
     /// Whether [`Condition::Answered`] was awaited.
     pub(super) was_drained: bool,
     /// The time of the last signal of a user.
     pub(super) signalled_at: Option<Timestamp>,
+}
+
+/// The state of a replica's hooks that outlasts the exit of a container.
+#[derive(Debug, Default)]
+pub(super) struct Hooks {
+    /// The containers that have run before, and get `postStart` at their next start nevertheless.
+    pub(super) due: BTreeSet<usize>,
+    /// The last failure, with the number of the instruction at that time.
+    pub(super) failure: Option<(u64, String)>,
+}
+
+/// The last hooks of one attempt of a container.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum HookState {
+    #[default]
+    NotRun,
+    Running(HookKind),
+    Ended(HookKind),
 }
 
 #[derive(Clone, Debug)]
@@ -254,6 +274,7 @@ impl Replica {
             has_proxy_requests: false,
             cleaning: Attempts::Idle,
             freezing: Attempts::Idle,
+            hooks: Hooks::default(),
             is_frozen: None,
             permission: RunPermission::Allowed,
             permission_changes_at: None,
@@ -451,7 +472,8 @@ impl Replica {
     fn containers_are_ready(&self) -> bool {
         self.record.containers.iter().zip(&self.live).all(|(container, live)| match container.stage {
             Stage::Running { ready, .. } => {
-                ready && live.awaited.is_none() && live.pending_end.is_none() && live.ending.is_none()
+                let is_starting = live.awaited.is_some() || matches!(live.hooks, HookState::Running(_));
+                ready && !is_starting && live.pending_end.is_none() && live.ending.is_none()
             }
             // Init containers that succeeded, and sidecars that ended successfully under a restart policy that allows
             // it.

@@ -1,4 +1,4 @@
-//! The end of a replica: endpoint draining, stop signal, SIGKILL after the grace period, cleanup.
+//! The end of a replica: endpoint draining, `preStop`, stop signal, SIGKILL after the grace period, cleanup.
 //!
 //! The main container is stopped first. The sidecars follow one by one in reverse order, because the containers after
 //! them may use them. All share one grace period, which starts with the first signal.
@@ -97,7 +97,11 @@ impl Replica {
     }
 
     pub(super) fn remove(&mut self, now: Timestamp, out: &mut Effects) {
-        if !self.is_drained(now) || !self.has_answered(out) || !self.end_containers(now, out) {
+        if !self.is_drained(now)
+            || !self.has_answered(out)
+            || !self.has_run_pre_stop(out)
+            || !self.end_containers(now, out)
+        {
             return;
         }
         if let Sandbox::Missing(attempts) = &self.sandbox

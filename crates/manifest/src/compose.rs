@@ -241,7 +241,8 @@ pub(crate) fn field(record: &str, key: &str, node: &Node) -> Option<String> {
         }
         "stop_signal" => Some(format!("write `stopSignal: {}`", value.unwrap_or("SIGTERM"))),
         "pull_policy" => Some("write `imagePolicy: always` or `imagePolicy: keep`".to_owned()),
-        "tty" | "stdin_open" => Some("write `terminal: true`".to_owned()),
+        "tty" => Some("write `terminal: true`".to_owned()),
+        "stdin_open" => Some("write `openInput: true`".to_owned()),
         "group_add" => Some("it is called `groups`".to_owned()),
         "pid" => Some(
             "write `hostPid: true` instead of `host`; containers cannot share their processes".to_owned(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Bytes, Digest, EnvValue, FeatureLevel, Health, HostAccess, MilliCpu, Mount, MountedValues, Name,
+    Bytes, Digest, EnvValue, FeatureLevel, Health, Hook, HostAccess, MilliCpu, Mount, MountedValues, Name,
     RestartWhen, TextPart, ValueRef,
 };
 
@@ -21,6 +21,8 @@ pub struct ContainerSpec {
     pub user: Option<String>,
     /// Extends the image's environment and overrides variables of the same name.
     pub env: BTreeMap<String, EnvValue>,
+    /// Variables of the image that the container does not get.
+    pub unset_env: BTreeSet<String>,
     pub resources: Resources,
     pub health: Health,
     /// A Linux signal number, 1 to 64. The default is that of the image, or SIGTERM.
@@ -42,6 +44,10 @@ pub struct ContainerSpec {
     pub shm_size: Option<Bytes>,
     /// Whether the standard streams are a pseudo-terminal, whose input never ends.
     pub terminal: bool,
+    /// Whether the standard input never ends, also without a terminal.
+    pub open_input: bool,
+    pub post_start: Vec<Hook>,
+    pub pre_stop: Vec<Hook>,
     pub host: HostAccess,
     /// The restart policy of a sidecar. `None`: that of the replica.
     pub restart: Option<RestartWhen>,
@@ -58,6 +64,7 @@ impl ContainerSpec {
             working_dir: None,
             user: None,
             env: BTreeMap::new(),
+            unset_env: BTreeSet::new(),
             resources: Resources::default(),
             health: Health::default(),
             stop_signal: None,
@@ -71,6 +78,9 @@ impl ContainerSpec {
             groups: Vec::new(),
             shm_size: None,
             terminal: false,
+            open_input: false,
+            post_start: Vec::new(),
+            pre_stop: Vec::new(),
             host: HostAccess::default(),
             restart: None,
         }
@@ -99,6 +109,11 @@ impl ContainerSpec {
             groups,
             shm_size,
             terminal,
+            // Compose files with these have run on older agents, and continue to. Only servers need their level.
+            unset_env: _,
+            open_input: _,
+            post_start,
+            pre_stop,
             host,
             restart,
         } = self;
@@ -127,6 +142,7 @@ impl ContainerSpec {
             (self.keeps_files(), FeatureLevel::KEPT_FILES),
             (restart.is_some(), FeatureLevel::SCRIPTS),
             (has_volume_owner, FeatureLevel::VOLUME_OWNERS),
+            (!post_start.is_empty() || !pre_stop.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),
             (mounts.iter().any(|mount| mount.on_write_volume().is_some()), FeatureLevel::COMPOSE_SEMANTICS),
         ];
         needs.into_iter().filter(|(is_used, _)| *is_used).map(|(_, level)| level).max().unwrap_or_default()

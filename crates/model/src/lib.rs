@@ -19,6 +19,7 @@ pub mod directory;
 pub mod event;
 pub mod feature_level;
 mod grants;
+mod hook;
 mod host_access;
 mod host_facts;
 mod host_folder;
@@ -95,6 +96,7 @@ pub use directory::{
 pub use event::{Event, EventKind};
 pub use feature_level::FeatureLevel;
 pub use grants::{FolderGrant, FolderUse, Grant, Grants, NeededGrant};
+pub use hook::{Hook, HookKind, ObservedHooks};
 pub use host_access::{Device, HostAccess};
 pub use host_facts::{HostFacts, HostFeature, is_public};
 pub use host_folder::{FolderSurvey, HostFolder};

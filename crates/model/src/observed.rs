@@ -7,7 +7,9 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr},
 };
 
-use crate::{Bytes, Instruction, LimitHits, Millis, Name, Probe, Protocol, ReplicaId, Timestamp};
+use crate::{
+    Bytes, Instruction, LimitHits, Millis, Name, ObservedHooks, Probe, Protocol, ReplicaId, Timestamp,
+};
 
 /// The state of a replica as its node reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,7 @@ pub struct Observed {
     pub listens: bool,
     /// The last instruction that the node has carried out. A signal that has ended the program is reported as a stop.
     pub instruction: Instruction,
+    pub hooks: ObservedHooks,
 }
 
 /// The IPv6 address of a replica, and the ports that are reachable there.

@@ -218,6 +218,8 @@ impl Run {
             RunCause::Attached { .. } => template.reduce_to_one_command(),
             RunCause::PreDeploy => {
                 template.reduce_to_one_command();
+                template.main.post_start.clear();
+                template.main.open_input = false;
                 let step = pre_deploy.into_iter().nth(slot.get() as usize - 1);
                 (template.main.command, template.main.args) = match step {
                     Some(step) if step.keep_entrypoint => (None, Some(step.command)),
@@ -241,6 +243,7 @@ impl ReplicaTemplate {
         self.sidecars.retain(|sidecar| !sidecar.mounts.iter().any(is_own));
         self.sidecars.retain(|sidecar| sidecar.restart != Some(RestartWhen::Once));
         self.main.mounts.retain(|mount| !is_own(mount));
+        self.main.pre_stop.clear();
         self.main.health = Health { ignore_image: true, ..Health::default() };
         // Probes of sidecars can name the ports.
         for port in &mut self.ports {

@@ -215,6 +215,12 @@ impl ServiceSpec {
             (update.overlaps_with_data, FeatureLevel::COMPOSE_SEMANTICS),
             (template.mounts().any(|mount| mount.checkout().is_some()), FeatureLevel::COMPOSE_SEMANTICS),
             (!networks.is_empty(), FeatureLevel::NETWORKS),
+            (
+                template
+                    .containers()
+                    .any(|container| container.open_input || !container.unset_env.is_empty()),
+                FeatureLevel::COMPOSE_SEMANTICS,
+            ),
             (*backup != BackupPolicy::default(), FeatureLevel::BACKUPS),
             (*serve_unready || !depends_on_start.is_empty(), FeatureLevel::UNREADY_REPLICAS),
             (!depends_on_optional.is_empty() || !check_timing.is_empty(), FeatureLevel::COMPOSE_SEMANTICS),

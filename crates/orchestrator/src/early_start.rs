@@ -28,7 +28,8 @@ pub(crate) fn allowed_since(draft: &Draft<'_>, dependency: &Service) -> Option<T
     let seen = || current(draft, dependency).filter_map(|replica| draft.observations.replica(replica.id));
     match dependency.rollout.phase {
         RolloutPhase::Progressing | RolloutPhase::Paused { .. } if needs_start_only(draft, dependency) => {
-            seen().filter(|seen| !seen.instruction.halts()).filter_map(|seen| seen.timeline.started).min()
+            let started = seen().filter(|seen| !seen.instruction.halts() && !seen.hooks.are_running);
+            started.filter_map(|seen| seen.timeline.started).min()
         }
         RolloutPhase::Progressing if first_readiness_suffices(draft, dependency) => {
             let ready: Vec<Timestamp> = seen().filter_map(|seen| seen.ready_since).collect();

@@ -172,6 +172,7 @@ pub(crate) fn cause(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> Option<Stri
         replica.ended_early.then(|| format!("{} before it was ready for {min_ready}", failure_words(seen)))
     };
     let words = early()
+        .or_else(|| Some(format!("failed: {}", seen.hooks.failure.as_ref()?)))
         .or_else(|| ended_for_good(seen))
         .or_else(|| ended_too_often(draft, seen))
         .or_else(|| missed_deadline(draft, replica))?;

@@ -1,8 +1,8 @@
 //! Conversions of containers with their commands, limits, mounts, capabilities and probes.
 
 use model::{
-    Amount, Bytes, Capabilities, ContainerSpec, Device, FileAccess, Health, HostAccess, ImageRef, MilliCpu,
-    Millis, Mount, MountedValues, NfsExport, Probe, ProbeAction, Reservation, Resources, Ulimit,
+    Amount, Bytes, Capabilities, ContainerSpec, Device, FileAccess, Health, Hook, HostAccess, ImageRef,
+    MilliCpu, Millis, Mount, MountedValues, NfsExport, Probe, ProbeAction, Reservation, Resources, Ulimit,
     probe::ProbePort, volume_names,
 };
 
@@ -37,9 +37,14 @@ table::conversions! {
         groups: same,
         shm_size as shm_bytes: optional_newtype(Bytes),
         terminal: same,
+        open_input: same,
+        unset_env: with(|names| names.iter().cloned().collect(), |wire| wire.into_iter().collect()),
+        post_start: list,
+        pre_stop: list,
         restart: optional(value(v1::RestartWhen)),
         host: unless_default,
     }
+    Hook as v1::Hook { command: same, user: same, working_dir: same, env: map(same, same) }
     ImageRef as v1::ImageRef {
         reference: same,
         digest: optional(parsed),

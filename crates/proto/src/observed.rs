@@ -1,8 +1,8 @@
 //! Conversions of observed state: replicas, containers and their exits.
 
 use model::{
-    Bytes, ContainerObserved, ContainerState, Exit, ExitCause, LimitHits, Millis, Observed, ObservedIpv6,
-    Protocol, ReplicaId, Stop, Timeline, Timestamp,
+    Bytes, ContainerObserved, ContainerState, Exit, ExitCause, LimitHits, Millis, Observed, ObservedHooks,
+    ObservedIpv6, Protocol, ReplicaId, Stop, Timeline, Timestamp,
 };
 
 use crate::{
@@ -16,6 +16,7 @@ table::enums! {
 }
 
 table::conversions! {
+    ObservedHooks as v1::ObservedHooks { are_running: same, failure: same }
     Observed as v1::Observed {
         replica: newtype(ReplicaId),
         phase: value(v1::Phase),
@@ -27,6 +28,7 @@ table::conversions! {
         containers: list,
         message: same,
         listens: same,
+        hooks: unless_default,
         instruction: unless_default,
         closed_ports: with(
             |ports| ports.iter().copied().map(u32::from).collect(),

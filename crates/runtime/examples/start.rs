@@ -109,6 +109,7 @@ impl Bench {
                 is_exact: false,
             },
             deadline: None,
+            open_input: false,
             init,
             id,
         })

@@ -27,6 +27,8 @@ pub struct StartRequest {
     pub deadline: Option<PathBuf>,
     /// Whether PID 1 is the runtime's own init, with the process as its child.
     pub init: bool,
+    /// Whether the standard input is a pipe that never ends. Otherwise it is /dev/null, or the terminal.
+    pub open_input: bool,
 }
 
 /// The source of the root filesystem.

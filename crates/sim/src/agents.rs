@@ -288,6 +288,7 @@ impl World {
             | Action::Discard { .. }
             | Action::Restrict { .. }
             | Action::Await { .. }
+            | Action::RunHooks { .. }
             | Action::Clean { .. } => self.order(node, action),
         }
     }

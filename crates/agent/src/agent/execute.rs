@@ -36,6 +36,7 @@ impl Agent {
             | Action::Kill { ref id }
             | Action::Probe { ref id, .. }
             | Action::Await { ref id, .. }
+            | Action::RunHooks { ref id, .. }
             | Action::Notify { ref id, .. }
             | Action::Discard { ref id, .. } => self.workers.send(id.replica, action),
             Action::Clean { replica, .. }

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    containers::{ipv6, monitor, ports, probe, stop},
+    containers::{hooks, ipv6, monitor, ports, probe, stop},
     event::{EventSender, LoopEvent},
     fault::node_error,
     host::Host,
@@ -155,6 +155,9 @@ impl WorkerContext {
             Action::Signal { id, signal } => stop::request(&self.host, id, signal).await,
             Action::Await { id, condition } => {
                 drop(tokio::spawn(ports::wait(self.host.clone(), id, condition, self.events.clone())))
+            }
+            Action::RunHooks { id, kind, hooks } => {
+                drop(tokio::spawn(hooks::run(self.host.clone(), id, kind, hooks, self.events.clone())))
             }
             Action::Kill { id } => self.kill(id).await,
             Action::Probe { id, kind, target, timeout } => {

@@ -90,6 +90,7 @@ fn environment(source: &Source<'_>) -> Vec<String> {
         vec![("PATH", PATH), ("HOME", &source.user.home), ("HOSTNAME", &hostname)];
     environment.extend(source.container.terminal.then_some(("TERM", "xterm")));
     let image = source.image.env.iter().filter_map(|entry| entry.split_once('='));
+    let image = image.filter(|(name, _)| !source.container.unset_env.contains(*name));
     let ours = ours.iter().map(|(name, value)| (*name, value.as_str()));
     let manifest = source.container.env.iter().map(|(name, value)| match value {
         EnvValue::Text(text) => (name.as_str(), text.as_str()),

@@ -45,11 +45,14 @@ impl From<StartError> for NotStarted {
     }
 }
 
-/// Runs a command without input and output. The exit code 0 is a success. Dropping the future kills the command and its
-/// children.
+/// Runs the command of a probe. Dropping the future kills the command and its children.
 pub(crate) async fn check(host: &Host, id: &ContainerId, command: &[String]) -> Result<(), ActionError> {
+    succeed(host, id, Command { argv: command.to_vec(), has_values: true, ..Command::default() }).await
+}
+
+/// Runs a command without input and output, and fails unless it exits with 0.
+pub(crate) async fn succeed(host: &Host, id: &ContainerId, command: Command) -> Result<(), ActionError> {
     let stdio = null_stdio()?;
-    let command = Command { argv: command.to_vec(), has_values: true, ..Command::default() };
     let mut exec = start(host, id, command, stdio).await.map_err(|error| error.error)?;
     match wait(&mut exec).await.map_err(ActionError::of_node)? {
         ExecStatus::Code(0) => Ok(()),

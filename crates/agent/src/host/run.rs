@@ -73,6 +73,7 @@ impl Host {
         }
         let mut lowers = startable.image.layers.clone();
         lowers.push(self.config.skeleton_dir());
+        let container = assignment.template.containers().find(|container| container.name == id.container);
         let request = StartRequest {
             id: rid.clone(),
             spec,
@@ -85,6 +86,7 @@ impl Host {
             },
             deadline: needs_lease(assignment).then(|| self.config.lease_path()),
             init: startable.init,
+            open_input: container.is_some_and(|container| container.open_input),
         };
         match self.runtime.start(&request) {
             Ok(started) => Ok(Started {
@@ -98,8 +100,6 @@ impl Host {
                 Ok(Started { pid: 0, at: None })
             }
             Err(mut error) => {
-                let container =
-                    assignment.template.containers().find(|container| container.name == id.container);
                 if let Some((of_image, own)) = container.map(|of| command_line(of, &startable.image.config)) {
                     startable.command_values.hide_program(&mut error, &[of_image, own].concat());
                 }

@@ -142,6 +142,7 @@ fn observed(replica: &Replica, state: ContainerState, last_exit: Option<ExitCaus
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,
+        hooks: Default::default(),
     }
 }
 

@@ -84,6 +84,15 @@ impl<C: Codec> Manager<C> {
                 let now = self.clock.now();
                 container_limits::keep_counts(before, &mut one);
                 events.extend(container_limits::events(replica, before, &one, now));
+                if let Some(failure) = &one.hooks.failure
+                    && before.hooks.failure != one.hooks.failure
+                {
+                    events.push(container_limits::event(
+                        replica,
+                        now,
+                        format!("slot {}: {failure}", replica.slot),
+                    ));
+                }
                 events.extend(lost_data::events(&self.state, replica, before, &one, now));
             }
             let has_oom_kill = seen.is_some_and(|before| container_limits::has_new_oom_kill(before, &one));
@@ -91,7 +100,8 @@ impl<C: Codec> Manager<C> {
             let seen_listens = seen.map(|seen| seen.listens);
             let progress = |seen: &Observed| {
                 let processes: Vec<_> = seen.containers.iter().map(|container| container.pid()).collect();
-                (seen.timeline.started.is_some(), seen.ready_since.is_some(), seen.instruction, processes)
+                let has_started = seen.timeline.started.is_some() && !seen.hooks.are_running;
+                (has_started, seen.ready_since.is_some(), seen.instruction, processes)
             };
             if seen.map(|seen| progress(seen)) != Some(progress(&one)) {
                 self.mark_dependents_dirty(&service);

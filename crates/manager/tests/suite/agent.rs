@@ -277,5 +277,6 @@ fn unseen(replica: ReplicaId) -> Observed {
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,
+        hooks: Default::default(),
     }
 }

@@ -247,6 +247,7 @@ fn seen(replica: ReplicaId, now: Timestamp) -> Observed {
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,
+        hooks: Default::default(),
     }
 }
 

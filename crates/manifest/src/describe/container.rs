@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use model::{Capabilities, CapabilityBase, ContainerSpec, EnvValue};
+use model::{Capabilities, CapabilityBase, ContainerSpec, EnvValue, Hook};
 
 use super::template::base_container;
 use super::{host_access, mount, no_name, probe, resources, value};
 use crate::leaf::path::PATH;
 use crate::leaf::word::{
-    ADDED_CAPABILITY, DROPPED_CAPABILITY, ENV_NAME_PATTERN, GROUP, IMAGE, NAME, SIGNAL, USER, is_env_name,
+    ADDED_CAPABILITY, DROPPED_CAPABILITY, ENV_NAME, ENV_NAME_PATTERN, GROUP, IMAGE, NAME, SIGNAL, USER,
+    is_env_name,
 };
 use crate::leaf::{BOOLEAN, Leaf, OneOf, TEXT};
 use crate::shape::record::{Fields, Record, lens};
@@ -33,7 +34,7 @@ pub(crate) fn program() -> Fields<ContainerSpec> {
         .optional("args", "Replaces the image's cmd.", words(0), lens!(args))
         .field(
             "commandValues",
-            "Values, usually of secrets, that the node inserts for `$(NAME)` in `command`, `args`, `exec` probes and `preDeploy`. \
+            "Values, usually of secrets, that the node inserts for `$(NAME)` in `command`, `args`, `exec` probes, hooks and `preDeploy`. \
              Other names remain as they are.",
             command_values(),
             lens!(command_values),
@@ -57,11 +58,18 @@ pub(crate) fn program() -> Fields<ContainerSpec> {
             BOOLEAN,
             lens!(terminal),
         )
+        .field("openInput", "Whether the standard input never ends, also without a terminal.", BOOLEAN, lens!(open_input))
         .field(
             "env",
             "Environment variables, added to the image's; they override those with the same name. Numbers and booleans need quotes. Values can come from configs and secrets.",
-            env(),
+            env(value::env_value()),
             lens!(env),
+        )
+        .field(
+            "unsetEnv",
+            "Variables of the image that the container does not get.",
+            Set(List { item: ENV_NAME, min: 0, max: 1_000 }),
+            lens!(unset_env),
         )
 }
 
@@ -70,12 +78,12 @@ pub(super) fn words(min: usize) -> List<Leaf<String>> {
     List { item: TEXT, min, max: 1_000 }
 }
 
-fn env() -> impl Shape<Value = BTreeMap<String, EnvValue>> {
+fn env<S: Shape>(value: S) -> Table<S> {
     Table {
         key_what: "ASCII characters without spaces and `=`",
         key_pattern: ENV_NAME_PATTERN,
         key_is_good: is_env_name,
-        value: value::env_value(),
+        value,
     }
 }
 
@@ -96,6 +104,34 @@ pub(crate) fn health() -> Fields<ContainerSpec> {
         probe::health(),
         lens!(health),
     )
+}
+
+pub(crate) fn hooks() -> Fields<ContainerSpec> {
+    Fields::<ContainerSpec>::new()
+        .field(
+            "postStart",
+            "Commands that run after the start. The container is ready only after them, and a failure fails its deploy. \
+             With `containerFiles: keep`, they do not run again after a crash or a reboot.",
+            hook_list(),
+            lens!(post_start),
+        )
+        .field(
+            "preStop",
+            "Commands that run before the stop signal and `stopGrace`, for at most five minutes. They do not run if the \
+             container is killed or paused, or if its host shuts down.",
+            hook_list(),
+            lens!(pre_stop),
+        )
+}
+
+fn hook_list() -> List<Record<Hook>> {
+    let fields = Fields::<Hook>::new()
+        .required("command", "The program and its arguments.", words(1), lens!(command))
+        .optional("user", "By default that of the container.", USER, lens!(user))
+        .optional("workingDir", "By default that of the container.", PATH, lens!(working_dir))
+        .field("env", "Further variables. Their values can name `commandValues`.", env(TEXT), lens!(env));
+    let about = "A command in a running container. Its output is not kept. If it fails, the following ones do not run.";
+    List { item: Record::new("Hook", about, Hook::default(), fields), min: 0, max: 100 }
 }
 
 pub(crate) fn rights() -> Fields<ContainerSpec> {
@@ -159,7 +195,7 @@ fn capabilities() -> Record<Capabilities> {
 
 pub(crate) fn sidecar() -> Record<ContainerSpec> {
     let fields = name().include(program(), whole()).include(resources::fields(), whole());
-    let fields = fields.include(health(), whole()).include(rights(), whole());
+    let fields = fields.include(health(), whole()).include(hooks(), whole()).include(rights(), whole());
     let about = "The restart policy, by default that of the replica. With `once`, the sidecar starts after the \
         main container, and only during a deploy.";
     let fields = fields.optional("restart", about, super::template::WHEN, lens!(restart));

@@ -44,6 +44,7 @@ pub(super) fn main_container() -> Fields<ReplicaTemplate> {
         .include(names(), Lens { get: |all| all, get_mut: |all| all })
         .include(resources::fields(), lens!(main))
         .include(container::health(), lens!(main))
+        .include(container::hooks(), lens!(main))
         .include(container::rights(), lens!(main))
 }
 

@@ -126,6 +126,13 @@ fn is_path_part(part: &str) -> bool {
     part.starts_with(alphanumeric) && part.ends_with(alphanumeric) && part.chars().all(inside)
 }
 
+pub(crate) const ENV_NAME: Leaf<String> = Leaf {
+    expected: "the name of a variable: ASCII characters without spaces and `=`",
+    read: |scalar| (super::TEXT.read)(scalar).ok().filter(|name| is_env_name(name)).ok_or(Invalid::Value),
+    write: |name| json!(name),
+    schema: || json!({ "type": "string", "pattern": ENV_NAME_PATTERN }),
+};
+
 /// `user`, `uid`, `user:group` or `uid:gid`.
 pub(crate) const USER: Leaf<String> = Leaf {
     expected: "a user: `name`, `uid`, `name:group` or `uid:gid`",
@@ -281,7 +288,7 @@ pub(crate) const PROBE_PORT: Leaf<ProbePort> = Leaf {
 };
 
 /// Whether a text can be the name of an environment variable. Programs read names such as `Logging:Level` or `a[0]`.
-pub(crate) fn is_env_name(name: &str) -> bool {
+pub fn is_env_name(name: &str) -> bool {
     // `<<` is the merge key of YAML.
     !matches!(name, "" | "<<") && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'=')
 }

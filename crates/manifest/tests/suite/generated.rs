@@ -402,8 +402,14 @@ fn container(name: Name, ports: Vec<Port>, probed: bool) -> BoxedStrategy<Contai
     let health = if probed { health(ports).boxed() } else { Just(Health::default()).boxed() };
     let switches = (any::<bool>(), any::<bool>(), any::<bool>());
     let rights = (option::of(1u8..=64), mounts(), capabilities(), switches, options::process());
-    (program, env, resources(), health, rights)
-        .prop_map(move |((image, command, args, working_dir, user), env, resources, health, rights)| {
+    let hook =
+        (vec(text(), 1..3), option::of(user), option::of(path()), btree_map("[A-Z]{1,4}", text(), 0..2))
+            .prop_map(|(command, user, working_dir, env)| model::Hook { command, user, working_dir, env });
+    let hooks = vec(hook.boxed(), 0..=usize::from(probed));
+    let more = (hooks.clone(), hooks, vec("[A-Z]{1,4}", 0..2), any::<bool>()).boxed();
+    (program, env, resources(), health, rights, more)
+        .prop_map(move |((image, command, args, working_dir, user), env, resources, health, rights, more)| {
+            let (post_start, pre_stop, unset_env, open_input) = more;
             let (stop_signal, mounts, capabilities, switches, process) = rights;
             let options::Process { ulimits, groups, shm_size, terminal, host } = process;
             let (env, command_values) = env;
@@ -429,6 +435,10 @@ fn container(name: Name, ports: Vec<Port>, probed: bool) -> BoxedStrategy<Contai
                 groups,
                 shm_size,
                 terminal,
+                post_start,
+                pre_stop,
+                open_input,
+                unset_env: unset_env.into_iter().collect(),
                 host,
                 restart: None,
             }

@@ -461,6 +461,31 @@ pub struct ContainerSpec {
     /// The restart policy of a sidecar. Absent: that of the replica.
     #[prost(enumeration = "RestartWhen", optional, tag = "24")]
     pub restart: ::core::option::Option<i32>,
+    /// Variables of the image that the container does not get.
+    #[prost(string, repeated, tag = "25")]
+    pub unset_env: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the standard input never ends, also without a terminal.
+    #[prost(bool, tag = "26")]
+    pub open_input: bool,
+    #[prost(message, repeated, tag = "27")]
+    pub post_start: ::prost::alloc::vec::Vec<Hook>,
+    #[prost(message, repeated, tag = "28")]
+    pub pre_stop: ::prost::alloc::vec::Vec<Hook>,
+}
+/// A command that the node runs inside a container.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Hook {
+    #[prost(string, repeated, tag = "1")]
+    pub command: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub working_dir: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub env: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// A limit of setrlimit(2). An absent value means unlimited.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2481,6 +2506,17 @@ pub struct Observed {
     /// The last instruction that the node has carried out.
     #[prost(message, optional, tag = "12")]
     pub instruction: ::core::option::Option<Instruction>,
+    /// Absent: none runs or has failed.
+    #[prost(message, optional, tag = "13")]
+    pub hooks: ::core::option::Option<ObservedHooks>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ObservedHooks {
+    #[prost(bool, tag = "1")]
+    pub are_running: bool,
+    /// The last failure, until the replica gets another instruction.
+    #[prost(string, optional, tag = "2")]
+    pub failure: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ObservedIpv6 {

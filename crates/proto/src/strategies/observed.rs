@@ -45,6 +45,7 @@ pub(crate) fn observed() -> impl Strategy<Value = Observed> {
                 closed_ports: Vec::new(),
                 instruction: Default::default(),
                 listens: false,
+                hooks: Default::default(),
             }
         },
     )

@@ -67,6 +67,8 @@ pub(crate) struct Plan {
     /// Whether the standard streams of the process are a terminal.
     #[serde(default)]
     pub(crate) terminal: bool,
+    #[serde(default)]
+    pub(crate) open_input: bool,
 }
 
 /// A device node in `/dev` in addition to the standard ones.
@@ -160,6 +162,7 @@ impl Plan {
             deadline: request.deadline.clone(),
             namespaces,
             init: request.init,
+            open_input: request.open_input,
             terminal: process.terminal().unwrap_or(false),
         })
     }

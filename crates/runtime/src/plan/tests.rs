@@ -35,6 +35,7 @@ fn plan(patch: &Value) -> Result<Plan, PlanError> {
         rootfs: Rootfs::Dir("/".into()),
         log: LogTarget { path: "/log".into(), max_bytes: 1 << 20, max_files: 1, is_exact: false },
         deadline: None,
+        open_input: false,
         init: true,
     })
 }

@@ -75,7 +75,7 @@ fn set_up(context: &Context, plan: &Plan, seccomp: &[u8], given: Inherited) -> R
     let mount_point = plan.hooks.as_ref().map(|hooks| hooks::write_bundle(hooks, &bundle)).transpose()?;
     attach_root(&root, mount_point.as_deref().unwrap_or(Path::new("/")))?;
     mounts::attach_all(&root, plan, &groups.visible(&context.layout), prepared.mounts)?;
-    let stdin = filesystems::open_stdin(&root)?;
+    let stdin = if plan.open_input { filesystems::endless_stdin()? } else { filesystems::open_stdin(&root)? };
     if let Some(hooks) = &plan.hooks {
         hooks::run_all(hooks, &plan.id, &bundle)?;
     }

@@ -161,6 +161,18 @@ pub(super) fn open_stdin(root: &OwnedFd) -> Result<OwnedFd, Failure> {
     open().at(Step::Device, "/dev/null")
 }
 
+/// Returns a pipe whose reader is also its writer, and so never sees its end: fifo(7).
+pub(super) fn endless_stdin() -> Result<OwnedFd, Failure> {
+    let open = || -> io::Result<OwnedFd> {
+        let (reader, _writer) = io::pipe()?;
+        // Any user of the container can open it again as /dev/stdin.
+        rustix::fs::fchmod(&reader, Mode::from_raw_mode(0o666))?;
+        let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
+        Ok(rustix::fs::open(path, OFlags::RDWR | OFlags::CLOEXEC, Mode::empty())?)
+    };
+    open().at(Step::Device, "the standard input")
+}
+
 /// Mounts the container's own cgroups: one filesystem on v2, a directory for each hierarchy on v1.
 pub(super) fn mount_cgroups(
     root: &OwnedFd,

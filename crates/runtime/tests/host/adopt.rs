@@ -53,6 +53,7 @@ pub(crate) fn run_owner(order: &str) -> ExitCode {
                 is_exact: false,
             },
             deadline: None,
+            open_input: false,
             init: true,
         };
         println!("pid {}", runtime.start(&request).unwrap().pid);

@@ -67,6 +67,7 @@ impl Host {
                 is_exact: false,
             },
             deadline: None,
+            open_input: false,
             init: true,
             id,
         }

@@ -46,6 +46,7 @@ pub(crate) fn run(order: &str) -> ExitCode {
         rootfs: Rootfs::Overlay { lowers: vec![dir.join("rootfs")], upper, work, is_kept: false },
         log: LogTarget { path: dir.join("logs/unified"), max_bytes: 1 << 20, max_files: 2, is_exact: false },
         deadline: None,
+        open_input: false,
         init: true,
     };
     runtime.start(&request).unwrap();

@@ -144,6 +144,7 @@ impl Cluster {
             closed_ports: Vec::new(),
             instruction: Default::default(),
             listens: false,
+            hooks: Default::default(),
         });
     }
 

@@ -84,7 +84,8 @@ pub(crate) fn limit_node(info: &mut NodeInfo) -> Result<(), Status> {
 /// Truncates the messages in an agent's report about its replicas.
 pub(crate) fn limit_observed(observed: &mut [Observed]) {
     for one in observed {
-        one.message.iter_mut().for_each(|message| truncate(message, MAX_REPLICA_MESSAGE_BYTES));
+        let messages = one.message.iter_mut().chain(&mut one.hooks.failure);
+        messages.for_each(|message| truncate(message, MAX_REPLICA_MESSAGE_BYTES));
         let exits = one.containers.iter_mut().filter_map(|container| container.last_exit.as_mut());
         exits.for_each(|exit| limit_cause(&mut exit.cause));
         let probes = one.containers.iter_mut().filter_map(|container| container.image_probe.as_mut());
@@ -244,6 +245,7 @@ mod tests {
             closed_ports: Vec::new(),
             instruction: Default::default(),
             listens: false,
+            hooks: Default::default(),
         }];
         limit_observed(&mut observed);
         let [one] = observed;

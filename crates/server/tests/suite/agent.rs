@@ -318,6 +318,7 @@ pub(crate) fn ready(replica: ReplicaId) -> Observed {
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,
+        hooks: Default::default(),
     }
 }
 

@@ -21,7 +21,7 @@ const SESSION_FOR: Millis = Millis(10_000);
 impl World {
     pub(super) fn order(&mut self, node: usize, action: Action) {
         let replica = match &action {
-            Action::Await { id, .. } => id.replica,
+            Action::Await { id, .. } | Action::RunHooks { id, .. } => id.replica,
             Action::Prepare { assignment, .. } => assignment.replica,
             Action::StartContainer { id, .. }
             | Action::Signal { id, .. }
@@ -103,6 +103,7 @@ impl World {
             Action::Freeze { replica, is_frozen, .. } => {
                 Some(Event::Frozen { replica, result: Ok(is_frozen) })
             }
+            Action::RunHooks { id, kind, .. } => Some(Event::HooksEnded { id, kind, result: Ok(()) }),
             // SIGTERM ends the simulated programs, and they ignore other signals.
             Action::Notify { id, signal } => {
                 if signal == agent_core::SIGTERM {

@@ -71,7 +71,8 @@ impl ServiceDraft {
 
     /// Makes the draft a valid manifest. The parts of a plan draw its fields independently of each other.
     pub(super) fn resolve_contradictions(&mut self) {
-        let ServiceSpec { mode, replicas, update, placement, on_drain, template, .. } = &mut self.spec;
+        let ServiceSpec { mode, replicas, update, placement, on_drain, template, container_files, .. } =
+            &mut self.spec;
         if template.volumes().is_empty() {
             *on_drain = OnDrain::Wait;
         }
@@ -79,6 +80,7 @@ impl ServiceDraft {
             placement.one_per = None;
         }
         if let Mode::Job(job) = mode {
+            *container_files = model::ContainerFiles::Discard;
             job.retry_unknown &= job.retries > 0;
             return;
         }
@@ -119,6 +121,13 @@ impl ServiceDraft {
         };
         if spec.replicas % 2 == 1 {
             spec.depends_on_start.clone_from(&spec.depends_on);
+        }
+        // The settings of a Compose file.
+        if service.is_multiple_of(2) {
+            let main = &mut spec.template.main;
+            main.post_start.push(model::Hook { command: vec!["true".to_owned()], ..Default::default() });
+            main.pre_stop.clone_from(&main.post_start);
+            spec.container_files = model::ContainerFiles::Keep;
         }
         ServiceDraft { behaviour, spec }
     }

@@ -178,6 +178,7 @@ fn container(container_name: &str, options: &[&str]) -> ContainerSpec {
     let mut health = Health::default();
     let mut stop_signal = Some(15);
     let mut ephemeral_storage = None;
+    let mut hooks = Vec::new();
     for option in options {
         let (key, value) = option.split_once('=').unwrap();
         match key {
@@ -193,12 +194,15 @@ fn container(container_name: &str, options: &[&str]) -> ContainerSpec {
             }
             "storage" => ephemeral_storage = Some(Bytes(value.parse::<u64>().unwrap() << 20)),
             "health" if value == "none" => health.ignore_image = true,
+            "hooks" => hooks.push(model::Hook { command: vec![value.to_owned()], ..Default::default() }),
             "signal" if value == "image" => stop_signal = None,
             "signal" => stop_signal = Some(value.parse().unwrap()),
             other => panic!("{other}"),
         }
     }
     ContainerSpec {
+        post_start: hooks.clone(),
+        pre_stop: hooks,
         resources: Resources {
             cpu: Some(MilliCpu(100)),
             memory: Some(Bytes(64 << 20)),

@@ -117,6 +117,13 @@ impl Dialogue {
                 let kind = kind.into_iter().find(|kind| kind.as_str() == rest[1]).unwrap();
                 self.send(Event::Probed { id: container(rest[0]), kind, result: ok_or_error(&rest[2..]) })
             }
+            // hooked CONTAINER postStart|preStop ok|REASON
+            "hooked" => {
+                let kind =
+                    if rest[1] == "preStop" { model::HookKind::PreStop } else { model::HookKind::PostStart };
+                let result = if rest[2] == "ok" { Ok(()) } else { Err(rest[2..].join(" ")) };
+                self.send(Event::HooksEnded { id: container(rest[0]), kind, result })
+            }
             // ipv6 ID PORT...: programs accept IPv6 connections at these TCP ports.
             "ipv6" => {
                 let ports = rest[1..].iter().map(|port| (Protocol::Tcp, number(port) as u16)).collect();

@@ -243,6 +243,7 @@ impl World {
                 Action::Notify { .. } | Action::Freeze { .. } => {
                     unreachable!("this world gives no instructions")
                 }
+                Action::RunHooks { .. } => unreachable!("no replica of this world has hooks"),
                 Action::Await { .. } => unreachable!("no replica of this world listens"),
                 Action::Save(changes) => {
                     self.lazy.extend(changes.iter().cloned());
@@ -338,6 +339,7 @@ impl World {
             | Action::Notify { .. }
             | Action::Freeze { .. }
             | Action::Await { .. }
+            | Action::RunHooks { .. }
             | Action::Save(_)
             | Action::Report(_)
             | Action::Exits(_)

@@ -35,6 +35,10 @@ impl Needs {
             groups,
             shm_size: _,
             terminal: _,
+            open_input: _,
+            unset_env: _,
+            post_start: _, // Hooks have the rights of `wharf exec`.
+            pre_stop: _,
             restart: _,
             host,
         } = container;

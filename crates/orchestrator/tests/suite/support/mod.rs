@@ -225,6 +225,7 @@ pub(crate) fn unseen(replica: ReplicaId) -> Observed {
         closed_ports: Vec::new(),
         instruction: Default::default(),
         listens: false,
+        hooks: Default::default(),
     }
 }
 
