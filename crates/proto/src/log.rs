@@ -103,6 +103,7 @@ table::oneofs! {
         @encode {
             Command::PushImage(PushChange::Put(image)) => command::Kind::PushImage(image.into()),
             Command::PushImage(PushChange::Pull(image)) => command::Kind::PullImage(image.into()),
+            Command::PushImage(PushChange::Forget(image)) => command::Kind::ForgetImage(image.into()),
             Command::PushImage(PushChange::Remove { name, digest }) => {
                 let removed = command::RemovePushedImage { name: Some(name.into()), digest: digest.to_string() };
                 command::Kind::RemovePushedImage(removed)
@@ -114,6 +115,9 @@ table::oneofs! {
             }
             command::Kind::PullImage(image) => {
                 Command::PushImage(PushChange::Pull(image.try_into().within("pull_image")?))
+            }
+            command::Kind::ForgetImage(image) => {
+                Command::PushImage(PushChange::Forget(image.try_into().within("forget_image")?))
             }
             command::Kind::RemovePushedImage(removed) => Command::PushImage(PushChange::Remove {
                 name: field::required(removed.name, "remove_pushed_image.name")?,

@@ -101,6 +101,8 @@ pub enum PushChange {
     Remove { name: PushedName, digest: Digest },
     /// Points a name of a namespace to an image of a registry.
     Pull(model::PulledImage),
+    /// Removes such a name, so that the next deploy asks the registry.
+    Forget(model::PulledImage),
 }
 
 impl Command {
@@ -144,7 +146,9 @@ impl Command {
             Command::PushImage(PushChange::Put(image)) if !image.layers.is_empty() => {
                 FeatureLevel::STORED_SIZES
             }
-            Command::PushImage(PushChange::Pull(_)) => FeatureLevel::COMPOSE_SEMANTICS,
+            Command::PushImage(PushChange::Pull(_) | PushChange::Forget(_)) => {
+                FeatureLevel::COMPOSE_SEMANTICS
+            }
             Command::PushImage(_) => FeatureLevel::PUSHED_IMAGES,
             Command::SetReplicaRange { .. } => FeatureLevel::REPLICA_RANGE,
             Command::PutValueSet(PutValueSet { values: Some(values), .. }) => model::value_set::needs(values),

@@ -40,7 +40,8 @@ pub struct MissingCopy {
     pub all_platforms: bool,
 }
 
-/// Returns the images in `unused` that the node must not remove, because it is one of their holders.
+/// Returns the images in `unused` that the node must not remove, because it is one of their holders, or because
+/// a namespace has pulled them for its next deploy.
 pub fn images_to_retain(
     state: &State,
     observed: &Observations,
@@ -65,7 +66,12 @@ pub fn images_to_retain(
             holders.iter().take(COPIES).any(|(.., (.., holder))| *holder == node)
         })
     };
-    needed.into_iter().filter(is_retained).map(|(image, _)| image.clone()).collect()
+    // Without such an image, the next deploy would take whatever its tag leads to by then.
+    let is_awaited = |image: &&Digest| {
+        unused.contains(image) && !needed.contains_key(image) && !is_disk_low(observed, node)
+    };
+    let pulled: Vec<&Digest> = state.recently_pulled().filter(is_awaited).collect();
+    needed.into_iter().filter(is_retained).map(|(image, _)| image).chain(pulled).cloned().collect()
 }
 
 /// Returns the images in `asked` that enough other holders provide to the cluster.

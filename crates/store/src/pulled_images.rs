@@ -1,16 +1,19 @@
 //! The images that namespaces have pulled, by their names. The last pull, push or deploy of a name decides its meaning.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use model::{
-    FeatureLevel, ImagePolicy, ImageRef, Name, PulledImage, PushedName, ReplicaTemplate, ServiceKey,
-    Timestamp,
+    Digest, FeatureLevel, ImagePolicy, ImageRef, Name, PulledImage, PushedName, ReplicaTemplate, ServiceKey,
+    ServiceSpec, Timestamp, Volume,
 };
 
 use crate::{PushedImageLookup, State};
 
 /// Limit of names in a namespace. Deploys with a tag per commit reach it, so the oldest unused name gives way.
 const MAX_PER_NAMESPACE: usize = 200;
+
+/// The number of tags of one repository whose images nodes keep although no revision has them.
+const KEPT_TAGS: usize = 3;
 
 impl State {
     pub fn pulled_image(&self, namespace: &Name, name: &str) -> Option<&Arc<PulledImage>> {
@@ -20,6 +23,25 @@ impl State {
     pub fn pulled_in(&self, namespace: &Name) -> impl Iterator<Item = &Arc<PulledImage>> {
         let from_first = self.pulled_images.range((namespace.clone(), String::new())..);
         from_first.map(|(_, image)| image).take_while(move |image| image.namespace == *namespace)
+    }
+
+    /// Whether a service of its namespace has an image of that name.
+    pub fn uses_pulled(&self, pulled: &PulledImage) -> bool {
+        self.images_in(&pulled.namespace)
+            .any(|image| PulledImage::normal_name(&image.reference) == pulled.name)
+    }
+
+    /// Iterates over the images that each namespace has last pulled from each repository.
+    pub(crate) fn recently_pulled(&self) -> impl Iterator<Item = &Digest> {
+        let mut repositories: BTreeMap<_, Vec<&PulledImage>> = BTreeMap::new();
+        for image in self.pulled_images.values() {
+            let repository = image.name.rsplit_once(':').map(|(repository, _tag)| repository);
+            repositories.entry((&image.namespace, repository)).or_default().push(image);
+        }
+        repositories.into_values().flat_map(|mut images| {
+            images.sort_by_key(|image| Reverse(image.pulled_at));
+            images.into_iter().take(KEPT_TAGS).map(|image| &image.digest)
+        })
     }
 
     /// Iterates over the images of the desired revisions in a namespace.
@@ -47,8 +69,8 @@ impl State {
     pub(crate) fn record_deployed_images(
         &mut self,
         key: &ServiceKey,
-        policy: ImagePolicy,
-        template: &ReplicaTemplate,
+        spec: &ServiceSpec,
+        annotations: &BTreeMap<String, String>,
         at: Timestamp,
     ) {
         if self.level < FeatureLevel::COMPOSE_SEMANTICS {
@@ -56,16 +78,19 @@ impl State {
         }
         let namespace = &key.namespace;
         let present = self.service(key).and_then(|service| self.target_template(service));
+        // A project can have another policy for a single deploy.
+        let is_remembered =
+            spec.image_policy == ImagePolicy::Missing || annotations.contains_key(Volume::ORIGIN);
         let counts = |image: &&ImageRef| {
             let is_new = present.is_none_or(|present| present.images().all(|own| own.digest != image.digest));
             let differs =
                 |other: &ImageRef| other.reference == image.reference && other.digest != image.digest;
             match self.pulled_image(namespace, &image.reference) {
                 Some(_) => is_new,
-                None => policy == ImagePolicy::Missing && (is_new || !self.images_in(namespace).any(differs)),
+                None => is_remembered && (is_new || !self.images_in(namespace).any(differs)),
             }
         };
-        let counted = template.images().filter(|image| image.from_registry).filter(counts);
+        let counted = spec.template.images().filter(|image| image.from_registry).filter(counts);
         let records: Vec<_> =
             counted.filter_map(|image| PulledImage::of(namespace, &image.reference, image, at)).collect();
         records.into_iter().for_each(|record| self.put_pulled(record));

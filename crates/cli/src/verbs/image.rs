@@ -74,7 +74,8 @@ pub async fn run(global: &Global, image: Image) -> Result<Code, Failure> {
                 // name.
                 let own = push::name_in_cluster(&global.namespace, &reference).map(|name| name.to_string());
                 let reference = own.ok().filter(|own| pushed.contains(own)).unwrap_or(reference);
-                let request = v1::RemoveImageRequest { reference, node: None, only_unused: !force };
+                let request =
+                    v1::RemoveImageRequest { reference, node: None, only_unused: !force, pulled_in: None };
                 for image in client.remove_image(request).await?.into_inner().images {
                     match image.node_name.as_str() {
                         "" => say(format_args!("removed {} from the cluster", image.reference)),
@@ -183,7 +184,8 @@ async fn prune(
     for image in &images {
         if !dry_run {
             let reference = image.reference.clone();
-            let request = v1::RemoveImageRequest { reference, node: None, only_unused: true };
+            let request =
+                v1::RemoveImageRequest { reference, node: None, only_unused: true, pulled_in: None };
             if let Err(status) = client.remove_image(request).await {
                 // Services in namespaces that this access token cannot read may use the image.
                 eprint(&format!("{}\n", status.message()));

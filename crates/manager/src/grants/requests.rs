@@ -62,7 +62,9 @@ impl<C: Codec> Manager<C> {
         let (namespace, pushed, state) = match change {
             PushChange::Remove { name, digest: _ } => (&name.namespace, Some(name.clone()), before),
             PushChange::Put(image) => (&image.name.namespace, Some(image.name.clone()), after),
-            PushChange::Pull(image) => match before.pushed_image_for(&image.namespace, &image.name) {
+            PushChange::Pull(image) | PushChange::Forget(image) => match before
+                .pushed_image_for(&image.namespace, &image.name)
+            {
                 PushedImageLookup::Found(pushed) => (&image.namespace, Some(pushed.name.clone()), before),
                 PushedImageLookup::Missing | PushedImageLookup::Elsewhere => (&image.namespace, None, before),
             },

@@ -5961,7 +5961,7 @@ impl NoticeEvent {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20, 21, 22, 23, 24, 25, 26, 27, 28, 31, 33, 34, 36, 35, 37, 60, 61, 72, 73"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -6251,6 +6251,9 @@ pub mod command {
         /// Replaces any other record with the same namespace and name.
         #[prost(message, tag = "72")]
         PullImage(super::PulledImage),
+        /// Removes the record with the same namespace and name.
+        #[prost(message, tag = "73")]
+        ForgetImage(super::PulledImage),
     }
 }
 /// A normalized image name, and the images that nodes have under this name.
@@ -8860,6 +8863,9 @@ pub struct RemoveImageRequest {
     /// Refuses the request if services use the image.
     #[prost(bool, tag = "3")]
     pub only_unused: bool,
+    /// If present, this namespace only forgets the image that it has pulled under the name. Needs feature level 23.
+    #[prost(string, optional, tag = "4")]
+    pub pulled_in: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemoveImageResponse {

@@ -64,13 +64,9 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         image_names().prop_map(|names| Command::NameImages { names }),
         (super::name(), super::text(), super::text(), super::digest(), time()).prop_map(
             |(namespace, name, source, digest, pulled_at)| {
-                Command::PushImage(PushChange::Pull(model::PulledImage {
-                    namespace,
-                    name,
-                    source,
-                    digest,
-                    pulled_at,
-                }))
+                let change =
+                    if pulled_at.0.is_multiple_of(2) { PushChange::Pull } else { PushChange::Forget };
+                Command::PushImage(change(model::PulledImage { namespace, name, source, digest, pulled_at }))
             }
         ),
         pushed_image().prop_map(|image| Command::PushImage(PushChange::Put(image))),

@@ -125,6 +125,17 @@ impl Control {
         let request = asked.into_inner();
         let reference = request.reference;
         let view = self.view_with_agents(|_, _| true).await?;
+        if let Some(namespace) = request.pulled_in {
+            let pulled =
+                Name::new(&namespace).ok().and_then(|name| view.state.pulled_image(&name, &reference));
+            let pulled = pulled
+                .ok_or_else(|| not_found(format!("namespace {namespace} has not pulled {reference:?}")))?;
+            if request.only_unused && view.state.uses_pulled(pulled) {
+                return Err(Status::failed_precondition(format!("services of namespace {namespace} use it")));
+            }
+            self.request(manager::Request::PushImage(store::PushChange::Forget((**pulled).clone()))).await?;
+            return Ok(v1::RemoveImageResponse::default());
+        }
         let users = request.only_unused.then(|| ImageServices::of(&view.state, None));
         let uses = RemovalCheck { users, may_read };
         if let Some(images) = self.remove_pushed(&reference, &uses).await? {

@@ -169,7 +169,12 @@ async fn lists_and_removes_images_on_their_nodes() {
     assert_eq!(listed.unwrap().into_inner().images[0].node_name, "n1");
 
     agent.has_image("new:latest", digest(1)).await;
-    let remove = v1::RemoveImageRequest { reference: "new".to_owned(), node: None, only_unused: true };
+    let remove = v1::RemoveImageRequest {
+        reference: "new".to_owned(),
+        node: None,
+        only_unused: true,
+        pulled_in: None,
+    };
     let answer = async {
         let relay = agent.relay().await;
         relay.send(images(1)).await;

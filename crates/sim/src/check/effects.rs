@@ -132,6 +132,7 @@ effects! {
             is(state.outbox(&outbox.receiver), outbox) || state.receiver(&outbox.receiver).is_none(),
         Request::PushImage(PushChange::Put(image)) =>
             state.pushed_images().get(&image.name).is_some_and(|it| it.digest == image.digest),
+        Request::PushImage(PushChange::Forget(image)) => state.pulled_image(&image.namespace, &image.name).is_none(),
         Request::PushImage(PushChange::Remove { name, .. }) => state.pushed_images().get(name).is_none(),
         Request::PushImage(PushChange::Pull(image)) =>
             state.pulled_image(&image.namespace, &image.name).is_some_and(|pulled| pulled.digest == image.digest),

@@ -253,6 +253,10 @@ impl State {
                 self.put_pulled(image);
                 Ok((Outcome::Done, Changes::default()))
             }
+            Command::PushImage(PushChange::Forget(image)) => {
+                self.forget_pulled(&image.namespace, |_, known| known.name == image.name);
+                Ok((Outcome::Done, Changes::default()))
+            }
             Command::PushImage(PushChange::Remove { name, digest }) => {
                 self.pushed_images.remove(&name, &digest);
                 Ok((Outcome::Done, Changes::default()))

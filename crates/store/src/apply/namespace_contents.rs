@@ -57,6 +57,7 @@ impl State {
                 removes(&service.namespace)
             }
             Command::DeleteValueSet { set, .. } => removes(&set.namespace),
+            Command::PushImage(PushChange::Forget(image)) => removes(&image.namespace),
             Command::PushImage(PushChange::Remove { name, .. }) => removes(&name.namespace),
             Command::Trust(TrustChange::RemoveRegistryLogin { namespace, .. }) => removes(namespace),
             Command::Volumes { change: VolumeChange::Remove { volume }, .. } => removes(&volume.namespace),

@@ -41,12 +41,7 @@ impl State {
         self.check_ports(&apply.service, &apply.spec)?;
         self.check_volumes(&apply.service, &apply.spec)?;
         let Some(service) = existing else {
-            self.record_deployed_images(
-                &apply.service,
-                apply.spec.image_policy,
-                &apply.spec.template,
-                apply.at,
-            );
+            self.record_deployed_images(&apply.service, &apply.spec, &apply.annotations, apply.at);
             return Ok(self.create_service(apply));
         };
         if service.deleting_since.is_some() {
@@ -90,7 +85,7 @@ impl State {
             false => describe_change(&service.spec, &apply.spec, same_template),
         };
         let key = apply.service.clone();
-        self.record_deployed_images(&key, apply.spec.image_policy, &apply.spec.template, apply.at);
+        self.record_deployed_images(&key, &apply.spec, &apply.annotations, apply.at);
         let generation = service.generation.next();
         let template = Arc::new(apply.spec.template.clone());
         let revision = self.find_or_add_revision(&key, apply.hash, template, generation, apply.at);
@@ -289,7 +284,7 @@ impl State {
         if service.revision == to && service.spec.template == next.spec.template {
             return Ok((Outcome::Unchanged { revision: to }, Changes::default()));
         }
-        self.record_deployed_images(&key, next.spec.image_policy, &next.spec.template, at);
+        self.record_deployed_images(&key, &next.spec, &next.annotations, at);
         next.advance_generation(to);
         next.resumes = service.instruction.halts();
         self.forget_outdated(&key);

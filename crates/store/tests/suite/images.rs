@@ -135,6 +135,27 @@ impl Cluster {
 }
 
 #[test]
+fn keeps_the_last_pulled_tags_of_a_repository_until_they_are_forgotten() {
+    let mut cluster = Cluster::new(&[&[1, 2, 3, 4]]);
+    let pulled = |number: u8| model::PulledImage {
+        namespace: name("shop"),
+        name: format!("db:{number}"),
+        source: format!("db:{number}"),
+        digest: digest(number),
+        pulled_at: Timestamp(number.into()),
+    };
+    for number in 1..=4 {
+        cluster.state.say(Command::PushImage(PushChange::Pull(pulled(number)))).unwrap();
+    }
+    assert_eq!(
+        [1, 2, 3, 4].map(|number| cluster.keeps(NodeId(1), &digest(number))),
+        [false, true, true, true]
+    );
+    cluster.state.say(Command::PushImage(PushChange::Forget(pulled(4)))).unwrap();
+    assert!(!cluster.keeps(NodeId(1), &digest(4)));
+}
+
+#[test]
 fn keeps_two_copies_of_the_images_of_revisions() {
     let mut cluster = Cluster::new(&[&[1, 9], &[1], &[1], &[]]);
     let image = digest(1);

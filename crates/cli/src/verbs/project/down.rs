@@ -98,7 +98,12 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
         }
     }
     for reference in removal.images {
-        let request = v1::RemoveImageRequest { reference: reference.clone(), node: None, only_unused: true };
+        let request = v1::RemoveImageRequest {
+            reference: reference.clone(),
+            node: None,
+            only_unused: true,
+            pulled_in: None,
+        };
         match client.remove_image(request).await {
             Ok(_) => say(format_args!("image {reference} deleted")),
             Err(status) if status.code() == tonic::Code::NotFound => {}

@@ -57,6 +57,7 @@ calls! { |asked|
         if asked.tag.is_some();
     RemoveImageRequest
         needs match asked.reference.strip_prefix(CLUSTER_REGISTRY).and_then(|path| path.strip_prefix('/')) {
+            _ if asked.pulled_in.is_some() => in_namespaces(WriteServices, asked.pulled_in.as_deref()),
             Some(path) => {
                 let reference = PushedReference::parse(path).map_err(invalid)?;
                 Ok(vec![RequiredPermission {
