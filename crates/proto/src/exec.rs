@@ -9,7 +9,7 @@ pub fn start(input: &v1::ExecInput) -> Option<&v1::ExecStart> {
         Input::Start(start) => Some(start),
         Input::StartWith(with) => with.start.as_ref(),
         Input::Connect(connect) => connect.start.as_ref(),
-        Input::Stdin(_) | Input::StdinClosed(_) | Input::Resize(_) => None,
+        Input::Stdin(_) | Input::StdinClosed(_) | Input::Resize(_) | Input::Signal(_) => None,
     }
 }
 
@@ -29,7 +29,7 @@ impl v1::open::NodeExec {
             Input::Start(start) => Some(v1::open::NodeExec { start: Some(start), ..request }),
             Input::StartWith(with) => Some(v1::open::NodeExec { start_with: Some(with), ..request }),
             Input::Connect(connect) => Some(v1::open::NodeExec { connect: Some(connect), ..request }),
-            Input::Stdin(_) | Input::StdinClosed(_) | Input::Resize(_) => None,
+            Input::Stdin(_) | Input::StdinClosed(_) | Input::Resize(_) | Input::Signal(_) => None,
         }
     }
 

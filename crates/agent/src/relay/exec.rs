@@ -147,6 +147,7 @@ async fn forward_input(
     mut input: Option<mpsc::Sender<bytes::Bytes>>,
 ) -> Result<ExecStatus, StreamError> {
     let resizes = command.tty.as_ref().and_then(|tty| tty.try_clone().ok());
+    let process = command.pidfd().map_err(|error| StreamError::Failed(error.to_string()))?;
     let outbound = stream.sender();
     let ended = exec::wait(command);
     tokio::pin!(ended);
@@ -167,6 +168,12 @@ async fn forward_input(
                 }
             }
             Input::StdinClosed(_) => input = None,
+            Input::Signal(number) => {
+                if let Some(signal) = rustix::process::Signal::from_named_raw(number.cast_signed()) {
+                    // Fails if the command has ended.
+                    let _ = rustix::process::pidfd_send_signal(&process, signal);
+                }
+            }
             Input::Resize(size) => {
                 if let Some(tty) = &resizes {
                     resize(tty, size);

@@ -7353,7 +7353,7 @@ pub struct SilentNodes {
 /// `start`, `start_with` or `connect`, and no other may be.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecInput {
-    #[prost(oneof = "exec_input::Input", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "exec_input::Input", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub input: ::core::option::Option<exec_input::Input>,
 }
 /// Nested message and enum types in `ExecInput`.
@@ -7377,6 +7377,9 @@ pub mod exec_input {
         /// Used instead of `start`. `stdin` and `stdout` are then the two directions of the connection.
         #[prost(message, tag = "6")]
         Connect(super::ExecConnect),
+        /// The number of a signal for the command. Servers and agents below feature level 23 ignore it.
+        #[prost(uint32, tag = "7")]
+        Signal(u32),
     }
 }
 /// Connects to a TCP port as a program in the replica would, so that the port need not be published.

@@ -50,6 +50,11 @@ impl Exec {
         Ok(status)
     }
 
+    /// Returns a pidfd of the process, for signals while another task waits for its exit.
+    pub fn pidfd(&self) -> io::Result<OwnedFd> {
+        self.process.try_clone()
+    }
+
     /// Sends SIGKILL; succeeds if the process has ended.
     pub fn kill(&self) -> io::Result<()> {
         match rustix::process::pidfd_send_signal(&self.process, Signal::KILL) {
