@@ -69,6 +69,8 @@ pub struct ReplicaView {
     pub replica: Replica,
     pub observed: Option<Observed>,
     pub node: Option<String>,
+    /// Whether the node counts as down, so that `observed` says nothing about the present.
+    pub is_node_down: bool,
 }
 
 /// A condition that a service waits for, as a value and in words.
@@ -155,6 +157,12 @@ impl ServiceView {
         sections.into_iter().filter(|(_, all)| !all.is_empty()).collect()
     }
 
+    /// Returns the failure of a hook in one of the replicas that are to stay.
+    pub fn hook_failure(&self) -> Option<&str> {
+        let mut kept = self.replicas.iter().filter(|view| view.replica.fills_slot());
+        kept.find_map(|view| view.observed.as_ref()?.hooks.failure.as_deref())
+    }
+
     /// Iterates over the replicas and the attempts.
     pub fn all_replicas(&self) -> impl Iterator<Item = &ReplicaView> {
         self.replicas.iter().chain(&self.attempts)
@@ -173,7 +181,11 @@ impl ServiceView {
             }
             service.spec = service.spec.with_template((*runs.template).clone());
         }
-        let all: Vec<_> = found.replicas.into_iter().map(ReplicaView::read).collect::<Result<_, _>>()?;
+        let all: Vec<_> = found
+            .replicas
+            .into_iter()
+            .map(|replica| ReplicaView::read(replica, nodes))
+            .collect::<Result<_, _>>()?;
         let (attempts, replicas) = all.into_iter().partition(|found| found.replica.run.is_some());
         let wanted =
             found.wanted.filter(|_| service.spec.mode == Mode::Global || !service.spent_slots().is_empty());
@@ -228,9 +240,12 @@ impl ReplicaView {
         self.observed.as_ref().is_some_and(|seen| seen.ready_since.is_some())
     }
 
-    fn read(found: v1::ReplicaStatus) -> Result<ReplicaView, DecodeError> {
+    fn read(found: v1::ReplicaStatus, nodes: &[NodeView]) -> Result<ReplicaView, DecodeError> {
+        let replica: Replica = found.replica.unwrap_or_default().try_into()?;
+        let node = nodes.iter().find(|node| Some(node.node.info.id) == replica.node);
         Ok(ReplicaView {
-            replica: found.replica.unwrap_or_default().try_into()?,
+            replica,
+            is_node_down: node.is_some_and(|node| node.readiness == NodeReadiness::Down),
             observed: found.observed.and_then(|observed| observed.try_into().ok()),
             node: found.node_name,
         })

@@ -183,6 +183,7 @@ pub fn node() -> NodeView {
 fn replicas() -> Vec<ReplicaView> {
     let on_node = |id, slot| replica(id, slot, Some(NodeId(7)));
     let seen = |replica: Replica, state, exit| ReplicaView {
+        is_node_down: false,
         observed: Some(observed(&replica, state, exit)),
         replica,
         node: Some("vm".to_owned()),
@@ -196,8 +197,13 @@ fn replicas() -> Vec<ReplicaView> {
         seen(on_node(10, 1), runs, None),
         seen(old, runs, None),
         seen(on_node(12, 2), ContainerState::BackingOff { until: at(100_000) }, Some(oom)),
-        ReplicaView { replica: replica(13, 3, None), observed: None, node: None },
-        ReplicaView { replica: on_node(14, 4), observed: None, node: Some("vm".to_owned()) },
+        ReplicaView { is_node_down: false, replica: replica(13, 3, None), observed: None, node: None },
+        ReplicaView {
+            is_node_down: false,
+            replica: on_node(14, 4),
+            observed: None,
+            node: Some("vm".to_owned()),
+        },
     ]
 }
 

@@ -184,7 +184,7 @@ fn rollout(page: &mut Page, service: &Service, clock: &Clock) {
 
 /// The timeline distinguishes slow image pulls, slow starts and slow warm-ups.
 fn replica(page: &mut Page, found: &ReplicaView, clock: &Clock) {
-    let ReplicaView { replica, observed, node } = found;
+    let ReplicaView { replica, observed, node, .. } = found;
     let seen = observed.as_ref();
     let state = display::state(replica, seen);
     let name = display::replica_label(replica);

@@ -86,13 +86,13 @@ pub fn replicas(found: &[&ReplicaView], clock: &Clock, width: Width) -> Table {
         &["ADDRESS", "ID", "PID", "LAST EXIT", "WRITTEN"],
     );
     let row = |found: &&ReplicaView| {
-        let ReplicaView { replica, observed, node } = found;
+        let ReplicaView { replica, observed, node, is_node_down } = found;
         let seen = observed.as_ref();
-        let ready = if found.is_ready() { "yes" } else { "no" };
+        let ready = if found.is_ready() && !is_node_down { "yes" } else { "no" };
         let normal = vec![
             display::replica_label(replica),
             replica.revision.to_string(),
-            display::state(replica, seen).to_owned(),
+            display::state(replica, seen.filter(|_| !is_node_down)).to_owned(),
             // An attempt never becomes ready.
             or_dash(replica.run.is_none().then_some(ready)),
             or_dash(seen.map(display::restarts)),

@@ -187,7 +187,9 @@ impl Follower {
             }
             (Verdict::Ended(..), Some(found)) if self.outputs.is_behind(found) => return None,
             (Verdict::Ended(outcome, text), Some(found)) => {
-                Verdict::Ended(outcome, complete(target, found, began, outcome, text))
+                let of_hook = rollouts::failed_hook(found, began).filter(|_| outcome == Outcome::Done);
+                of_hook
+                    .unwrap_or_else(|| Verdict::Ended(outcome, complete(target, found, began, outcome, text)))
             }
         })
     }

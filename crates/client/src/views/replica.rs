@@ -45,7 +45,7 @@ pub struct Timeline {
 }
 
 pub fn replica(found: &ReplicaView) -> Replica {
-    let ReplicaView { replica, observed, node } = found;
+    let ReplicaView { replica, observed, node, .. } = found;
     let seen = observed.as_ref();
     let timeline = seen.map(|seen| seen.timeline).unwrap_or_default();
     Replica {

@@ -68,7 +68,7 @@ fn carried_out(given: Instruction, found: &ServiceView, nodes: &[NodeView]) -> V
         (seen, Desired::Stopped) => {
             given.stops() && is_heard(view, nodes) && !seen.as_ref().is_some_and(Observed::has_ended)
         }
-        (Some(seen), Desired::Running) if starts && !has_started(seen) => true,
+        (Some(seen), Desired::Running) if starts && (!has_started(seen) || seen.hooks.are_running) => true,
         (seen, Desired::Prepared | Desired::Running) => {
             seen.as_ref().is_none_or(|seen| seen.instruction.number < given.number)
         }
@@ -81,6 +81,9 @@ fn carried_out(given: Instruction, found: &ServiceView, nodes: &[NodeView]) -> V
         let doubt = Doubt { patience: SILENT_NODE_TIMEOUT, outcome: Outcome::DeadlinePassed, text };
         let step = step(&format!("waiting for node {node}"), behind.observed.as_ref());
         return Verdict::Open(step, (!is_heard(behind, nodes)).then_some(doubt));
+    }
+    if let Some(failure) = found.hook_failure() {
+        return Verdict::Ended(Outcome::FailedAndPaused, format!("{operation}, but in {failure}"));
     }
     if !starts {
         return done(&operation.to_string());

@@ -93,12 +93,25 @@ pub fn evaluate(target: &WaitTarget, found: Option<&ServiceView>, nodes: &[NodeV
     }
 }
 
+/// Returns the result of a completed rollout in which a hook has failed. Programs with data are not rolled back for that.
+pub fn failed_hook(found: &ServiceView, began: Timestamp) -> Option<Verdict> {
+    let failure = found.hook_failure().filter(|_| found.service.rollout.started_at >= began)?;
+    Some(Verdict::Ended(
+        Outcome::FailedAndPaused,
+        format!("runs revision {}, but in {failure}", found.service.revision),
+    ))
+}
+
 /// Returns a success for a first deploy whose programs all run and have never exited, but are not all ready.
 fn first_start(found: &ServiceView, revision: RevisionNumber) -> Option<Doubt> {
     let Service { spec, rollout, .. } = &found.service;
     let runs = |view: &&ReplicaView| {
         let main = view.observed.as_ref().and_then(display::main_container);
         view.replica.revision == revision
+            && view
+                .observed
+                .as_ref()
+                .is_some_and(|seen| !seen.hooks.are_running && seen.hooks.failure.is_none())
             && main.is_some_and(|main| main.pid().is_some() && main.restarts == 0)
     };
     let is_first = rollout.from.is_none_or(|from| from == revision) && rollout.to == revision;

@@ -75,6 +75,9 @@ fn state(replica: &ReplicaView, seen: Option<&ContainerObserved>) -> State {
     };
     match seen.map_or(ContainerState::Waiting, |seen| seen.state) {
         _ if replica.replica.desired == Desired::Stopped => State::Removing,
+        ContainerState::Running { .. } | ContainerState::BackingOff { .. } if replica.is_node_down => {
+            State::Dead
+        }
         ContainerState::Running { .. } if whole.instruction.halts() && !whole.instruction.stops() => {
             State::Paused
         }
