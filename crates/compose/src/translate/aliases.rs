@@ -54,6 +54,8 @@ impl<'a> Aliases<'a> {
             format!("`{name}` leads to both `{first}` and `{service}` for all services of the project");
         if scope == Scope::Link || *first_scope == Scope::Link {
             field.refuse(message, "callers would use both in turn; give the link a name of its own");
+        } else if field.key == "container_name" {
+            field.warn(message, "Docker refuses two containers with one name; give them different names");
         } else if scope != *first_scope {
             field.warn(message, "callers can get the one of another network; give them different names");
         }

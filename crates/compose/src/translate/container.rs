@@ -21,10 +21,7 @@ pub(super) fn base<'a>(service: Field<'a>, environment: &mut Environment<'a>) ->
         }
     }
     if let Some(field) = service.flag("stdin_open").filter(|_| service.flag("tty").is_none()) {
-        field.warn_at_key(
-            "without `tty`, the standard input ends at once",
-            "add `tty: true` if the program waits for input",
-        );
+        container.set("openInput", true, field);
     }
     if let Some((field, signal)) = service.word("stop_signal") {
         container.set("stopSignal", signal_of(signal), field);
@@ -43,6 +40,14 @@ pub(super) fn base<'a>(service: Field<'a>, environment: &mut Environment<'a>) ->
 
 /// Translates the keys that a service and its `pre_start` steps have in common.
 pub(super) fn process<'a>(parent: Field<'a>, environment: &mut Environment<'a>, container: &mut Draft<'a>) {
+    user_and_folder(parent, container);
+    if let Some(field) = parent.flag("privileged") {
+        container.set("privileged", true, field);
+    }
+    environment.variables(parent, container);
+}
+
+pub(super) fn user_and_folder<'a>(parent: Field<'a>, container: &mut Draft<'a>) {
     // `${UID}:${GID}` with unset variables is the image's user under Docker.
     if let Some((field, user)) = parent.word("user").filter(|(_, user)| *user != ":") {
         let user = user.trim_end_matches(':');
@@ -55,10 +60,6 @@ pub(super) fn process<'a>(parent: Field<'a>, environment: &mut Environment<'a>, 
     if let Some((field, path)) = parent.word("working_dir") {
         container.set("workingDir", absolute(path), field);
     }
-    if let Some(field) = parent.flag("privileged") {
-        container.set("privileged", true, field);
-    }
-    environment.variables(parent, container);
 }
 
 /// Returns a path in a container without `.`, `..` and repeated slashes.

@@ -30,6 +30,9 @@ impl<'a> Environment<'a> {
     /// Adds the `environment` of a service or a hook to a container.
     pub(super) fn variables(&mut self, parent: Field<'a>, container: &mut Draft<'a>) {
         for variable in parent.map("environment") {
+            if variable.node.is_null() && manifest::is_env_name(variable.key) {
+                container.add("unsetEnv", variable.key, variable);
+            }
             let Some(text) = variable.text() else { continue };
             let is_outside = variable.node.variables().iter().any(|outside| !outside.value.is_empty());
             let value = match is_outside && !text.is_empty() {
@@ -49,7 +52,7 @@ impl<'a> Environment<'a> {
         words.map(|word| self.word(word, container)).collect()
     }
 
-    fn word(&mut self, word: Field<'a>, container: &mut Draft<'a>) -> String {
+    pub(super) fn word(&mut self, word: Field<'a>, container: &mut Draft<'a>) -> String {
         let (mut rest, mut result) = (word.text().unwrap_or_default(), String::new());
         // The word has only a piece of a value with spaces or quotes, so it is hidden as a whole.
         let whole = rest;

@@ -34,6 +34,9 @@ pub(super) fn translate<'a>(
         return None;
     }
     let span = |key: &str| check.get(key).and_then(Field::milliseconds).filter(|ms| *ms > 0);
+    if let Some(field) = check.get("start_interval").filter(|_| check.get("start_period").is_none()) {
+        field.warn_at_key("Docker refuses `start_interval` without `start_period`", "add `start_period`");
+    }
     let interval = span("interval").unwrap_or(INTERVAL_MS).clamp(SPAN_MS.0, SPAN_MS.1);
     let timeout = span("timeout").unwrap_or(TIMEOUT_MS).clamp(SPAN_MS.0, SPAN_MS.1);
     let retries =

@@ -1,4 +1,4 @@
-//! `pre_start` as `preDeploy` commands or as init containers.
+//! `post_start` and `pre_stop` as hooks, and `pre_start` as `preDeploy` commands or as init containers.
 //!
 //! `preDeploy` has the meaning that the specification gives a step by default: once for the service, before any new
 //! replica. But it runs in an unchanged copy of the main container, with shared volumes only. If one step needs more, all steps
@@ -45,7 +45,7 @@ pub(super) fn translate<'a>(
     }
     let init_container = |step: Field<'a>| {
         if step.flag("per_replica").is_none()
-            && (workload.has_several_replicas() || workload.mode == Mode::Global)
+            && (workload.mode != Mode::Job || workload.has_several_replicas())
         {
             let help = "a step runs only once if the service has only shared volumes, and all steps have only a `command`";
             step.warn("the step runs before each replica, and not once for the service", help);
@@ -63,4 +63,29 @@ pub(super) fn translate<'a>(
         init
     };
     Steps::InitContainers(service.list("pre_start").map(init_container).collect())
+}
+
+/// Translates the hooks that run inside the container of a service.
+pub(super) fn add_to<'a>(service: Field<'a>, environment: &mut Environment<'a>, container: &mut Draft<'a>) {
+    for (key, path) in [("post_start", "postStart"), ("pre_stop", "preStop")] {
+        for step in service.list(key) {
+            let command = environment.command(step.list("command"), container);
+            if command.is_empty() {
+                step.warn("the hook is ignored, because it has no `command`", "");
+                continue;
+            }
+            let mut hook = Draft::of(json!({ "command": command }), step);
+            container::user_and_folder(step, &mut hook);
+            for variable in step.map("environment").filter(|variable| !variable.node.is_null()) {
+                hook.insert("env", variable.key, environment.word(variable, container), variable);
+            }
+            if let Some(field) = step.flag("privileged").filter(|_| service.flag("privileged").is_none()) {
+                field.warn_at_key(
+                    "the command has only the capabilities of its container",
+                    "add those that it needs to `cap_add`",
+                );
+            }
+            container.push(path, hook);
+        }
+    }
 }

@@ -194,9 +194,10 @@ pub(super) fn restarts_with<'a>(
     }
 }
 
-/// Reports the exits of a dependency at once if Docker would not restart it.
+/// Reports the exits of a dependency, or of a service with `pre_start`, at once if Docker would not restart it.
 pub(super) fn fail_fast<'a>(context: &Context<'_>, workload: &Workload<'a>, spec: &mut Draft<'a>) {
-    if is_dependency(context, workload.owner) && is_restarted_unasked(workload.owner, spec) {
+    let is_awaited = is_dependency(context, workload.owner) || !spec.list("initContainers").is_empty();
+    if is_awaited && is_restarted_unasked(workload.owner, spec) {
         spec.set("update.failFast", true, workload.owner);
     }
 }

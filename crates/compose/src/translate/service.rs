@@ -170,6 +170,7 @@ impl<'a> Assembler<'a> {
         mounts::translate(self.context, &self.storage, &mut self.sets, service, &mut container);
         let steps = hooks::translate(service, workload, &mut environment, &mut container);
         container::command(service, &mut environment, &mut container);
+        hooks::add_to(service, &mut environment, &mut container);
         let mut start_limit_ms = None;
         if workload.mode != Mode::Job {
             start_limit_ms = health::translate(service, &mut environment, &mut container);

@@ -1,6 +1,6 @@
 //! Lets Compose projects be deployed to servers of earlier versions, without the settings that these lack.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, mem::take};
 
 use client::{Error, levels::unsupported};
 use model::{ContainerFiles, ImagePolicy, ImageVolumes, Mode, Mount, ObjectKey, RestartWhen};
@@ -70,8 +70,9 @@ pub(super) fn omit_settings(input: &mut Input, deployed: &Deployed) -> Result<St
     Ok(warning.to_owned())
 }
 
-/// Removes the settings that need feature level 23.
-pub(super) fn omit_container_settings(input: &mut Input) {
+/// Removes the settings that need feature level 23. Returns warnings about those that the files have asked for.
+pub(super) fn omit_container_settings(input: &mut Input) -> Vec<String> {
+    let mut warnings = Vec::new();
     let buildable = input.buildable.clone();
     for (_, service) in input.translated_mut() {
         let spec = &mut service.spec;
@@ -85,7 +86,22 @@ pub(super) fn omit_container_settings(input: &mut Input) {
         spec.container_files = ContainerFiles::Discard;
         spec.create_immediately(|_| true);
         spec.template = spec.template.clone().with_checkouts_of(None);
+        for container in spec.template.containers_mut() {
+            let omitted = [
+                ("`post_start`", !take(&mut container.post_start).is_empty()),
+                ("`pre_stop`", !take(&mut container.pre_stop).is_empty()),
+                ("`stdin_open`", take(&mut container.open_input)),
+                ("variables without a value", !take(&mut container.unset_env).is_empty()),
+            ];
+            for (what, _) in omitted.into_iter().filter(|(_, was_set)| *was_set) {
+                warnings.push(format!(
+                    "{}: the servers are of an earlier version, and ignore {what}",
+                    service.key
+                ));
+            }
+        }
     }
+    warnings
 }
 
 fn used_sets(input: &Input) -> BTreeSet<ObjectKey> {

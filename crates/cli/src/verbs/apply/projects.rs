@@ -33,12 +33,19 @@ pub async fn deploy(
     ownership: &Ownership,
     waiting: &Waiting,
 ) -> Result<Code, Failure> {
-    let (ownership, warnings) = prepare(client, &mut input, ownership).await?;
+    let (ownership, mut warnings) = prepare(client, &mut input, ownership).await?;
+    let with_hooks = input.manifests.services().filter(|service| service.spec.template.has_hooks()).count();
     let only_started = std::mem::take(&mut input.only_started);
     let on_write = local_data::on_write_volumes(&input);
     let started_later = std::mem::take(&mut input.started_later);
     let mut deployment = plan(client, input, &ownership, &[]).await?;
     deployment.started_later = started_later;
+    let resolved = deployment.plan.declared_services().filter_map(|service| service.resolved.as_ref());
+    if resolved.filter(|spec| spec.template.has_hooks()).count() < with_hooks {
+        warnings.push(
+            "some agents are of an earlier version, so `post_start` and `pre_stop` are ignored".to_owned(),
+        );
+    }
     // They are the last lines of the output, and also precede a wait, which may be long or be killed.
     if waiting.wait {
         deployment.warnings.clone_from(&warnings);
@@ -180,7 +187,7 @@ async fn adapt(
         warnings.push(older_servers::omit_settings(input, &deployed)?);
     }
     if !input.projects.is_empty() && server_level(client).await? < FeatureLevel::COMPOSE_SEMANTICS {
-        older_servers::omit_container_settings(input);
+        warnings.extend(older_servers::omit_container_settings(input));
     }
     sharing::keep_shared(input, &deployed);
     let commits = BTreeMap::from_iter(
@@ -192,7 +199,17 @@ async fn adapt(
         service.keep_replicas &= deployed.service(&service.key).is_none_or(|it| it.spec.replicas > 0);
     }
     eprint(&lines(input.projects.iter().flat_map(local_data::output_notes)));
+    note_new_networks(input, &deployed);
     Ok((ownership, warnings))
+}
+
+/// Docker refuses an external network that does not exist, which reveals a wrong name.
+fn note_new_networks(input: &mut Input, deployed: &Deployed) {
+    let known = BTreeSet::from_iter(deployed.services.iter().flat_map(|found| &found.service.spec.networks));
+    let wanted = BTreeSet::from_iter(input.translated_mut().flat_map(|(_, service)| &service.spec.networks));
+    for name in wanted.difference(&known) {
+        eprint(&format!("note: the network {name} need not exist; it connects all projects that name it\n"));
+    }
 }
 
 pub fn orphan_warning(key: &ServiceKey) -> String {

@@ -19,10 +19,10 @@ pub(super) const SECTIONS: &[Section] = &[
         ("build", Translated("built on your machine and pushed into the cluster. With `image`, it is pulled instead if the Dockerfile is missing or `pull_policy` is `always`")),
         ("pull_policy", Translated("`imagePolicy: missing` by default, and for `missing` and `never`. Other policies, and stack files without a policy, look up the tag at each apply. With `build`, each `up` builds")),
         ("entrypoint command", Translated("`command` and `args`. Values from the shell and from env files go through `commandValues`")),
-        ("environment", Translated("`env`. Values from the shell and from env files are in the secret `SERVICE-env`")),
+        ("environment", Translated("`env`. Values from the shell and from env files are in the secret `SERVICE-env`. Names without a value are in `unsetEnv`")),
         ("user group_add working_dir", Translated("`user`, `groups`, `workingDir`")),
         ("init", Translated("`init`, which is off by default as under Docker")),
-        ("tty stdin_open", Translated("`terminal`. Without `tty`, the standard input is empty")),
+        ("tty stdin_open", Translated("`terminal`, `openInput`")),
         ("labels annotations", Translated("labels and annotations, except those with values from the shell or env files, which may be credentials. Traefik's labels become [routes](#traefik)")),
         ("x-wharf", Translated("see [above](#x-wharf)")),
         ("platform", Translated("`placement.nodes` with `wharf/arch`, and the platform of a build. Without it, replicas run on all nodes for which their images exist")),
@@ -41,7 +41,7 @@ pub(super) const SECTIONS: &[Section] = &[
         ("stop_signal stop_grace_period", Translated("`stopSignal`, `stopGrace`")),
         ("scale deploy", Translated("`replicas`, and see below. Without a number, the service keeps the one that `wharf scale` has set, unless that is 0")),
         ("pre_start", Translated("`preDeploy` if the service has only shared volumes and its steps have only a `command`; otherwise init containers")),
-        ("post_start pre_stop", Ignored("its commands do not run")),
+        ("post_start pre_stop", Translated("`postStart`, `preStop`. They also run when a replica moves to another node. `privileged` is a warning")),
     ] },
     Section { title: "Services: network", paths: &["services.*"], rows: &[
         ("ports expose", Translated("`ports`")),
@@ -99,7 +99,7 @@ pub(super) const SECTIONS: &[Section] = &[
     Section { title: "depends_on", paths: &["services.*.depends_on.*"], rows: &[
         ("condition", Translated("`service_started`, the default: `dependsOnStart`. `service_healthy`: new replicas start when the other service is ready; in an update, when its rollout has ended. `service_completed_successfully` makes the other one a job, which runs once for each change")),
         ("required", Translated("`false`: `dependsOnOptional`. The service starts when the other one has failed, exits or is unhealthy. A dependency outside of the active profiles is left out")),
-        ("restart", Translated("`true` is a warning: replicas keep running, and the address of the other service stays the same")),
+        ("restart", Translated("`compose restart` of the other service restarts this one too. An update does not, because the address stays the same")),
     ] },
     Section { title: "healthcheck", paths: &["services.*.healthcheck"], rows: &[
         ("test interval timeout retries", Translated("the readiness probe; without `test`, that of the image. A replica that fails it is not restarted. It gets no requests of routes, and other connections only while no replica is ready (`serveUnready`)")),
