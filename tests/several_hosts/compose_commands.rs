@@ -164,6 +164,12 @@ fn pull_build_and_push_change_nothing_that_runs_and_the_next_up_takes_their_imag
     assert_eq!(releases("wharf compose up -d"), "2 3, 2\n");
     prepare("own:1", 4);
     assert_eq!(releases("wharf compose up -d --pull always --build"), "3 4, 3\n");
+    publish(5);
+    assert_eq!(releases("wharf compose up -d --no-recreate --scale pulled=2"), "3 4, 3\n");
+    assert_eq!(releases("wharf compose down --rmi all; wharf compose up -d"), "5 4, 4\n");
+    shop.ok("wharf compose down --rmi all pulled; wharf compose up -d --pull always pulled");
+    publish(3);
+    assert_eq!(releases("wharf compose down; wharf compose up -d"), "5 4, 4\n");
     shop.write(&format!("\n  pulled: {{<<: *idle, image: '{}'}}", image.replace("latest", "none")));
     shop.says("wharf compose pull", 1, &["app:none"]);
     shop.says("wharf compose pull --ignore-pull-failures", 0, &["app:none"]);
@@ -233,5 +239,104 @@ fn up_down_and_the_lists_treat_the_containers_that_docker_would() {
     let kill = "until wharf compose ps --services | grep -q sick; do :; done; wharf compose kill sick";
     shop.says(&format!("wharf compose up --wait & {kill}; wait $!"), 7, &["was stopped during its rollout"]);
     assert_eq!(shop.ok("cd /; wharf compose -p shop down >&2; wharf get services -n shop -o name"), "");
+    hosts.end();
+}
+
+#[test]
+fn containers_have_the_variables_input_anonymous_volumes_and_names_of_docker() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  my_app:
+    image: box:1
+    init: true
+    stdin_open: true
+    command: sh -c 'echo $$PATH; cat'
+    environment: [PATH]
+    ports: ['8080:80']
+  tool: {<<: *idle, read_only: true, container_name: named, volumes: [/bin]}",
+    );
+    shop.ok("env -u PATH $(command -v wharf) compose up -d");
+    shop.says("wharf compose logs", 0, &["my_app-1  | /usr/local/sbin:"]);
+    shop.ok("wharf compose ps | grep 'shop-my_app-1 .*box:1 .*Up .*0.0.0.0:8080->80/tcp'");
+    shop.ok("wharf compose ps | grep 'named .*Up'");
+
+    shop.ok("wharf compose exec tool sh -c ': >/bin/of-service'");
+    shop.says(
+        "wharf compose run tool sh -c ': >/bin/of-run && ! test -e /bin/of-service'",
+        0,
+        &["as with --rm"],
+    );
+    shop.wait_for(
+        "wharf compose run --rm --no-deps my_app sh -c :; echo $(wharf compose volumes -q | wc -l).",
+        "1.",
+    );
+    shop.says("wharf compose run --rm --tty tool true </dev/null", 1, &["requires a terminal"]);
+    shop.ok("wharf compose run -d --name reader tool cat; wharf exec reader -- busybox test -p /proc/1/fd/0");
+    hosts.end();
+}
+
+#[test]
+fn attached_commands_show_jobs_and_exits_and_pass_signals_on() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  my_db: {<<: *idle, container_name: named}
+  migrate: {image: 'box:1', command: echo migrated}
+  check:
+    image: box:1
+    restart: 'no'
+    command: sh -c 'echo out; echo err >&2'
+    depends_on: {migrate: {condition: service_completed_successfully}, my_db: {condition: service_started}}",
+    );
+    // The command ends although a dependency still runs.
+    shop.says(
+        "wharf compose up --attach-dependencies check 2>errors",
+        0,
+        &["migrate-1  | migrated", "check-1  | out", "check-1 exited with code 0"],
+    );
+    shop.says("cat errors", 0, &["check-1  | err"]);
+    shop.says("wharf compose logs", 0, &["migrate-1  | migrated", "check-1  | out"]);
+    assert_eq!(shop.ok("cd /; wharf compose -p shop ps --format '{{.Service}} {{.Name}}'"), "my_db named\n");
+
+    let program = "trap \"echo handled; exit 7\" TERM; echo ready; sleep 999 & wait";
+    let run = format!("busybox mkfifo pipe; wharf compose run --rm my_db sh -c '{program}' >pipe &");
+    shop.says(&format!("{run} {{ read line; kill $!; cat; }} <pipe; wait $!"), 7, &["handled"]);
+    shop.ok("wharf compose down; wharf compose run -d my_db; wharf compose exec my_db sh -c :");
+    hosts.end();
+}
+
+#[test]
+fn commands_say_where_files_and_shared_replicas_differ_from_docker() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        "
+  db: {<<: *idle, volumes: ['./conf:/conf:ro', '${DATA:-./data}:/data']}
+  exporter: {<<: *idle, network_mode: 'service:db'}",
+    );
+    shop.ok("echo a >conf; wharf compose up -d");
+    assert!(!shop.ok("wharf compose restart 2>&1").contains("warning"));
+    shop.says(
+        "echo b >conf; wharf compose restart",
+        0,
+        &["./conf has changes that are not deployed", "up -d db"],
+    );
+    shop.says("wharf compose run --rm db sh -c :", 0, &["do not reach ./data"]);
+    for verb in ["stop", "kill", "pause", "rm -sf", "down"] {
+        shop.says(&format!("wharf compose {verb} exporter"), 1, &["shares its replica with db"]);
+    }
+    shop.says("wharf compose stop db", 0, &["all services in its network"]);
+
+    let absolute = "wharf compose down; DATA=/srv/shop/data wharf compose up -d";
+    shop.says(&format!("{absolute} || echo refused"), 0, &["dir--data", "may have the data", "refused"]);
+    shop.ok(&format!("{absolute} --change-mounts; {absolute}"));
+    shop.says(
+        "wharf compose down; wharf compose up -d || echo refused",
+        0,
+        &["host--srv--shop--data", "refused"],
+    );
     hosts.end();
 }

@@ -1,6 +1,6 @@
 //! Compose containers keep their files over crashes, losses of power, and Docker's commands that stop and start them.
 
-use tests::{hosts::Hosts, project::Project};
+use tests::{host::Host, hosts::Hosts, project::Project};
 
 /// `db` and `web` note their starts, signals and ends in a file of their own, and in one that shows the order.
 const SERVICES: &str = r#"
@@ -83,4 +83,74 @@ fn compose_containers_keep_their_files_and_stops_over_a_crash_and_reboots() {
     shop.wait_for(STATES, "running stopped");
     shop.ok("wharf compose start web");
     shop.wait_for("echo $(wharf exec web -- cat /own)", "start end start");
+}
+
+#[test]
+fn compose_containers_get_substitutes_during_a_slow_reboot_and_return_with_their_files() {
+    let hosts = Hosts::start(3);
+    let shop = Project::on(hosts.host(1));
+    // With its name and without ports, `worker` is updated with stop-first.
+    shop.write(
+        "
+  web: {<<: *idle, command: busybox httpd -f -p 80 -h /etc, init: true, ports: ['8080:80']}
+  worker: {<<: *idle, container_name: worker}",
+    );
+    shop.ok("for n in 1 2; do wharf node cordon host-$n; done; wharf compose up -d");
+    shop.ok("for n in 1 2; do wharf node uncordon host-$n; done");
+    let in_both = |script: &str| {
+        format!("echo $(for it in web worker; do wharf compose exec $it sh -c '{script}'; done)")
+    };
+    shop.ok(&in_both("echo kept >/etc/own; busybox sync"));
+    let own = in_both("cat /etc/own 2>/dev/null || echo new");
+
+    for switch_off in [Host::shut_down, Host::lose_power] {
+        switch_off(hosts.host(3));
+        shop.wait_for(&own, "new new");
+        shop.ok("wharf compose up -d --wait; wharf compose logs; curl -fsS http://10.77.0.11:8080/hosts");
+        assert_eq!(shop.ok("wharf compose ps | grep -c Up"), "2\n");
+        hosts.host(3).boot();
+        shop.wait_for(
+            "echo $(wharf ps web worker -o 'jsonpath={[*].node}') | sed 's/.*/<&>/'",
+            "<host-3 host-3>",
+        );
+        assert_eq!(shop.ok(&own), "kept kept\n");
+        assert_eq!(shop.ok("curl -fsS http://10.77.0.11:8080/own"), "kept\n");
+    }
+}
+
+#[test]
+fn hooks_run_around_starts_and_stops_and_their_failures_fail_the_command() {
+    let hosts = Hosts::start(1);
+    let shop = Project::on(hosts.host(1));
+    shop.write(
+        r#"
+  db:
+    <<: *idle
+    user: "1000"
+    environment: {V: "${V:-1}"}
+    volumes: [/srv/log:/log, data:/data]
+    post_start:
+      - command: [sh, -c, 'echo started-$$V-$$WORD >>order; ! test -e broken']
+        user: root
+        working_dir: /log
+        environment: {WORD: "${WORD}"}
+    pre_stop: [{command: [sh, -c, 'echo stopping-$$V >>/log/order; ! test -e /log/full'], user: root}]
+volumes: {data: }"#,
+    );
+    let order =
+        |script: &str| shop.ok(&format!(": >/srv/log/order; {script} >&2; echo $(cat /srv/log/order)"));
+    shop.ok("mkdir /srv/log; echo WORD=secret >.env");
+    assert_eq!(order("wharf compose up -d"), "started-1-secret\n");
+    assert!(!shop.ok("wharf compose up -d 2>&1").contains("are ignored"));
+    assert_eq!(order("wharf compose restart"), "stopping-1 started-1-secret\n");
+    assert_eq!(order("V=2 wharf compose up -d"), "stopping-1 started-2-secret\n");
+    assert_eq!(order("wharf compose kill"), "\n");
+
+    let failure = "postStart command 1 failed: exit code 1";
+    shop.says("touch /srv/log/broken; wharf compose start", 1, &[failure]);
+    shop.says("V=3 wharf compose up -d", 4, &["runs revision 3", failure]);
+    shop.ok("mv /srv/log/broken /srv/log/full");
+    shop.says("wharf compose down -v", 1, &["preStop command 1 failed", "nothing was deleted"]);
+    shop.wait_for("wharf compose ps --services; wharf compose volumes -q", "db\nshop/data");
+    shop.ok("wharf compose kill; wharf compose down -v");
 }

@@ -2,7 +2,7 @@
 
 use std::{
     process::{Command, ExitCode},
-    sync::atomic::{AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use futures_util::future::select_all;
@@ -12,6 +12,8 @@ use crate::exit::{Code, Failure, OrFail as _};
 
 /// The number of listeners for Ctrl-C that were created.
 static LISTENERS: AtomicU64 = AtomicU64::new(0);
+/// Whether the command listens for SIGTERM itself.
+static HEEDS_TERMINATION: AtomicBool = AtomicBool::new(false);
 /// The exit code after SIGTERM, as in shells.
 const TERMINATED: i32 = 128 + SignalKind::terminate().as_raw_value();
 
@@ -39,7 +41,7 @@ impl Signals {
 
 /// Runs work that cleans up when it is dropped. Returns `None` if Ctrl-C or SIGTERM has ended it.
 ///
-/// Handlers of signals cannot be removed. So afterwards, a task ends the process at SIGTERM, and at Ctrl-C until the
+/// Handlers of signals cannot be removed. So afterwards, a task ends the process at each of them, until the
 /// command creates another listener.
 pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>, Failure> {
     let mut ctrl_c = Signals::ctrl_c()?;
@@ -54,7 +56,9 @@ pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>,
     tokio::spawn(async move {
         loop {
             tokio::select! {
-                _ = terminate.recv() => std::process::exit(TERMINATED),
+                _ = terminate.recv() => if !HEEDS_TERMINATION.load(Ordering::Relaxed) {
+                    std::process::exit(TERMINATED);
+                },
                 () = ctrl_c.next() => if LISTENERS.load(Ordering::Relaxed) == listeners {
                     std::process::exit(Code::Interrupted as i32);
                 },
@@ -64,17 +68,29 @@ pub async fn with_cleanup<T>(work: impl Future<Output = T>) -> Result<Option<T>,
     Ok(result)
 }
 
-/// Starts to listen for SIGTERM and SIGHUP. The future returns the exit code that a shell would report.
-pub fn termination() -> Result<impl Future<Output = ExitCode>, Failure> {
-    let heeds_hangup = !ignores_hangup();
-    let listen = |kind| signal(kind).or_fail("signals cannot be received");
-    let (mut terminate, mut hangup) = (listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => ExitCode::from(128 + 15),
-            _ = hangup.recv(), if heeds_hangup => ExitCode::from(128 + 1),
-        }
-    })
+/// A listener for the signals that would end this program: SIGINT, SIGTERM, and SIGHUP unless that is ignored.
+#[derive(Debug)]
+pub struct Endings(Vec<(SignalKind, Signal)>);
+
+impl Endings {
+    pub fn listen() -> Result<Endings, Failure> {
+        LISTENERS.fetch_add(1, Ordering::Relaxed);
+        HEEDS_TERMINATION.store(true, Ordering::Relaxed);
+        let hangup = (!ignores_hangup()).then(SignalKind::hangup);
+        let kinds = [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup);
+        let signals = kinds.map(|kind| signal(kind).map(|signal| (kind, signal))).collect::<Result<_, _>>();
+        signals.map(Endings).or_fail("signals cannot be received")
+    }
+
+    pub async fn next(&mut self) -> SignalKind {
+        let (_, index, _) = select_all(self.0.iter_mut().map(|(_, signal)| Box::pin(signal.recv()))).await;
+        self.0[index].0
+    }
+}
+
+/// Returns the code that a shell reports for a program that a signal has ended.
+pub fn exit_code(signal: SignalKind) -> ExitCode {
+    ExitCode::from(128 + signal.as_raw_value() as u8)
 }
 
 /// Whether SIGHUP is ignored, as under `nohup`. A child inherits that, and then survives the signal. Asking the system

@@ -9,10 +9,12 @@ mod load;
 mod translate;
 
 mod canonical;
+mod container_names;
 
 mod files;
 mod tree;
 
+pub use container_names::ContainerNames;
 pub use files::{FileError, FileKind, Files, LocalFiles, Metadata, Request};
 pub use load::{
     FILE_NAMES, OVERRIDE_NAMES, Project, default_files, is_compose, load, project_name, split_command,

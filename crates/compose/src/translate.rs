@@ -118,6 +118,7 @@ pub fn translate(
         warnings: report.finish()?,
         obstacles: report.obstacles(),
         name: project.name.clone(),
+        names: crate::ContainerNames::new(Some(project), &context.namespace),
         directory: project.directory.clone(),
         namespace: context.namespace.clone(),
         objects: sets.into_declarations().chain(workloads).collect(),

@@ -95,8 +95,14 @@ pub struct Compose {
     /// Accepted for users of Compose: wharf pulls and builds one image at a time
     #[arg(long, hide = true, allow_negative_numbers = true)]
     parallel: Option<i32>,
-    /// Accepted for users of Compose: `deploy` always applies, unused resources stay, and all steps are shown
-    #[arg(long = "compatibility", aliases = ["all-resources", "verbose"], hide = true, action = ArgAction::Count)]
+    /// Accepted for users of Compose, with a note
+    #[arg(long, hide = true, overrides_with = "compatibility")]
+    pub compatibility: bool,
+    /// Accepted for users of Compose, with a note
+    #[arg(long, hide = true)]
+    pub all_resources: bool,
+    /// Accepted for users of Compose: all steps are shown
+    #[arg(long = "verbose", hide = true, action = ArgAction::Count)]
     implied: u8,
     #[command(subcommand)]
     pub verb: Option<ComposeVerb>,

@@ -71,6 +71,9 @@ pub struct Logs {
     /// The options that only `wharf compose` has.
     #[arg(skip)]
     pub style: super::compose::LogStyle,
+    /// Present if lines have the prefixes of Docker.
+    #[arg(skip)]
+    pub docker_names: Option<compose::ContainerNames>,
     #[arg(skip)]
     pub until: Option<Since>,
     #[command(flatten)]

@@ -207,7 +207,7 @@ impl Input {
         Err(help.into_iter().fold(failure, Failure::help))
     }
 
-    fn images(&self) -> BTreeSet<String> {
+    pub fn images(&self) -> BTreeSet<String> {
         let images = self.manifests.services().flat_map(|service| service.spec.template.images());
         images.map(|image| image.reference.clone()).collect()
     }

@@ -118,7 +118,7 @@ pub(super) async fn forward(
     let ended = tokio::select! {
         ended = receive_output(output, std::io::stdout()) => ended.map(ExitCode::from),
         // In raw mode, Ctrl-C is an ordinary key. Other signals must restore the terminal before the program ends.
-        code = async { Ok(signals::termination()?.await) }, if raw.is_some() => code,
+        code = async { Ok(signals::exit_code(signals::Endings::listen()?.next().await)) }, if raw.is_some() => code,
     };
     drop(raw);
     ended

@@ -6,6 +6,7 @@
 mod down;
 mod up;
 
+mod attached;
 mod command;
 mod images;
 mod lifecycle;
@@ -18,6 +19,9 @@ mod lists;
 
 mod containers;
 pub mod folder;
+mod leftovers;
+mod local_images;
+mod members;
 mod mounted;
 
 use std::{collections::BTreeSet, process::ExitCode};
@@ -41,7 +45,7 @@ use crate::{
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, projects},
-    output::{be_plain, be_quiet, print},
+    output::{be_plain, be_quiet, eprint, print},
 };
 
 /// The version of Compose whose commands `wharf compose` has. Scripts compare it with the one that they need.
@@ -131,6 +135,14 @@ fn set_output(args: &args::Compose) {
         Progress::Plain => be_plain(),
         Progress::Quiet => be_quiet(),
     }
+    if args.compatibility {
+        eprint(
+            "note: --compatibility changes nothing: `deploy` always applies, and names of containers have hyphens\n",
+        );
+    }
+    if args.all_resources {
+        eprint("note: --all-resources changes nothing: a volume is created when a service first uses it\n");
+    }
 }
 
 /// Scripts call `docker compose` without a command to find out whether it exists.
@@ -159,6 +171,7 @@ struct Project {
     files: ProjectFiles,
     /// `None` without files, or with invalid ones.
     loaded: Option<compose::Project>,
+    names: compose::ContainerNames,
     client: Client,
     services: Vec<ServiceView>,
     now: model::Timestamp,
@@ -177,21 +190,18 @@ impl Project {
         let mut client = connect(&global).await?;
         let status = query::status(&mut client, StatusQuery::namespace(&global.namespace)).await?;
         previews::note_expiry(&mut client, [global.namespace.clone()].into()).await;
-        Ok(Project { global, files, loaded, client, services: status.services, now: status.now })
-    }
-
-    /// Iterates over the names of the services in the files, in all profiles.
-    fn written_names(&self) -> impl Iterator<Item = &str> {
-        let maps = self
-            .loaded
-            .iter()
-            .flat_map(|project| project.root.get("services").into_iter().chain([&project.inactive]));
-        maps.flat_map(compose::Node::entries).map(|(name, _)| name)
-    }
-
-    /// Returns the name in the files, such as `my_db` for `my-db`.
-    fn written_name(&self, name: &Name) -> Option<&str> {
-        self.written_names().find(|written| compose::service_name(written).as_ref() == Some(name))
+        let mut names = compose::ContainerNames::new(loaded.as_ref(), &global.namespace);
+        for service in status.services.iter().map(|found| &found.service).filter(|_| loaded.is_none()) {
+            if let Some(origin) = Origin::of(service) {
+                names.add(
+                    origin.project,
+                    service.key.name.clone(),
+                    origin.written_name,
+                    origin.container_name,
+                );
+            }
+        }
+        Ok(Project { global, files, loaded, names, client, services: status.services, now: status.now })
     }
 
     /// Returns the deployed service that has a name, and the container if the name is that of a sidecar.
@@ -216,10 +226,16 @@ impl Project {
         }
     }
 
+    fn check_members(&self, named: &[Target], effect: members::Effect) -> Result<(), Failure> {
+        let mut services =
+            self.services.iter().map(|found| &found.service).filter(|service| service.run_of().is_none());
+        services.try_for_each(|service| members::check(&service.key.name, &service.spec, named, effect))
+    }
+
     /// Refuses names that neither the cluster nor the files have.
     async fn check_names(&mut self, targets: &[Target]) -> Result<(), Failure> {
         let is_unknown =
-            |target: &&Target| self.find(target).is_none() && self.written_name(&target.service).is_none();
+            |target: &&Target| self.find(target).is_none() && self.names.service(&target.service).is_none();
         match targets.iter().find(is_unknown) {
             Some(target) => {
                 Err(query::unknown_service(&mut self.client, &target.key(&self.global.namespace))

@@ -10,7 +10,8 @@ pub(super) mod start;
 use std::{process::ExitCode, time::Duration};
 
 use client::{
-    Client, exec_stream,
+    Client,
+    exec_stream::{self, ExecInput},
     levels::unsupported,
     query::{self, StatusQuery},
 };
@@ -18,19 +19,19 @@ use model::{
     Declaration, Halt, Mode, Mount, Name, ObjectKey, RunCause, RunNumber, ServiceKey, ServiceSpec, Trigger,
     volume_names::is_anonymous,
 };
-use proto::v1::{self, exec_settings::Lifetime, replica_selector::Replica};
+use proto::v1::{self, exec_input::Input, exec_settings::Lifetime, replica_selector::Replica};
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::{signal::unix::SignalKind, sync::watch, time::timeout};
 
 use self::binds::Bind;
 use super::{apply, cp, exec};
 use crate::{
     args::{self, Global},
     connect::connect,
-    exit::{Code, Failure, OrFail as _},
+    exit::{Failure, OrFail as _},
     lookup,
     output::report,
-    signals::{self, Signals},
+    signals::{self, Endings},
 };
 
 /// How long the removal of a run may delay the exit.
@@ -53,6 +54,8 @@ pub(super) struct Attached {
     pub tty: bool,
     pub stdin: bool,
     pub binds: Vec<Bind>,
+    /// Whether the first SIGINT or SIGTERM goes to the command, instead of ending the run.
+    pub forwards_signals: bool,
 }
 
 pub(super) enum Source {
@@ -71,30 +74,51 @@ pub async fn run(global: &Global, args: args::Run) -> Result<ExitCode, Failure> 
         None => temporary_job(&global.namespace, &args).map_err(exec::not_run)?,
     };
     let (command, binds) = (args.command(), Vec::new());
-    let wanted = Attached { source, command, settings, tty: args.tty, stdin: args.interactive, binds };
+    let wanted = Attached {
+        source,
+        command,
+        settings,
+        tty: args.tty,
+        stdin: args.interactive,
+        binds,
+        forwards_signals: false,
+    };
     attach(client, wanted).await.map_err(exec::not_run)
 }
 
 pub(super) async fn attach(client: &mut Client, wanted: Attached) -> Result<ExitCode, Failure> {
-    let mut interrupt = Signals::ctrl_c()?;
-    let terminated = signals::termination()?;
+    let mut signals = Endings::listen()?;
     let mut created = Created::Nothing;
+    let receiver = watch::Sender::new(None);
     let ended = tokio::select! {
-        ended = run_attached(client, wanted, &mut created) => ended,
-        () = interrupt.next() => Ok(Code::Interrupted.into()),
-        code = terminated => Ok(code),
+        ended = run_attached(client, wanted, &mut created, &receiver) => ended,
+        signal = last_signal(&mut signals, &receiver) => Ok(signals::exit_code(signal)),
     };
+    drop(receiver);
     // After a failure the cluster removes the run by itself, only later.
     let _ = timeout(CLEANUP_TIMEOUT, remove(client, created)).await;
     ended
+}
+
+/// Returns the signal that ends the run. `receiver` has the input of a started command that gets the first one.
+async fn last_signal(signals: &mut Endings, receiver: &watch::Sender<Option<ExecInput>>) -> SignalKind {
+    let first = signals.next().await;
+    let Some(input) = receiver.borrow().clone().filter(|_| first != SignalKind::hangup()) else {
+        return first;
+    };
+    // It waits behind input that the command has not read.
+    tokio::spawn(async move { input.send(Input::Signal(first.as_raw_value().unsigned_abs())).await });
+    report("the command gets the signal; another one kills it\n");
+    signals.next().await
 }
 
 async fn run_attached(
     client: &mut Client,
     wanted: Attached,
     created: &mut Created,
+    receiver: &watch::Sender<Option<ExecInput>>,
 ) -> Result<ExitCode, Failure> {
-    let Attached { source, command, mut settings, tty, stdin, binds } = wanted;
+    let Attached { source, command, mut settings, tty, stdin, binds, forwards_signals } = wanted;
     let (key, run) = match &source {
         Source::Service(key) => {
             let random = super::job::random_key()?;
@@ -125,7 +149,9 @@ async fn run_attached(
     let container = cp::Container::of_command(&start);
     let mut stream = exec::open(client, key.clone(), start, settings).await?;
     let copied = binds::copy_in(client, &container, &mut stream, binds).await?;
+    receiver.send_replace(forwards_signals.then(|| stream.input.clone()));
     let code = exec::forward(&mut stream, tty, stdin).await?;
+    receiver.send_replace(None);
     binds::copy_back(client, &container, copied).await?;
     drop(stream);
     // The run has ended with its command. A cancellation could replace its result.

@@ -12,6 +12,7 @@ use crate::LocalFiles;
 pub struct Translation {
     /// The name of the project under Docker.
     pub name: String,
+    pub names: crate::ContainerNames,
     pub directory: PathBuf,
     pub namespace: Name,
     /// Configs and secrets first, then services and jobs in the order of the files.

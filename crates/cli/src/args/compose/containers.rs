@@ -126,8 +126,11 @@ pub struct Run {
     /// Refused if the service publishes ports, which only replicas can do
     #[arg(short = 'P', long, hide = true)]
     pub service_ports: bool,
-    /// Accepted for users of Compose: the container is always removed, and pulls and builds are quiet
-    #[arg(long = "rm", aliases = ["quiet-pull", "quiet-build"], hide = true, action = ArgAction::Count)]
+    /// Remove the container at its end. Without this option, a note says that it is removed too
+    #[arg(long, overrides_with = "rm")]
+    pub rm: bool,
+    /// Accepted for users of Compose: pulls and builds are always quiet
+    #[arg(long = "quiet-pull", alias = "quiet-build", hide = true, action = ArgAction::Count)]
     implied: u8,
     /// Service of the project, and the arguments of its entrypoint (default: the command of the service)
     // One argument for both, because clap would take an option after the service for one of wharf.
@@ -172,6 +175,9 @@ pub struct LogStyle {
     /// Print lines without the name of their replica
     #[arg(long)]
     pub no_log_prefix: bool,
+    /// Whether the standard error of containers goes to that of wharf.
+    #[arg(skip)]
+    pub separates_streams: bool,
 }
 
 #[derive(Clone, Debug, ClapArgs)]

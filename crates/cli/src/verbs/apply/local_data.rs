@@ -162,6 +162,7 @@ mod tests {
             data_folders: Vec::new(),
             named_volumes: ["db", "cache", "new"].map(named).to_vec(),
             name: "shop".to_owned(),
+            names: compose::ContainerNames::new(None, &name("shop")),
             directory: "/shop".into(),
             sources: Default::default(),
             file_images: Default::default(),

@@ -27,6 +27,11 @@ const MAX_UNTRACKED: usize = 10;
 pub struct Origin {
     pub project: String,
     service: String,
+    /// The name in the files, if it differs, and the `container_name`. Commands without the files show them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub written_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container_name: Option<String>,
     pub folder: PathBuf,
     /// The path of the Git remote, followed by that of the folder in the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,6 +61,8 @@ impl Origin {
         Origin {
             project: project.name.clone(),
             service: String::new(),
+            written_name: None,
+            container_name: None,
             untracked: Vec::new(),
             volumes: Vec::new(),
             folder: project.directory.to_string_lossy().into_owned().into(),
@@ -87,8 +94,19 @@ impl Origin {
             .iter()
             .filter(|named| !named.is_external && mounted.contains(&&named.volume));
         let volumes = named.map(|named| named.volume.to_string()).collect();
-        serde_json::to_string(&Origin { service: service.to_string(), untracked, volumes, ..self.clone() })
-            .unwrap_or_default()
+        let origin = Origin {
+            service: service.to_string(),
+            written_name: project
+                .names
+                .service(service)
+                .filter(|name| *name != service.as_str())
+                .map(str::to_owned),
+            container_name: project.names.chosen(service),
+            untracked,
+            volumes,
+            ..self.clone()
+        };
+        serde_json::to_string(&origin).unwrap_or_default()
     }
 
     pub(super) fn is_in(&self, folder: &Path) -> bool {

@@ -21,7 +21,7 @@ use crate::{
     args::{self, Global, Tail},
     exit::{Code, Failure},
     lookup,
-    output::{clock, eprint, print_raw, report},
+    output::{clock, eprint, print_raw, report, write_raw},
 };
 
 pub async fn run(client: &mut Client, global: &Global, mut args: args::Logs) -> Result<Code, Failure> {
@@ -57,6 +57,7 @@ pub async fn follow_until<T>(
 struct Printer {
     style: Style,
     until_ns: u64,
+    separates_streams: bool,
     /// For each replica and container: the time of the last printed line, and the number of lines with that time.
     newest: HashMap<(u64, String), (u64, usize)>,
     /// Whether the lines begin with those that were printed before.
@@ -72,6 +73,7 @@ impl Printer {
             until_ns: args
                 .until
                 .map_or(u64::MAX, |until| until.moment(clock::now()).0.saturating_mul(1_000_000)),
+            separates_streams: args.style.separates_streams,
             newest: HashMap::new(),
             is_repeating: false,
             skips_others: false,
@@ -124,7 +126,13 @@ impl Printer {
                 true
             }
         };
-        if is_new && line.unix_ns < self.until_ns { print_raw(&self.style.render(line)) } else { Ok(()) }
+        if !is_new || line.unix_ns >= self.until_ns {
+            return Ok(());
+        }
+        match self.separates_streams && line.stream() == v1::OutputStream::Stderr {
+            true => write_raw(std::io::stderr().lock(), &self.style.render(line)),
+            false => print_raw(&self.style.render(line)),
+        }
     }
 }
 

@@ -33,6 +33,7 @@ pub(super) struct Style {
     /// Whether a single replica is selected. Its lines have no prefix, so that programs can parse them.
     one_replica: bool,
     container_named: bool,
+    docker_names: Option<compose::ContainerNames>,
     /// Whether the lines are those of an access log, which have the name of a node instead of a container.
     is_access_log: bool,
     /// Present if times are shown.
@@ -57,6 +58,7 @@ impl Style {
                 || args.replica.is_some()
                 || only.is_some_and(|only| only.slot.is_some()),
             container_named: args.style.no_log_prefix || args.container.is_some(),
+            docker_names: args.docker_names.clone().filter(|_| !args.style.no_log_prefix),
             is_access_log: args.access,
             clock: args.timestamps.then(|| Clock::at(clock::now())),
             colours: shows_colours() && !args.style.no_color,
@@ -71,6 +73,7 @@ impl Style {
         let is_main = line.container == "main" || self.container_named;
         let origin = match (self.one_replica, is_main) {
             _ if self.is_access_log => Some(line.container.clone()),
+            _ if self.docker_names.is_some() => self.docker_prefix(line),
             (true, true) => None,
             (true, false) => Some(line.container.clone()),
             (false, true) => Some(self.replica(line)),
@@ -101,6 +104,14 @@ impl Style {
             true => self.output.stream_item(&views::access_line(line, &self.service, namespace)),
             false => self.output.stream_item(&views::log_line(line, &self.service, namespace)),
         }
+    }
+
+    /// Returns the name of the container under Docker, which puts two spaces before the bar.
+    fn docker_prefix(&self, line: &v1::LogLine) -> Option<String> {
+        let names = self.docker_names.as_ref()?;
+        let sidecar = line.container.parse().ok().filter(|_| line.container != "main");
+        let service = line.service.as_ref().map_or(&self.service, |key| &key.name);
+        Some(format!("{} ", names.short(&sidecar.or(service.parse().ok())?, line.slot)))
     }
 
     /// Returns the name of the replica: `web.2`, or `shop/web.2` in another namespace.
@@ -134,6 +145,7 @@ mod tests {
             output: Output::Table,
             one_replica,
             container_named: false,
+            docker_names: None,
             is_access_log: false,
             clock: Some(Clock::utc(Timestamp(0))),
             colours: false,

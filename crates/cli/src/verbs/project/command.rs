@@ -9,7 +9,7 @@ use client::{exec_stream, levels::require_level};
 use model::FeatureLevel;
 use proto::v1::{self, exec_settings::Lifetime};
 
-use super::{Project, mounted};
+use super::{Project, containers, mounted};
 use crate::{
     args::{
         ProjectFiles, Variable,
@@ -25,7 +25,14 @@ use crate::{
 pub(super) async fn exec(mut project: Project, args: grammar::Exec) -> Result<ExitCode, Failure> {
     // The output belongs to the command.
     be_quiet();
-    let (target, sidecar) = project.resolve(args.index.of(args.target));
+    let (mut target, sidecar) = project.resolve(args.index.of(args.target));
+    if project.find(&target).is_none() && target.slot.is_none() {
+        // As under Docker, a container of `run` stands in for its service.
+        let wanted = Some(target.key(&project.global.namespace));
+        let run =
+            project.services.iter().find(|job| job.service.run_of() == wanted && !containers::has_ended(job));
+        target.service = run.map_or(target.service, |job| job.service.key.name.clone());
+    }
     let key = lookup::key(&mut project.client, &project.global, &target).await;
     let start = v1::ExecStart {
         container: args.container.or(sidecar),

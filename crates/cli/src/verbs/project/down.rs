@@ -2,19 +2,24 @@
 
 use std::{collections::BTreeSet, io::BufRead as _, time::Duration};
 
-use client::{Client, volumes};
+use client::{
+    Client,
+    levels::server_level,
+    query::{self, StatusQuery},
+    volumes,
+};
 use compose::Translation;
 use manifest::Manifests;
 use model::{
-    Declaration, Millis, Mode as Kind, Name, Service, ServiceDeclaration, ServiceKey,
+    Declaration, FeatureLevel, Millis, Mode as Kind, Name, Service, ServiceDeclaration,
     volume_names::is_anonymous,
 };
 use proto::v1;
 
 use super::{
-    Mode, Project, containers,
+    Mode, Project, containers, leftovers,
     lifecycle::{Containers, Keys},
-    run,
+    members::{self, Effect},
 };
 use crate::{
     args::{
@@ -44,7 +49,7 @@ struct Removal {
     values: Manifests,
     /// The volumes that `--volumes` deletes, unless services still use them.
     volumes: Vec<Name>,
-    images: Vec<String>,
+    images: Vec<v1::RemoveImageRequest>,
 }
 
 pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result<Code, Failure> {
@@ -69,7 +74,7 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
         volumes.for_each(|name| {
             say(format_args!("would delete volume {namespace}/{name}, unless it is in use"))
         });
-        removal.images.iter().for_each(|image| say(format_args!("would delete image {image}")));
+        removal.images.iter().for_each(|image| say(format_args!("would delete image {}", image.reference)));
         return Ok(Code::Done);
     }
     let mut objects = removal.values;
@@ -87,7 +92,9 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
     if code != Code::Done {
         return Ok(code);
     }
-    run::remove_leftovers(client, &namespace).await?;
+    // An earlier command may have begun the deletion of some.
+    await_deletions(client, &namespace, &removal.services, timeout).await?;
+    leftovers::remove(client, &namespace).await?;
     for found in volumes::list_again(client, Some(&namespace)).await?.volumes {
         let key = &found.volume.key;
         match (args.volumes && removal.volumes.contains(&key.name), found.users().first()) {
@@ -97,13 +104,8 @@ pub(super) async fn run(global: &Global, args: args::Down, mode: Mode) -> Result
             (false, Some(_)) => {}
         }
     }
-    for reference in removal.images {
-        let request = v1::RemoveImageRequest {
-            reference: reference.clone(),
-            node: None,
-            only_unused: true,
-            pulled_in: None,
-        };
+    for request in removal.images {
+        let reference = request.reference.clone();
         match client.remove_image(request).await {
             Ok(_) => say(format_args!("image {reference} deleted")),
             Err(status) if status.code() == tonic::Code::NotFound => {}
@@ -138,6 +140,9 @@ impl Removal {
         }
         let mut named = args.services.named.clone();
         if !named.is_empty() {
+            for service in input.manifests.services() {
+                members::check(&service.key.name, &service.spec, &named, Effect::Halts)?;
+            }
             named.iter_mut().for_each(|target| input.resolve_member(target));
             let keys = named.iter().map(|target| input.declared(target)).collect::<Result<_, _>>()?;
             let keys = Containers::read(client, [&input.namespace]).await?.with_dependents(keys);
@@ -160,11 +165,8 @@ impl Removal {
                 .is_some_and(|key| removal.services.contains(&key) || named.is_empty() && args.remove_orphans)
         });
         removal.services.extend(Vec::from_iter(runs.map(|job| job.key.clone())));
-        let is_removed = |build: &compose::Build| {
-            args.rmi.is_some_and(|which| which == RemovedImages::All || build.published.is_none())
-        };
-        for (namespace, build) in input.builds().filter(|(_, build)| is_removed(build)) {
-            removal.images.push(name_in_cluster(namespace, &build.image)?.to_string());
+        if let Some(which) = args.rmi {
+            removal.images = images_of(&input, which, server_level(client).await?)?;
         }
         // Services that stay may use the configs and secrets of the named ones.
         input.manifests.objects.retain(|object| object.as_service().is_none() && named.is_empty());
@@ -177,6 +179,7 @@ impl Removal {
             return Err(Failure::new("--rmi needs the files of the project; nothing was deleted")
                 .help("name them with -f"));
         }
+        project.check_members(&args.services.named, Effect::Halts)?;
         let name = projects::given_name(&project.files);
         let named =
             project.select(&args.services.named).iter().map(|found| found.service.key.clone()).collect();
@@ -204,6 +207,28 @@ impl Removal {
     }
 }
 
+/// Returns the requests of `--rmi`.
+fn images_of(
+    input: &Input,
+    which: RemovedImages,
+    level: FeatureLevel,
+) -> Result<Vec<v1::RemoveImageRequest>, Failure> {
+    let request =
+        |reference, pulled_in| v1::RemoveImageRequest { reference, node: None, only_unused: true, pulled_in };
+    let mut requests = Vec::new();
+    for (namespace, build) in input.builds() {
+        if which == RemovedImages::All || build.published.is_none() {
+            requests.push(request(name_in_cluster(namespace, &build.image)?.to_string(), None));
+        }
+    }
+    if which == RemovedImages::All && level >= FeatureLevel::COMPOSE_SEMANTICS {
+        requests.extend(
+            input.images().into_iter().map(|image| request(image, Some(input.namespace.to_string()))),
+        );
+    }
+    Ok(requests)
+}
+
 /// Returns the volumes that Compose would delete, unless they may be those of another project.
 ///
 /// Projects in one namespace can have volumes and services with the same names. So in a namespace that is not named
@@ -227,8 +252,8 @@ fn own_volumes(project: &Translation, deployed: &Deployed) -> Vec<Name> {
     names
 }
 
-/// Stops services before their deletion if their order or their time matters, because that stops all at once, with their
-/// own `stopGrace`. They run again if the deletion is refused.
+/// Stops services before their deletion if their order, their time or their hooks matter, because that stops all at once,
+/// with their own `stopGrace`. They run again if a hook fails, which may have been saving data, or if the deletion is refused.
 async fn stopped_for<T>(
     deletion: impl Future<Output = Result<T, Failure>>,
     mut client: Client,
@@ -237,17 +262,28 @@ async fn stopped_for<T>(
     grace: Option<Millis>,
 ) -> Result<T, Failure> {
     let mut containers = Containers::read(&mut client, [namespace]).await?;
-    if grace.is_none() && keys.iter().all(|key| containers.dependencies(key).is_disjoint(keys)) {
+    let has_hooks = keys.iter().any(|key| containers.has_pre_stop(key));
+    if !has_hooks && grace.is_none() && keys.iter().all(|key| containers.dependencies(key).is_disjoint(keys))
+    {
         return deletion.await;
     }
-    containers.limit(Some(
-        DEFAULT_TIMEOUT.max(Duration::from_millis(grace.unwrap_or_default().0).saturating_mul(2)),
-    ));
-    // After a timeout, the deletion reports the replicas that have not stopped.
-    if let Err(failure) = containers.stop(keys, grace).await {
-        apply::warn_of(&[format!("the services stop all at once: {}", failure.error().message)]);
-    }
-    let deleted = deletion.await;
+    // Nodes limit the time of hooks, and their results decide.
+    let limit = DEFAULT_TIMEOUT.max(Duration::from_millis(grace.unwrap_or_default().0).saturating_mul(2));
+    containers.limit((!has_hooks).then_some(limit));
+    let deleted = match containers.stop(keys, grace).await {
+        Ok(Code::FailedAndPaused | Code::DeadlinePassed) if has_hooks => {
+            Err(Failure::new("nothing was deleted, because a `pre_stop` command has not succeeded")
+                .help("`wharf compose kill` stops the services without their hooks"))
+        }
+        Ok(Code::Interrupted) => Err(Failure::new("nothing was deleted").code(Code::Interrupted)),
+        // After a timeout, the deletion reports the replicas that have not stopped.
+        Ok(_) => deletion.await,
+        Err(failure) if has_hooks => Err(failure),
+        Err(failure) => {
+            apply::warn_of(&[format!("the services stop all at once: {}", failure.error().message)]);
+            deletion.await
+        }
+    };
     if deleted.is_err() && containers.resume(keys).await.is_err() {
         apply::warn_of(&["services may be stopped; `wharf compose start` starts them"]);
     }
@@ -266,8 +302,24 @@ pub(super) async fn delete_services(
     let request = v1::DeleteRequest { services: keys.iter().map(Into::into).collect(), ..Default::default() };
     let stopping = client.clone();
     stopped_for(async { Ok(client.delete(request).await?) }, stopping, namespace, keys, None).await?;
-    let targets = keys.iter().map(|key: &ServiceKey| WaitTarget::Gone { service: key.clone() }).collect();
-    match wait::interruptible(client, targets, DEFAULT_TIMEOUT).await? {
+    await_gone(client, keys.clone(), DEFAULT_TIMEOUT).await
+}
+
+async fn await_deletions(
+    client: &mut Client,
+    namespace: &Name,
+    keys: &Keys,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let present = query::status(client, StatusQuery::namespace(namespace)).await?.services;
+    let ending = present.into_iter().filter(|found| found.service.deleting_since.is_some());
+    let left = keys & &ending.map(|found| found.service.key).collect();
+    if left.is_empty() { Ok(()) } else { await_gone(client, left, timeout).await }
+}
+
+async fn await_gone(client: &mut Client, keys: Keys, timeout: Duration) -> Result<(), Failure> {
+    let targets = keys.into_iter().map(|service| WaitTarget::Gone { service }).collect();
+    match wait::interruptible(client, targets, timeout).await? {
         Code::Done => Ok(()),
         code => Err(Failure::new("the services are not deleted yet").code(code)),
     }
@@ -296,6 +348,7 @@ pub(super) async fn delete_with_anonymous_volumes(
 pub(super) async fn remove(mut project: Project, args: grammar::Remove) -> Result<Code, Failure> {
     project.check_names(&args.services.named).await?;
     let named = &args.services.named;
+    project.check_members(named, Effect::Halts)?;
     let whole = named.is_empty().then(|| project.whole(false)).transpose()?;
     let is_meant = |service: &Service| match &whole {
         Some(whole) => whole.contains(&service.key),

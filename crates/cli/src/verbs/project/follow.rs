@@ -3,17 +3,17 @@
 use std::{process::ExitCode, time::Duration};
 
 use client::{Client, query::StatusQuery, status::ServiceView, watch::StatusWatch};
-use model::{ServiceKey, Timestamp};
+use model::{ServiceKey, Timestamp, Trigger};
 
 use super::{Mode, Project, containers, down};
 use crate::{
-    args::{self, Output, compose as grammar},
+    args::{self, Global, Output, compose as grammar},
     exit::{Code, Failure},
     output::{
         clock::{self, Clock},
         print, say,
     },
-    verbs::{events, logs},
+    verbs::{apply::warn_of, events, logs},
 };
 
 /// The most events that a server returns.
@@ -42,9 +42,12 @@ pub(super) async fn until_ended(client: &Client, keys: &[ServiceKey]) -> Result<
 pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Code, Failure> {
     let mut own = args::Logs { style: args.style, until: args.until, ..args.own };
     let named = std::mem::take(&mut own.targets);
+    let is_own_spelling = own.replica.is_some()
+        || named.iter().any(|target| target.slot.is_some() || target.namespace.is_some());
+    own.docker_names = (!is_own_spelling).then(|| project.names.clone());
     // As under Docker, a service without containers has no lines.
     let is_absent =
-        |target: &&_| project.find(target).is_none() && project.written_name(&target.service).is_some();
+        |target: &&_| project.find(target).is_none() && project.names.service(&target.service).is_some();
     for target in named.iter().filter(|target| !is_absent(target)) {
         let (target, sidecar) = project.resolve(args.index.of(target.clone()));
         own.container = own.container.or(sidecar.filter(|_| named.len() == 1));
@@ -52,6 +55,24 @@ pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Co
     }
     if own.targets.is_empty() && (!named.is_empty() || project.services.is_empty()) {
         return Ok(Code::Done);
+    }
+    let is_plain = !(own.previous || own.access)
+        && own.run.is_none()
+        && own.revision.is_none()
+        && own.selector.labels.is_empty();
+    if is_plain && !is_own_spelling && own.container.is_none() && project.services.iter().any(has_ended_run) {
+        if named.is_empty() {
+            let has_logs = |found: &&ServiceView| {
+                !found.service.spec.is_job() || found.service.runs.own().next().is_some()
+            };
+            own.targets.extend(
+                project.services.iter().filter(has_logs).map(|found| found.service.key.name.clone().into()),
+            );
+        }
+        print_ended_jobs(&mut project.client, &project.global, &project.services, &mut own).await?;
+        if own.targets.is_empty() {
+            return Ok(Code::Done);
+        }
     }
     let followed = project.select(&own.targets);
     own.follow &= followed.is_empty() || own.access || !followed.iter().copied().all(containers::has_ended);
@@ -62,6 +83,37 @@ pub(super) async fn logs(mut project: Project, args: grammar::Logs) -> Result<Co
     let watching = project.client.clone();
     logs::follow_until(&mut project.client, &project.global, own, until_ended(&watching, &keys)).await?;
     Ok(Code::Done)
+}
+
+/// Prints the last runs of the jobs of deploys, and removes these from the targets. Their replicas are gone, so a request
+/// for several services has none of their lines.
+pub(super) async fn print_ended_jobs(
+    client: &mut Client,
+    global: &Global,
+    services: &[ServiceView],
+    lines: &mut args::Logs,
+) -> Result<(), Failure> {
+    for job in services.iter().filter(|found| has_ended_run(found)) {
+        let targets =
+            Vec::from_iter(lines.targets.extract_if(.., |target| target.service == job.service.key.name));
+        let is_only_target = lines.targets.is_empty();
+        if targets.is_empty() {
+            continue;
+        }
+        match logs::run(client, global, args::Logs { targets, follow: false, ..lines.clone() }).await {
+            // Its node may be gone, which must not hide the other services.
+            Err(failure) if !is_only_target && failure.exit_code() != Code::Done => {
+                warn_of(&[&failure.error().message])
+            }
+            printed => drop(printed?),
+        }
+    }
+    Ok(())
+}
+
+fn has_ended_run(found: &ServiceView) -> bool {
+    let is_of_deploys = found.service.spec.mode.as_job().is_some_and(|job| job.trigger == Trigger::Change);
+    is_of_deploys && found.service.runs.own().next_back().is_some_and(|run| run.end.is_some())
 }
 
 pub(super) async fn events(mut project: Project, args: grammar::Events) -> Result<Code, Failure> {

@@ -18,7 +18,7 @@ use client::{
 use model::{FeatureLevel, Instruction, Millis, Name, Operation, Phase, RevisionNumber, ServiceKey, Slot};
 use proto::v1;
 
-use super::Project;
+use super::{Project, members::Effect, mounted};
 use crate::{
     args::{
         Waiting,
@@ -39,10 +39,11 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 pub type Keys = BTreeSet<ServiceKey>;
 
 pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, Failure> {
+    check_differences(&mut project, &verb).await?;
     let mut named = Vec::new();
     for target in verb.targets() {
         // As under Docker, a service of the files without containers is no error.
-        if project.find(target).is_some() || project.written_name(&target.service).is_none() {
+        if project.find(target).is_some() || project.names.service(&target.service).is_none() {
             let (target, _) = project.resolve(target.clone());
             named.push(lookup::key(&mut project.client, &project.global, &target).await);
         }
@@ -94,6 +95,22 @@ pub(super) async fn run(mut project: Project, verb: Lifecycle) -> Result<Code, F
         Lifecycle::Unpause { .. } => containers.set_paused(&chosen, Operation::Resume).await?,
     };
     Ok(if code == Code::Done { code } else { Code::UsageOrConnection })
+}
+
+/// Says where the result will differ from that under Docker, or refuses the command.
+async fn check_differences(project: &mut Project, verb: &Lifecycle) -> Result<(), Failure> {
+    let (effect, reads_files) = match verb {
+        Lifecycle::Start { .. } | Lifecycle::Restart { .. } => (Effect::Starts, true),
+        Lifecycle::Unpause { .. } => (Effect::Starts, false),
+        Lifecycle::Stop { .. } | Lifecycle::Pause { .. } => (Effect::Halts, false),
+        // Other signals make programs read their configuration again.
+        Lifecycle::Kill { signal, .. } => (Effect::Halts, *signal != SIGKILL),
+    };
+    project.check_members(verb.targets(), effect)?;
+    if reads_files {
+        mounted::warn_of_changes(project, verb.targets()).await;
+    }
+    Ok(())
 }
 
 async fn restart(
@@ -183,6 +200,14 @@ impl<'a> Containers<'a> {
         self.all.get(key).map(|found| found.service.revision)
     }
 
+    /// Whether a stop of a service runs a hook.
+    pub fn has_pre_stop(&self, key: &ServiceKey) -> bool {
+        let running =
+            self.all.get(key).filter(|found| found.service.instruction.operation != Operation::Kill);
+        let mut all = running.into_iter().flat_map(|found| found.service.spec.template.containers());
+        all.any(|container| !container.pre_stop.is_empty())
+    }
+
     pub fn dependencies(&self, key: &ServiceKey) -> Keys {
         let known = self.all.get(key).into_iter().flat_map(|found| found.service.dependencies());
         known.filter(|other| self.all.contains_key(other)).collect()
@@ -230,7 +255,10 @@ impl<'a> Containers<'a> {
             (Instruction { grace, ..Instruction::of(Operation::Stop) }, Code::Done);
         for wave in self.waves(chosen, |key| self.dependencies(key)).into_iter().rev() {
             let active = Vec::from_iter(wave.into_iter().filter(|key| !has_finished(&self.all[key])));
-            worst = worst.worse(self.instruct(active, instruction).await?);
+            match self.instruct(active, instruction).await? {
+                code @ (Code::Interrupted | Code::FailedAndPaused) => return Ok(code),
+                code => worst = worst.worse(code),
+            }
         }
         Ok(worst)
     }
@@ -248,6 +276,9 @@ impl<'a> Containers<'a> {
                 code => code,
             };
             if code != Code::Done {
+                eprint(
+                    "note: services that come later in the order were not started; repeat the command for them\n",
+                );
                 return Ok(code);
             }
         }

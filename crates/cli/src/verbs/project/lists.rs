@@ -1,6 +1,9 @@
 //! The commands of `wharf compose` that list things: `ps`, `top`, `stats`, `port`, `images`, `volumes` and `ls`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use clap::ValueEnum as _;
 use client::{
@@ -49,7 +52,7 @@ pub(super) async fn ps(mut project: Project, args: grammar::Ps) -> Result<Code, 
         }
         false => states.contains(&container.state),
     });
-    listed.retain(|container| args.orphans || project.written_name(&container.member()).is_some());
+    listed.retain(|container| args.orphans || project.names.service(&container.member()).is_some());
     let text = match &args.format {
         _ if args.services => {
             lines(BTreeSet::from_iter(listed.iter().map(|container| service_name(&project, container))))
@@ -60,7 +63,7 @@ pub(super) async fn ps(mut project: Project, args: grammar::Ps) -> Result<Code, 
             format
                 .render(&records, &["Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports"])?
         }
-        None => table(&listed, project.now),
+        None => table(&project, &listed),
     };
     print(&text).map(|()| Code::Done)
 }
@@ -88,19 +91,21 @@ fn named_containers<'a>(project: &'a Project, targets: &[Target]) -> Vec<Contain
     all
 }
 
-/// Returns the table of `wharf ps` with Docker's status, in which scripts look for `Up` and `healthy`.
-fn table(listed: &[Container<'_>], now: Timestamp) -> String {
-    let (mut present, gone): (Vec<_>, Vec<_>) =
-        listed.iter().partition(|container| container.replica.is_some());
-    present.dedup_by_key(|container| container.replica.map(|view| view.replica.id));
+/// Returns the table of `wharf ps` with Docker's columns at its end, in which scripts look for names, `Up` and ports.
+fn table(project: &Project, listed: &[Container<'_>]) -> String {
+    let (present, gone): (Vec<_>, Vec<_>) = listed.iter().partition(|container| container.replica.is_some());
     let replicas = Vec::from_iter(present.iter().filter_map(|container| container.replica));
-    let mut table = tables::replicas(&replicas, &Clock::at(now), Width::Normal);
+    let mut table = tables::replicas(&replicas, &Clock::at(project.now), Width::Normal);
     for container in &gone {
         let state = if container.exit_code == Some(0) { "completed" } else { "failed" };
         table.push([slot_name(container), container.service.service.revision.to_string(), state.to_owned()]);
     }
+    let rows = || present.iter().chain(&gone);
     table
-        .with_column("STATUS", present.iter().chain(&gone).map(|container| status(container, now)))
+        .with_column("CONTAINER", rows().map(|container| docker_name(project, container)))
+        .with_column("IMAGE", rows().map(|container| container.spec.image.reference.clone()))
+        .with_column("STATUS", rows().map(|container| status(container, project.now)))
+        .with_column("PORTS", rows().map(|container| ports(container)))
         .to_string()
 }
 
@@ -110,25 +115,15 @@ fn slot_name(container: &Container<'_>) -> String {
 
 fn service_name(project: &Project, container: &Container<'_>) -> String {
     let member = container.member();
-    project.written_name(&member).unwrap_or(member.as_str()).to_owned()
+    project.names.service(&member).unwrap_or(member.as_str()).to_owned()
 }
 
 /// Returns the name of a container under Docker.
 fn docker_name(project: &Project, container: &Container<'_>) -> String {
     if container.service.service.run_of().is_some() {
-        return format!("{}-{}", project_name(project), container.service.service.key.name);
+        return format!("{}-{}", project.names.project(), container.service.service.key.name);
     }
-    let service = service_name(project, container);
-    let chosen = project
-        .loaded
-        .as_ref()
-        .and_then(|files| files.root.at(&["services", &service, "container_name"])?.text());
-    let usual = || format!("{}-{service}-{}", project_name(project), container.slot);
-    chosen.map_or_else(usual, str::to_owned)
-}
-
-fn project_name(project: &Project) -> &str {
-    project.loaded.as_ref().map_or(project.global.namespace.as_str(), |files| &files.name)
+    project.names.full(&container.member(), container.slot)
 }
 
 /// Returns Docker's description of a state, such as `Up 5m (healthy)`.
@@ -156,9 +151,25 @@ fn state_name(state: State) -> String {
 /// Iterates over the published ports of a container's replica, each with its address and its number on the nodes.
 fn published<'a>(container: &Container<'a>) -> impl Iterator<Item = (&'a Port, String, u16)> + use<'a> {
     let ports = container.service.service.spec.template.ports.iter();
-    ports.filter_map(|port| {
-        Some((port, port.address.map_or("0.0.0.0".to_owned(), display::host), port.publish?))
-    })
+    ports.filter_map(|port| Some((port, host(port), port.publish?)))
+}
+
+/// Returns a text such as `0.0.0.0:8080->80/tcp, 9000-9005/udp`.
+fn ports(container: &Container<'_>) -> String {
+    let range = |ports: RangeInclusive<u16>| match ports.len() {
+        1 => ports.start().to_string(),
+        _ => format!("{}-{}", ports.start(), ports.end()),
+    };
+    let text = |port: &Port| {
+        let outside = port.published().map(|numbers| format!("{}:{}->", host(port), range(numbers)));
+        format!("{}{}/{}", outside.unwrap_or_default(), range(port.numbers()), port.protocol)
+    };
+    let open = container.service.service.spec.template.ports.iter().filter(|_| container.is_active());
+    Vec::from_iter(open.map(text)).join(", ")
+}
+
+fn host(port: &Port) -> String {
+    port.address.map_or("0.0.0.0".to_owned(), display::host)
 }
 
 /// Returns the fields that `docker compose ps --format` has.
@@ -166,12 +177,20 @@ fn record(project: &Project, container: &Container<'_>) -> Json {
     let (name, spec) = (docker_name(project, container), container.spec);
     let created =
         container.replica.map_or(container.service.service.created_at, |view| view.replica.created_at);
-    let ports = published(container)
-        .map(|(port, host, number)| format!("{host}:{number}->{}/{}", port.port, port.protocol));
-    let publishers = published(container).map(|(port, host, number)| {
-        json!({ "URL": host, "TargetPort": port.port, "PublishedPort": number, "Protocol": port.protocol.to_string() })
+    let publishers = container.service.service.spec.template.ports.iter().map(|port| {
+        json!({
+            "URL": port.publish.map(|_| host(port)).unwrap_or_default(),
+            "TargetPort": port.port,
+            "PublishedPort": port.publish.unwrap_or(0),
+            "Protocol": port.protocol.to_string(),
+        })
     });
     let labels = container.service.service.labels.iter().map(|(key, value)| format!("{key}={value}"));
+    let labels = labels.chain([
+        format!("com.docker.compose.container-number={}", container.slot),
+        format!("com.docker.compose.project={}", project.names.project()),
+        format!("com.docker.compose.service={}", service_name(project, container)),
+    ]);
     let words = spec.command.iter().chain(&spec.args).flatten().cloned();
     json!({
         "Command": Vec::from_iter(words).join(" "),
@@ -183,8 +202,8 @@ fn record(project: &Project, container: &Container<'_>) -> Json {
         "Labels": Vec::from_iter(labels).join(","),
         "Name": name,
         "Names": name,
-        "Ports": Vec::from_iter(ports).join(", "),
-        "Project": project_name(project),
+        "Ports": ports(container),
+        "Project": project.names.project(),
         "Publishers": Vec::from_iter(publishers),
         "RunningFor": format!("{} ago", Clock::at(project.now).age(created)),
         "Service": service_name(project, container),

@@ -11,7 +11,7 @@ use client::{
     deploy::{Deployment, Ownership},
     text::shell_word,
 };
-use model::{Mount, MountedValues, ReplicaTemplate, ServiceKey};
+use model::{Mount, MountedValues, ReplicaTemplate, Service, ServiceKey};
 use proto::v1;
 
 use super::Project;
@@ -37,12 +37,7 @@ pub(super) async fn check_exec(
     };
     let key = target.key(&project.global.namespace);
     let named = [Target::from(key.name.clone())];
-    let has_sources = running
-        .mounts()
-        .any(|mount| mount.has_files() || mount.volume().is_some_and(compose::is_folder_volume));
-    let input = (has_sources && project.loaded.is_some())
-        .then(|| manifests::translate_if_valid(&project.global, &project.files, &named));
-    let Some(mut input) = input.flatten() else { return Ok(()) };
+    let Some(mut input) = translate(project, [&running], &named) else { return Ok(()) };
     if input.select(&named, Dependencies::Omitted).is_err() {
         return Ok(());
     }
@@ -59,14 +54,54 @@ pub(super) async fn check_exec(
             }
         }
         if is_sent {
-            warn_of(&[format!(
-                "{} has changes that are not deployed; the command sees the earlier files at {mount}",
-                shown(source)
-            )]);
+            warn_of_change(&key, mount, source);
         }
     }
-    note_outputs(&input, &key, &start.command);
+    note_outputs(&input, &key, Some(&start.command));
     Ok(())
+}
+
+/// Warns about the changed files that these services, or all, lack. Only a new replica can get them.
+pub(super) async fn warn_of_changes(project: &mut Project, named: &[Target]) {
+    let services = Vec::from_iter(project.select(named).into_iter().map(|found| found.service.clone()));
+    let Some(whole) = translate(project, services.iter().map(|service| &service.spec.template), named) else {
+        return;
+    };
+    for Service { key, spec, .. } in &services {
+        let mut input = whole.clone();
+        if sources(&whole, key).next().is_none()
+            || input.select(&[key.name.clone().into()], Dependencies::Omitted).is_err()
+        {
+            continue;
+        }
+        let changed = changed_targets(&mut project.client, &input, &spec.template).await;
+        for (mount, source) in
+            sources(&input, key).filter(|(mount, _)| changed.iter().any(|target| target == mount))
+        {
+            warn_of_change(key, mount, source);
+        }
+    }
+}
+
+fn warn_of_change(key: &ServiceKey, mount: &str, source: &Path) {
+    let (name, source) = (&key.name, shown(source));
+    warn_of(&[format!(
+        "{source} has changes that are not deployed, so {name} has the earlier files at {mount}; \
+         `wharf compose up -d {name}` deploys them"
+    )]);
+}
+
+/// Reads the files of the project, unless none of these templates mounts any.
+fn translate<'a>(
+    project: &Project,
+    running: impl IntoIterator<Item = &'a ReplicaTemplate>,
+    named: &[Target],
+) -> Option<Input> {
+    let mut mounts = running.into_iter().flat_map(ReplicaTemplate::mounts);
+    let has_sources =
+        mounts.any(|mount| mount.has_files() || mount.volume().is_some_and(compose::is_folder_volume));
+    (has_sources && project.loaded.is_some())
+        .then(|| manifests::translate_if_valid(&project.global, &project.files, named))?
 }
 
 fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {
@@ -78,8 +113,9 @@ fn outdated(key: &ServiceKey, path: &str, local: &Path) -> Failure {
     .help(format!("deploy it with `wharf compose up -d {name}`, or copy it with `{copy}`"))
 }
 
-/// Says where the files stay that a command may write to a folder of the project.
-pub(super) fn note_outputs(input: &Input, key: &ServiceKey, command: &[String]) {
+/// Says where the files stay that a command may write to a folder of the project. With its words, only for the
+/// folders in which they name a new file.
+pub(super) fn note_outputs(input: &Input, key: &ServiceKey, command: Option<&[String]>) {
     let own = input.manifests.services().filter(|service| service.key == *key);
     let mounts = Vec::from_iter(own.flat_map(|service| service.spec.template.mounts()));
     for (target, source) in sources(input, key) {
@@ -87,9 +123,8 @@ pub(super) fn note_outputs(input: &Input, key: &ServiceKey, command: &[String]) 
             Mount::Volume { name, read_only: false, .. } if mount.target() == target => Some(name),
             _ => None,
         });
-        if let Some(volume) =
-            volume.filter(|_| named_paths(command, target, source).any(|(_, local)| !local.exists()))
-        {
+        let names_new_file = |words| named_paths(words, target, source).any(|(_, local)| !local.exists());
+        if let Some(volume) = volume.filter(|_| !source.is_file() && command.is_none_or(names_new_file)) {
             warn_of(&[format!(
                 "files that the command writes to {target} do not reach {}; `wharf volume cp {}/{volume} . FOLDER` fetches them",
                 shown(source),

@@ -3,24 +3,30 @@
 //! The service's declaration is not changed. The container belongs to a temporary job with the service's template, which has
 //! its own copies of the configs and secrets. [`Service::RUN_OF`] gives the job the service's access to others.
 
-use std::{collections::BTreeMap, path::Path, process::ExitCode};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    process::ExitCode,
+    time::Duration,
+};
 
 use client::{
     Client,
     deploy::Ownership,
     levels::{server_level, unsupported},
-    query::{self, StatusQuery},
-    value_sets,
 };
 use model::{
-    Declaration, EnvValue, FeatureLevel, JobSpec, Millis, Mode as Kind, Mount, Name, ObjectKey, RunResult,
-    SecretBytes, Service, ServiceDeclaration, ServiceKey, ServiceSpec, TextPart, TextTemplate, Trigger,
-    ValueRef, ValueSetDeclaration, ValueSetKey, ValueSetKind, Version, Volume, volume_names::is_anonymous,
+    ContainerSpec, Declaration, EnvValue, FeatureLevel, JobSpec, Mode as Kind, Mount, Name, SecretBytes,
+    Service, ServiceDeclaration, ServiceKey, ServiceSpec, TextPart, TextTemplate, Trigger, ValueRef,
+    ValueSetDeclaration, ValueSetKey, ValueSetKind, Version, Volume, volume_names::is_anonymous,
 };
 use proto::v1;
+use tokio::time::timeout;
 
 use super::{
-    Mode, command, mounted,
+    Mode, command,
+    leftovers::{self, COPY_FOR},
+    mounted,
     up::{self, Dialect},
 };
 use crate::{
@@ -32,18 +38,15 @@ use crate::{
     connect::connect,
     exit::{Failure, OrFail as _},
     manifests::{self, Dependencies, Input},
-    output::{be_quiet, print},
+    output::{be_quiet, print, report},
     verbs::{
-        apply, job,
+        apply, exec, job,
         run::{self, Attached, Source, binds::Bind},
     },
 };
 
-/// The annotation of a copied config or secret, with the name of its job.
-const COPY_FOR: &str = "wharf/copy-for";
-
-/// How long the job of `run -d` remains after its success, so that its result can be read.
-const DETACHED_JOB_KEPT: Millis = Millis::from_secs(3_600);
+/// How long the removal of anonymous volumes may delay the exit.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(
     global: &Global,
@@ -53,8 +56,9 @@ pub(super) async fn run(
     // The output belongs to the command.
     be_quiet();
     let target = args.service().map_err(Failure::new)?;
+    exec::check_terminal(args.streams.tty && args.streams.interactive && !args.streams.detach)?;
     let mut input = manifests::read_project_for(global, &files, std::slice::from_ref(&target))?;
-    let key = input.declared(&target)?;
+    let key = own_key(&input, &target)?;
     input.pull(args.pull);
     let (volumes, binds) = read_volumes(&args.volumes, &input)?;
     let mut settings = command::settings(&files, args.process.clone())?;
@@ -72,11 +76,19 @@ pub(super) async fn run(
         ]);
         return run::attach(
             client,
-            Attached { source: Source::Service(key), command, settings, tty, stdin, binds },
+            Attached {
+                source: Source::Service(key),
+                command,
+                settings,
+                tty,
+                stdin,
+                binds,
+                forwards_signals: false,
+            },
         )
         .await;
     }
-    remove_leftovers(client, &key.namespace).await?;
+    leftovers::remove(client, &key.namespace).await?;
     deploy_dependencies(client, input.clone(), &key, &args).await?;
 
     input.select(std::slice::from_ref(&target), Dependencies::Omitted)?;
@@ -97,14 +109,10 @@ pub(super) async fn run(
         )
         .await?;
     }
-    mounted::note_outputs(&input, &key, args.command());
+    mounted::note_outputs(&input, &key, None);
     let mut job = job_of(&input, &key, &args)?;
     job.annotations
         .extend(ownership.origins.get(&key).map(|origin| (Volume::ORIGIN.to_owned(), origin.clone())));
-    // The files of an anonymous volume last as long as those of the container.
-    let is_replaced =
-        |mount: &Mount| args.volumes.iter().any(|text| text.trim_end_matches('/') == mount.target());
-    job.spec.template.main.mounts.retain(|mount| !is_replaced(mount));
     mount(&mut job, volumes, &binds)?;
     let mut declarations = copy_values(&input, &mut job);
     if args.streams.detach {
@@ -118,13 +126,36 @@ pub(super) async fn run(
         declarations.extend(fix_command(&mut job, command, settings)?);
         return detach(client, job, declarations).await;
     }
+    let has_volumes = job.spec.template.volumes().into_iter().any(leftovers::is_volume_of_run);
     let job_key = job.key.clone();
     declarations.push(Declaration::Service(job));
-    run::attach(
+    if !args.rm {
+        report("note: the container is removed at its end, as with --rm\n");
+    }
+    let source = Source::Job(job_key.clone(), declarations);
+    let ended = run::attach(
         client,
-        Attached { source: Source::Job(job_key, declarations), command, settings, tty, stdin, binds },
+        Attached { source, command, settings, tty, stdin, binds, forwards_signals: true },
     )
-    .await
+    .await;
+    if has_volumes {
+        // The next `run` or `down` removes what is left.
+        let _ = timeout(REMOVAL_TIMEOUT, leftovers::remove_after(client, job_key)).await;
+    }
+    ended
+}
+
+fn own_key(input: &Input, target: &Target) -> Result<ServiceKey, Failure> {
+    let mut owner = target.clone();
+    input.resolve_member(&mut owner);
+    let (name, owner) = (&target.service, &owner.service);
+    if name != owner {
+        return Err(Failure::new(format!(
+            "{name} is part of {owner}, whose network a new container cannot join"
+        ))
+        .help(format!("use `wharf compose exec {name}`")));
+    }
+    input.declared(target)
 }
 
 /// Deploys the services that one depends on as `compose up` would, and waits for their conditions.
@@ -151,13 +182,7 @@ async fn deploy_dependencies(
     if !up::deploy(client, input, &up, Dialect::Compose, Mode::Apply).await?.is_deployed() && is_required {
         return Err(failed());
     }
-    let is_awaited =
-        |name: &&Name| !spec.depends_on_start.contains(name) && !spec.depends_on_optional.contains(name);
-    let awaited = spec
-        .depends_on
-        .iter()
-        .filter(is_awaited)
-        .map(|name| ServiceKey { name: name.clone(), ..key.clone() });
+    let awaited = up::required_health(key, &spec);
     let mut containers = super::lifecycle::Containers::read(client, [&key.namespace]).await?;
     containers.await_health(awaited.collect()).await?.is_deployed().then_some(()).ok_or_else(failed)
 }
@@ -174,15 +199,11 @@ fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Servic
         .help("add --name NAME instead, and use `wharf port-forward NAME PORT`"));
     }
     run::warn_of_own_volumes(key, spec);
-    for mount in spec.template.main.mounts.iter().filter(|mount| mount.volume().is_some_and(is_anonymous)) {
-        apply::warn_of(&[format!(
-            "the command runs without an anonymous volume at {}; named ones are mounted",
-            mount.target()
-        )]);
-    }
     let mut template = spec.template.clone();
+    renew_anonymous_volumes(&mut template.main, &args.volumes)?;
     template.reduce_to_one_command();
     (template.pre_deploy, template.restart, template.main.health) = Default::default();
+    template.main.open_input = args.streams.detach && args.streams.interactive;
     let normal = |name: &String| name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned();
     let capabilities = &mut template.main.capabilities;
     capabilities.add.retain(|name| !args.cap_drop.iter().any(|dropped| normal(dropped) == *name));
@@ -210,6 +231,28 @@ fn job_of(input: &Input, key: &ServiceKey, args: &grammar::Run) -> Result<Servic
         expects: Some(Version::default()),
         ..ServiceDeclaration::new(ServiceKey { name, ..key.clone() }, spec)
     })
+}
+
+/// Gives a command anonymous volumes of its own, with the files of the image.
+fn renew_anonymous_volumes(main: &mut ContainerSpec, options: &[String]) -> Result<(), Failure> {
+    let of_service =
+        main.mounts.iter().filter(|mount| mount.volume().is_some_and(is_anonymous)).map(Mount::target);
+    let of_options = options.iter().filter(|text| !text.contains(':')).map(|text| text.trim_end_matches('/'));
+    let targets = BTreeSet::from_iter(of_service.chain(of_options).map(str::to_owned));
+    main.mounts.retain(|mount| !targets.contains(mount.target()));
+    for target in targets {
+        main.mounts.push(shared_mount(leftovers::new_volume_name()?, target, false));
+    }
+    Ok(())
+}
+
+/// A command gets only shared volumes.
+fn shared_mount(volume: Name, target: String, is_read_only: bool) -> Mount {
+    let mut mount = Mount::of_volume(volume, target);
+    if let Mount::Volume { read_only, shared, .. } = &mut mount {
+        (*read_only, *shared) = (is_read_only, true);
+    }
+    mount
 }
 
 /// Returns a name with a suffix, shortened in the middle if it would be too long.
@@ -347,11 +390,7 @@ fn read_volumes(texts: &[String], input: &Input) -> Result<(Vec<Mount>, Vec<Bind
                 .find(|named| named.docker_name.as_deref() == Some(source))
                 .map(|named| named.volume.clone());
             let name = known.or_else(|| model::volume_names::label(source)).ok_or_else(invalid)?;
-            let mut mount = Mount::of_volume(name, target);
-            if let Mount::Volume { read_only, shared, .. } = &mut mount {
-                (*read_only, *shared) = (is_read_only, true);
-            }
-            volumes.push(mount);
+            volumes.push(shared_mount(name, target, is_read_only));
         }
     }
     Ok((volumes, binds))
@@ -369,7 +408,9 @@ fn mount(job: &mut ServiceDeclaration, volumes: Vec<Mount>, binds: &[Bind]) -> R
     for (bind, mount) in binds.iter().flat_map(|bind| mounts.iter().map(move |mount| (bind, mount))) {
         let (inner, outer) = (Path::new(&bind.target), Path::new(mount.target()));
         let is_local = |local: &Path| outer.strip_prefix(inner).is_ok_and(|below| local.join(below).exists());
-        if !matches!(mount, Mount::Tmpfs { .. }) && (inner.starts_with(outer) || is_local(&bind.source)) {
+        let is_own =
+            matches!(mount, Mount::Tmpfs { .. }) || mount.volume().is_some_and(leftovers::is_volume_of_run);
+        if !is_own && (inner.starts_with(outer) || is_local(&bind.source)) {
             let failure =
                 Failure::new(format!("{} cannot be copied to {}", bind.source.display(), bind.target));
             return Err(failure
@@ -391,35 +432,4 @@ fn variables_of_files(paths: &[std::path::PathBuf]) -> Result<Vec<String>, Failu
         entries.extend(variables.into_iter().map(|(name, variable)| format!("{name}={}", variable.value)));
     }
     Ok(entries)
-}
-
-/// Deletes detached runs that have succeeded some time ago, and the copies that runs without a job have left.
-pub(super) async fn remove_leftovers(client: &mut Client, namespace: &Name) -> Result<(), Failure> {
-    let mut copies = Vec::new();
-    for kind in [ValueSetKind::Config, ValueSetKind::Secret] {
-        let sets = value_sets::list(client, kind, Some(namespace)).await?.sets;
-        let sets = sets.iter().filter_map(|status| value_sets::set(status).ok());
-        copies.extend(sets.filter_map(|set| Some((set.annotations.get(COPY_FOR)?.clone(), set.key))));
-    }
-    // After the sets, so that the job of each new copy is known.
-    let status = query::status(client, StatusQuery::namespace(namespace)).await?;
-    let is_over = |job: &&Service| {
-        let success = job
-            .runs
-            .own()
-            .next_back()
-            .and_then(|run| run.end.as_ref())
-            .filter(|end| end.result == RunResult::Succeeded);
-        job.run_of().is_some() && success.is_some_and(|end| status.now.since(end.at) > DETACHED_JOB_KEPT)
-    };
-    let (over, others): (Vec<_>, Vec<_>) =
-        status.services.iter().map(|found| &found.service).partition(is_over);
-    copies.retain(|(job, _)| others.iter().all(|other| other.key.name.as_str() != job));
-    let jobs = over.into_iter().map(|job| ObjectKey::Service(job.key.clone()));
-    let objects = Vec::from_iter(jobs.chain(copies.into_iter().map(|(_, key)| ObjectKey::ValueSet(key))));
-    if !objects.is_empty() {
-        // Another command may be deleting them too. The next one tries again.
-        let _ = client.delete(v1::DeleteRequest::from_iter(&objects)).await;
-    }
-    Ok(())
 }

@@ -1,10 +1,6 @@
-//! `wharf up`, `wharf compose up` and `wharf compose scale`: deploy a project, and follow it. Start at [`run`].
+//! `wharf up`, `wharf compose up` and `wharf compose scale`: deploy a project. Start at [`run`].
 
-use std::{
-    collections::BTreeSet,
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use client::{
     Client,
@@ -13,25 +9,24 @@ use client::{
     status::ServiceView,
 };
 use model::{
-    Declaration, FeatureLevel, Mode as Kind, ObjectKey, RestartWhen, ServiceDeclaration, ServiceKey, Trigger,
-    volume_names::is_anonymous,
+    Declaration, FeatureLevel, ImageRef, Mode as Kind, ObjectKey, RestartWhen, ServiceDeclaration,
+    ServiceKey, ServiceSpec, Trigger, volume_names::is_anonymous,
 };
 
-use super::{Mode, Project, containers, down, follow, lifecycle::Containers};
+use super::{Mode, Project, attached, containers, down, lifecycle::Containers, local_images};
 use crate::{
     args::{
-        self, Global, ProjectFiles, Waiting,
-        compose::{self as grammar, Attachment, Creation, Services, State, Timeout},
+        self, Global, ProjectFiles, Pull, Waiting,
+        compose::{self as grammar, Creation, Services, State, Timeout},
         target::Target,
     },
     connect::connect,
     exit::{Code, Failure},
     manifests::{self, Dependencies, Input, projects},
     output::{eprint, say},
-    signals::Signals,
     verbs::{
         apply::{self, Deployed, Ownership, warn_of},
-        logs, scale,
+        scale,
     },
 };
 
@@ -55,45 +50,10 @@ pub(super) async fn run(
     let input = read(global, &mut args)?;
     let global = global.in_namespace(input.namespace.clone());
     let client = &mut connect(&global).await?;
-    let selected = Vec::from_iter(input.manifests.services().map(|service| service.key.clone()));
-    let (began, watching) = (Instant::now(), client.clone());
-    let before = Deployed::read(client, &input.projects).await?;
-    let exit = first_exit(&watching, &selected, &args.attachment, &before);
-    let mut exit = std::pin::pin!(exit);
-    let (code, early_exit) = tokio::select! {
-        code = deploy(client, input, &args, dialect, mode) => (code?, None),
-        exit = &mut exit => (Code::Done, Some(exit?)),
-    };
-    let is_attached = !(args.detach || args.wait || args.no_start || mode == Mode::DryRun);
-    if !is_attached || !code.is_deployed() || selected.is_empty() {
-        return Ok(code.into());
+    if args.detach || args.wait || args.no_start || mode == Mode::DryRun {
+        return deploy(client, input, &args, dialect, mode).await.map(Into::into);
     }
-    let Attachment { timestamps, style, .. } = args.attachment;
-    let followed = followed(&args, &selected, &global.namespace);
-    let lines = args::Logs { timestamps, style, ..args::Logs::following(followed.clone(), began.elapsed()) };
-    let end = async {
-        let first = match early_exit {
-            Some(first) => first,
-            None => tokio::select! {
-                biased;
-                first = exit => first?,
-                ended = follow::until_ended(&watching, &selected) => return all_ended(&ended?, &args, code),
-            },
-        };
-        abort(watching.clone(), &selected, &args, first).await
-    };
-    let mut ctrl_c = Signals::ctrl_c()?;
-    eprint("following the logs until all containers have ended, or Ctrl-C\n");
-    let following = async {
-        if followed.is_empty() { end.await } else { logs::follow_until(client, &global, lines, end).await }
-    };
-    tokio::select! {
-        ended = following => ended,
-        () = ctrl_c.next() => {
-            eprint("\nthe services continue to run; `wharf compose stop` stops them\n");
-            Ok(Code::Interrupted.into())
-        }
-    }
+    attached::up(client, &global, input, &args, dialect).await
 }
 
 /// Reads the selected services, with the settings of the command line.
@@ -184,6 +144,7 @@ pub(super) async fn deploy(
         apply::preview(client, input.clone(), &ownership).await?;
         down::delete_with_anonymous_volumes(client, &namespace, &choice.renewed).await?;
     }
+    let foreign_images = &input.images() - &input.buildable;
     let seconds = args.wait_timeout.filter(|seconds| *seconds > 0).map(Duration::from_secs);
     let timeout = seconds.or(args.timeout.and_then(Timeout::of_wait)).unwrap_or(DEFAULT_TIMEOUT);
     let code = match args.creation.no_recreate && input.manifests.services().next().is_none() {
@@ -192,6 +153,9 @@ pub(super) async fn deploy(
     };
     if code.is_deployed() {
         down::delete_services(client, &namespace, &orphans).await?;
+        if dialect == Dialect::Compose && args.creation.pull != Pull::Always {
+            local_images::warn_of_others(client, &namespace, &foreign_images).await?;
+        }
     }
     if !code.is_deployed() || choice.started.is_empty() || args.no_start {
         return Ok(code);
@@ -296,7 +260,9 @@ impl Choice {
         self.keep(input, deployed);
         if self.dialect == Dialect::Compose {
             input.builds_only_missing = !args.creation.build;
-            input.only_started = if args.wait || args.atomic { BTreeSet::new() } else { selected };
+            if !args.wait && !args.atomic {
+                input.only_started = &selected - &awaited_until_healthy(input);
+            }
         }
     }
 
@@ -313,7 +279,17 @@ impl Choice {
             if before.spec.mode != Kind::Replicated || replicas == before.spec.replicas {
                 left_out.insert(ObjectKey::Service(service.key.clone()));
             }
-            service.spec = model::ServiceSpec { replicas, ..before.spec.clone() };
+            if replicas > before.spec.replicas && before.spec.mode == Kind::Replicated {
+                eprint(&format!(
+                    "note: with --no-recreate, new replicas of {} also get its deployed image and settings\n",
+                    service.key.name
+                ));
+            }
+            service.spec = ServiceSpec { replicas, ..before.spec.clone() };
+            // A declaration has only the names of images. The amendment keeps their digests.
+            for image in service.spec.template.containers_mut().flat_map(|container| container.images_mut()) {
+                *image = ImageRef::named(image.reference.clone());
+            }
             (service.keep_replicas, service.amendment) = (false, Some(Default::default()));
         }
         input.manifests.objects.retain(|object: &Declaration| !left_out.contains(&object.key()));
@@ -323,6 +299,19 @@ impl Choice {
         );
         input.retain_builds(|build| kept.is_empty() || used.contains(&build.image));
     }
+}
+
+/// Returns the services whose health is a condition of others. The wait has to show their failing checks.
+fn awaited_until_healthy(input: &Input) -> BTreeSet<ServiceKey> {
+    input.manifests.services().flat_map(|service| required_health(&service.key, &service.spec)).collect()
+}
+
+/// Iterates over the dependencies of a service that have to be ready, or to succeed.
+pub(super) fn required_health(key: &ServiceKey, spec: &ServiceSpec) -> impl Iterator<Item = ServiceKey> {
+    let is_required = |name: &&model::Name| {
+        !spec.depends_on_start.contains(name) && !spec.depends_on_optional.contains(name)
+    };
+    spec.depends_on.iter().filter(is_required).map(|name| ServiceKey { name: name.clone(), ..key.clone() })
 }
 
 /// Whether a service is a script or a job of deploys, and its program has ended.
@@ -346,73 +335,13 @@ fn omit_idle_dependencies(
         };
         selected.contains(&key) || deployed.view(&key).is_some_and(is_settled)
     };
+    for name in service.spec.depends_on.iter().filter(|name| !is_met(name)) {
+        eprint(&format!("note: {} starts without {name}, on which it depends\n", service.key.name));
+    }
     let spec = &mut service.spec;
     for names in [&mut spec.depends_on, &mut spec.depends_on_start, &mut spec.depends_on_optional] {
         names.retain(is_met);
     }
-}
-
-/// Returns the services whose logs an attached `up` prints.
-fn followed(args: &args::Up, selected: &[ServiceKey], namespace: &model::Name) -> Vec<Target> {
-    let Attachment { attach, no_attach, attach_dependencies, .. } = &args.attachment;
-    let chosen = if attach.is_empty() { &args.services.named } else { attach };
-    let has =
-        |targets: &[Target], key: &ServiceKey| targets.iter().any(|target| target.key(namespace) == *key);
-    let is_followed = |key: &&ServiceKey| {
-        (chosen.is_empty() || *attach_dependencies || has(chosen, key)) && !has(no_attach, key)
-    };
-    selected.iter().filter(is_followed).map(|key| key.name.clone().into()).collect()
-}
-
-/// Waits for the first exit that the options take as a reason to stop everything, and returns its code.
-async fn first_exit(
-    client: &Client,
-    selected: &[ServiceKey],
-    args: &Attachment,
-    before: &Deployed,
-) -> Result<u8, Failure> {
-    if !(args.abort_on_container_exit || args.abort_on_container_failure || args.exit_code_from.is_some()) {
-        return std::future::pending().await;
-    }
-    let is_reason = |container: &containers::Container<'_>| {
-        let is_new =
-            container.ended_at.is_some_and(|at| at > before.now) && container.state != State::Removing;
-        // The success of a job is the condition for other services.
-        let needs_failure = args.abort_on_container_failure || container.service.service.spec.is_job();
-        let is_chosen =
-            args.exit_code_from.as_ref().is_some_and(|target| target.service == container.member());
-        is_new && (container.exit_code != Some(0) || !needs_failure || is_chosen)
-    };
-    follow::until(client, selected, |services| {
-        services.iter().flat_map(containers::of).find(is_reason)?.exit_code
-    })
-    .await
-}
-
-/// Stops all services after an exit with this code, and returns the code of the command.
-async fn abort(
-    mut client: Client,
-    selected: &[ServiceKey],
-    args: &args::Up,
-    first: u8,
-) -> Result<ExitCode, Failure> {
-    say(format_args!("a container has exited with code {first}; stopping all services"));
-    let mut containers = Containers::read(&mut client, selected.iter().map(|key| &key.namespace)).await?;
-    let grace = args.timeout.and_then(Timeout::of_stop);
-    let code = containers.stop(&selected.iter().cloned().collect(), grace).await?;
-    if code != Code::Done || args.attachment.exit_code_from.is_none() {
-        return Ok(if code == Code::Done { first.into() } else { code.into() });
-    }
-    all_ended(&follow::until(&client, selected, |services| Some(services.to_vec())).await?, args, code)
-}
-
-/// Returns the exit code of an attached `up` whose programs have all ended.
-fn all_ended(services: &[ServiceView], args: &args::Up, of_deploy: Code) -> Result<ExitCode, Failure> {
-    let Some(target) = &args.attachment.exit_code_from else { return Ok(of_deploy.into()) };
-    let mut own =
-        services.iter().flat_map(containers::of).filter(|container| container.member() == target.service);
-    let code = own.find_map(|container| container.exit_code);
-    code.map(ExitCode::from).ok_or_else(|| Failure::new(format!("{} has not run", target.service)))
 }
 
 /// Like Docker, deploys the named services with their new numbers. Other spellings are those of `wharf scale`.

@@ -1,0 +1,37 @@
+//! Services with `network_mode: service:NAME` are containers of one replica, which start and stop together.
+
+use model::{Name, ServiceSpec};
+
+use crate::{args::target::Target, exit::Failure, verbs::apply::warn_of};
+
+/// The consequence of a command for the containers that it does not name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// They run afterwards.
+    Starts,
+    Halts,
+}
+
+/// Says if a command reaches containers of a service that it does not name. Refuses to halt the owner of the network.
+pub(super) fn check(
+    owner: &Name,
+    spec: &ServiceSpec,
+    named: &[Target],
+    effect: Effect,
+) -> Result<(), Failure> {
+    let is_meant = |name: &&Name| *name == owner || client::query::has_member(spec, name);
+    let meant = Vec::from_iter(named.iter().map(|target| &target.service).filter(is_meant));
+    let Some(first) = meant.first().filter(|_| meant.len() <= spec.template.sidecars.len()) else {
+        return Ok(());
+    };
+    if effect == Effect::Halts && !meant.contains(&owner) {
+        return Err(Failure::new(format!(
+            "{first} shares its replica with {owner}, which would be affected too; nothing was changed"
+        ))
+        .help(format!("name {owner} as well")));
+    }
+    warn_of(&[format!(
+        "the command applies to {owner} and to all services in its network, because they are one replica"
+    )]);
+    Ok(())
+}
