@@ -10,6 +10,7 @@ from pathlib import Path
 
 from cluster import HOST, PATIENCE_S, Cluster, expect, path_on, run, wait_for
 from generated import REPORTS, SCRIPT, File, Project, Step
+from images import REGISTRY
 
 DOCKER_HOST = 4
 
@@ -24,6 +25,7 @@ class DockerDaemon:
     def start(self) -> None:
         address = os.environ["DOCKER_HOST"]
         options = [f"--host={address}", "--data-root=/run/docker-data", "--bridge=none", "--iptables=false"]
+        options.append(f"--insecure-registry={REGISTRY}")
         with open(self.folder / "docker.log", "a") as log:
             self.process = subprocess.Popen([HOST, "on", str(DOCKER_HOST), "dockerd", *options], stdout=log, stderr=log)
         wait_for("dockerd", lambda: run("docker", "version"))
@@ -107,6 +109,8 @@ class Checkout:
         if step.kind == "checkout":
             self.renew()
         self.write(step.files)
+        (self.folder / "image").mkdir(exist_ok=True)
+        (self.folder / "image/Dockerfile").write_text(self.project.dockerfile())
         (self.folder / "compose.yaml").write_text(self.project.compose_file(self.additions))
         if self.project.uses_git:
             self.git("add", "--all")

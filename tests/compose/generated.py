@@ -8,10 +8,14 @@ import json
 import random
 from dataclasses import dataclass, field, replace
 
+from images import REGISTRY
+
 SCRIPT = "task"
 # Scripts report their runs to the private host. A mount for that purpose would tie them to a node.
 REPORTS = ("10.77.0.1", 7000)
+# The release of the image is listed like a file.
 LIST = (
+    "echo /m/release:$RELEASE; "
     "find /m -type f -exec stat -c '%n:%u:%g %a' {} +; find /m -type f -size -99 -exec grep -H . {} +; "
     "find /m -type f -size +98 -exec md5sum {} + | while read sum path; do echo $path:$sum; done"
 )
@@ -103,6 +107,9 @@ class Project:
             self.can_fail = script.restart == "no" or (self.awaited and script.restart is None)
             self.failing = self.can_fail and chance.random() < 0.15
         self.uses_git = chance.random() < 0.75
+        # The command that gets a new image for `web`. Without one, both engines have loaded it.
+        self.image_verb = [None, "pull", "build"][seed % 3]
+        self.release = 1
 
     def new_service(self, policies: list[str | None], share: float) -> Service:
         mounts = [mount for mount in self.mounts if self.random.random() < share]
@@ -120,6 +127,8 @@ class Project:
     def next_step(self, tag: str) -> Step:
         """Chooses a step, and changes the project accordingly. The tag marks the lines that its commands write."""
         chance = self.random
+        if self.image_verb and not self.is_blocked() and chance.random() < 0.25:
+            return self.next_release(self.image_verb)
         kinds = ["up", "remount", "restart", "run", "down", "down -v", "checkout", *["edit", "scale"] * 2]
         kinds += ["recreate", "stop", "kill", "pause", "rm", "down SERVICE", "exec", "crash"]
         kinds += ["files"] * 3 * any(it.tracked for it in self.mounts) + ["script"] * 3 * (SCRIPT in self.services)
@@ -141,6 +150,17 @@ class Project:
         self.files = {path: file for path, file in (self.files | step.files).items() if file}
         step.commands = self.commands(kind, name, tag)
         return step
+
+    def next_release(self, verb: str) -> Step:
+        """Changes the image at its source. Only new containers get it, and only after the verb."""
+        self.release += 1
+        up, look = ["up", "-d"], ["web", "sh", "-c", "echo /m/release:$RELEASE"]
+        looks = [["exec", "--index", "1", *look], ["run", "--rm", "--no-deps", *look]]
+        at_once = [*up, "--build"] if verb == "build" else [*up, "--pull", "always", "--no-deps", "web"]
+        return Step(verb, "web", commands=self.random.choice([[up, looks[0], [verb, "web"], *looks, up], [at_once]]))
+
+    def dockerfile(self) -> str:
+        return f"FROM {self.services['web'].image}\nENV RELEASE={self.release}\n"
 
     def commands(self, kind: str, name: str, tag: str) -> list[list[str]]:
         """Returns the command lines of a step. After the last one, all servers run, unless the script blocks them."""
@@ -242,6 +262,11 @@ class Project:
                 "volumes": [f"{one.source}:{one.target}{':ro' * one.read_only}".lstrip(":") for one in it.mounts],
             }
             services[name] = {key: value for key, value in keys.items() if value} | additions
+        if self.image_verb == "pull":
+            services["web"]["image"] = f"{REGISTRY}/{self.name}:1"
+        elif self.image_verb == "build":
+            # Both build with one engine, so they need different names.
+            services["web"] |= {"image": f"{self.name}-{'docker' if additions else 'wharf'}", "build": "image"}
         if self.awaited:
             services["web"]["depends_on"] = {SCRIPT: {"condition": "service_completed_successfully"}}
         return json.dumps({"services": services, "volumes": {"store": {}}}, indent=1)

@@ -1,12 +1,17 @@
-"""Writes images in the format of `docker save`, which both engines read."""
+"""Writes images in the format of `docker save`, which both engines read, and serves them from a registry."""
 
 import hashlib
 import io
 import json
+import subprocess
 import tarfile
+import tempfile
 from pathlib import Path
 
-from cluster import run
+from cluster import run, wait_for
+
+REGISTRY = "10.77.0.1:5000"
+BUSYBOX_CONFIGS: dict[str, dict] = {"plain:1": {}, "volume:1": {"Volumes": {"/m/image": {}}}}
 
 
 def write_image(archive: Path, name: str, layer: Path, config: dict) -> Path:
@@ -35,5 +40,23 @@ def write_busybox(folder: Path) -> list[Path]:
     root.mkdir()
     run("sh", "-ec", script, cwd=root)
     run("tar", "-C", root, "-cf", layer, ".")
-    configs = {"plain": {}, "volume": {"Volumes": {"/m/image": {}}}}
-    return [write_image(folder / f"{name}.tar", f"{name}:1", layer, config) for name, config in configs.items()]
+    return [write_image(folder / f"{name[:-2]}.tar", name, layer, config) for name, config in BUSYBOX_CONFIGS.items()]
+
+
+def start_registry(folder: Path) -> None:
+    settings = {
+        "version": "0.1",
+        "log": {"level": "error", "accesslog": {"disabled": True}},
+        "storage": {"filesystem": {"rootdirectory": str(folder / "registry")}},
+        "http": {"addr": REGISTRY},
+    }
+    (folder / "registry.json").write_text(json.dumps(settings))
+    with open(folder / "registry.log", "w") as log:
+        subprocess.Popen(["docker-registry", "serve", folder / "registry.json"], stdout=log, stderr=log)
+    wait_for("the registry", lambda: run("curl", "-fsS", "--noproxy", "*", f"http://{REGISTRY}/v2/"))
+
+
+def publish(name: str, layer: Path, config: dict) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        archive = write_image(Path(folder, "image.tar"), name, layer, config)
+        run("skopeo", "copy", "--dest-tls-verify=false", f"docker-archive:{archive}", f"docker://{REGISTRY}/{name}")

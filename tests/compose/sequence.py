@@ -14,6 +14,7 @@ from pathlib import Path
 from cluster import Cluster, Failure, expect, wait_for
 from engines import Docker, Reports, Wharf
 from generated import CRASH, LIST, SCRIPT, START_TIME, Project, Step
+from images import BUSYBOX_CONFIGS, publish
 from verdicts import Verdicts
 
 DRAIN = "a drain"
@@ -59,6 +60,9 @@ class Sequence:
         self.begin(step, f"{step.service} {describe(step.files)}")
         self.log.append(json.dumps(json.loads(self.project.compose_file({}))))
         self.wharf.checkout.update(step)
+        if self.project.image_verb == "pull" and (step.kind == "pull" or len(self.steps) == 1):
+            config = BUSYBOX_CONFIGS[self.project.services["web"].image] | {"Env": [f"RELEASE={self.project.release}"]}
+            publish(f"{self.project.name}:1", self.wharf.cluster.folder / "busybox.tar", config)
         if step.kind == "crash":
             self.crash(step.service)
         for number, words in enumerate(step.commands):

@@ -111,9 +111,6 @@ class Verdicts:
                 kind, fault = self.retention(service), "own file outlives its container"
             elif path.startswith(OWN_FILES.target):
                 kind, fault = None if got[path] or viewer == "run" else self.replacement(service), "lost own file"
-            elif viewer == "run" and any(f"without an anonymous volume at {mount.target}" in it for it in self.messages):
-                self.excused.add(("run has no anonymous volume", path))
-                continue
             elif written(wanted[path]) - written(got[path]):
                 kind, fault = None, f"lost data in {mount.target}"
             else:
