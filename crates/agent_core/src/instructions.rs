@@ -118,10 +118,11 @@ impl Replica {
         }
     }
 
-    /// Stops the replica if the exit of a container is the result of a user's signal.
+    /// Stops the replica if the exit of a container is the result of a user's signal, unless a start has followed that.
     pub(super) fn stop_if_signalled(&mut self, now: Timestamp, index: usize) {
         let effect = Instruction::signal_effect(&self.record.assignment.template);
         if self.record.phase == Phase::Running
+            && matches!(self.record.carried_out.operation, Operation::Signal(_))
             && self.live[index].signalled_at.is_some_and(|at| now < at + effect)
         {
             self.record.carried_out.operation = Operation::Stop;
