@@ -8,9 +8,9 @@ mod tracks;
 use std::collections::BTreeMap;
 
 use model::{
-    Desired, IdSource, Instruction, Mode, OnFailure, Phase, RevisionNumber, RevisionStatus, Rollout,
-    RolloutPhase, ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp, Transfer, UpdateOrder,
-    VolumeCopy,
+    Desired, IdSource, Instruction, Mode, OnFailure, Phase, Replica, RestartWhen, RevisionNumber,
+    RevisionStatus, Rollout, RolloutPhase, ScriptRuns, ScriptState, Service, Slot, StopReason, Timestamp,
+    Transfer, UpdateOrder, VolumeCopy,
 };
 use store::{Observations, State, Step};
 pub(crate) use tracks::Track;
@@ -70,6 +70,11 @@ impl<'a> Draft<'a> {
                 .or_by_rules(state, replica, &misplaced)
             {
                 Eviction::MissesWrittenFiles if may_be_upgrading => Eviction::NotNeeded,
+                Eviction::Drained { .. } | Eviction::Misplaced { .. } | Eviction::Moved
+                    if may_be_running_script(state, observations, replica) =>
+                {
+                    Eviction::NotNeeded
+                }
                 eviction => eviction,
             };
             let mut slot_replica = SlotReplica::new(replica, eviction, observations);
@@ -400,6 +405,13 @@ fn limits(
         wanted,
         placed.map(|replica| replica.revision).chain([target]),
     )
+}
+
+/// Whether a script may have started on a silent node. A successor would then run it a second time.
+fn may_be_running_script(state: &State, observations: &Observations, replica: &Replica) -> bool {
+    replica.desired == Desired::Running
+        && replica.node.is_some_and(|node| !observations.is_ready(node))
+        && state.template_of(replica).is_some_and(|template| template.restart.when == RestartWhen::Once)
 }
 
 /// See [`SlotReplica::ended_early`]. Programs with ports or a readiness probe are meant to answer requests. Others,

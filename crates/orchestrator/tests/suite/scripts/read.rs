@@ -38,6 +38,7 @@ pub(crate) fn field(spec: &mut ServiceSpec, field: &str) -> Option<()> {
         }
         "await-upgrades" => update.await_upgrades = value.parse().ok()?,
         "files" if value == "keep" => spec.container_files = model::ContainerFiles::Keep,
+        "runs" if value == "once" => spec.template.restart.when = model::RestartWhen::Once,
         "fail-fast" => update.fail_fast = value.parse().ok()?,
         "writes" => {
             let (source, target) = (value.to_owned(), value.to_owned());
