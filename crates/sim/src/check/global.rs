@@ -40,14 +40,17 @@ pub(super) fn required_slots(state: &State, service: &Service) -> BTreeSet<Slot>
     required.map(|(slot, _)| slot).collect()
 }
 
-/// Counts the replicas of a service whose program runs on a host, or has run and ended by its own fault.
+/// Counts the replicas of a service whose program runs on a host, or has ended by its own fault or a stop.
 fn replicas_on(node: &Node, service: &Service) -> usize {
     let of_service = node.ledger.records().filter(|record| record.assignment.service == service.key);
     let present = of_service.filter(|record| {
         let is_sound = Behaviour::of(&record.assignment.template.main).converges();
         let has_ended = matches!(record.phase, model::Phase::Completed | model::Phase::Failed);
         record.assignment.attempt.is_none()
-            && (!is_sound || has_ended || node.host.main_of(record.id()).is_some())
+            && (!is_sound
+                || has_ended
+                || record.carried_out.stops()
+                || node.host.main_of(record.id()).is_some())
     });
     present.count()
 }
