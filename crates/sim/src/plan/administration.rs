@@ -241,17 +241,19 @@ fn preview() -> Vec<Request> {
         layers: BTreeMap::new(),
         pushed_at: BEGINNING,
     };
+    let pulled = model::PulledImage {
+        namespace: image(1).name.namespace,
+        name: "registry.test/pulled:1".to_owned(),
+        source: "registry.test/pulled:1".to_owned(),
+        digest: digest(2),
+        pulled_at: model::Timestamp(0),
+    };
     vec![
         Request::Apply { declarations: vec![Declaration::Namespace(parent)], dry_run: false },
         Request::PushImage(PushChange::Put(image(1))),
         Request::PushImage(PushChange::Put(image(2))),
-        Request::PushImage(PushChange::Pull(model::PulledImage {
-            namespace: image(1).name.namespace,
-            name: "registry.test/pulled:1".to_owned(),
-            source: "registry.test/pulled:1".to_owned(),
-            digest: digest(2),
-            pulled_at: model::Timestamp(0),
-        })),
+        Request::PushImage(PushChange::Pull(pulled.clone())),
+        Request::PushImage(PushChange::Forget(pulled)),
         Request::PushImage(PushChange::Remove { name: image(1).name, digest: digest(1) }),
         Request::ClearNamespace { name: name("shop-1"), is_expired: true, spares_volumes: false },
         Request::Delete { objects: vec![ObjectKey::Namespace(name("shop"))] },
