@@ -1,11 +1,8 @@
 //! Converts the declared services of an apply to commands: resolves their images and values, and adds what the cluster
 //! contributes to their specs.
 
-use std::collections::BTreeMap;
-
 use model::{
     Author, FeatureLevel, ImageRef, ReplicaTemplate, ServiceDeclaration, ServiceKey, ServiceSpec, Timestamp,
-    Volume,
 };
 use store::{Apply, State};
 
@@ -117,7 +114,7 @@ impl<C: Codec> Manager<C> {
         if let Some(settings) = state.settings_of(&service.namespace) {
             settings.allowance.defaults.apply_to(&mut spec.template);
         }
-        self.adapt_to_older_agents(&mut spec, running, &annotations);
+        self.adapt_to_older_agents(&mut spec, running);
         let (hash, release) = (self.hash(&spec.template), self.next_release());
         // The same files from another checkout are no change.
         if let Some(same) = state.revisions(&service).find(|revision| revision.hash == hash) {
@@ -145,12 +142,7 @@ impl<C: Codec> Manager<C> {
 
     /// Leaves out the settings for which projects that ran on older agents would lose these nodes. A service that already
     /// has such a setting does without them.
-    fn adapt_to_older_agents(
-        &self,
-        spec: &mut ServiceSpec,
-        running: Option<&ReplicaTemplate>,
-        annotations: &BTreeMap<String, String>,
-    ) {
+    fn adapt_to_older_agents(&self, spec: &mut ServiceSpec, running: Option<&ReplicaTemplate>) {
         let reports = self.proposed_state().nodes().filter_map(|node| self.observed.node(node.info.id));
         let mut levels = reports.map(|report| report.level);
         if !levels.any(|level| (FeatureLevel::KEPT_FILES..FeatureLevel::COMPOSE_SEMANTICS).contains(&level)) {
@@ -159,7 +151,7 @@ impl<C: Codec> Manager<C> {
         let had: Vec<_> = running.into_iter().flat_map(ReplicaTemplate::on_write_volumes).collect();
         spec.create_immediately(|name| !had.contains(&name));
         // The client warns about this.
-        if annotations.contains_key(Volume::ORIGIN) && !running.is_some_and(ReplicaTemplate::has_hooks) {
+        if !running.is_some_and(ReplicaTemplate::has_hooks) {
             for container in spec.template.containers_mut() {
                 container.post_start.clear();
                 container.pre_stop.clear();

@@ -42,9 +42,8 @@ pub async fn deploy(
     deployment.started_later = started_later;
     let resolved = deployment.plan.declared_services().filter_map(|service| service.resolved.as_ref());
     if resolved.filter(|spec| spec.template.has_hooks()).count() < with_hooks {
-        warnings.push(
-            "some agents are of an earlier version, so `post_start` and `pre_stop` are ignored".to_owned(),
-        );
+        warnings
+            .push("some agents are of an earlier version, so the hooks of containers are ignored".to_owned());
     }
     // They are the last lines of the output, and also precede a wait, which may be long or be killed.
     if waiting.wait {
