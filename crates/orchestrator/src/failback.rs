@@ -65,5 +65,5 @@ fn has_files_of_slot(draft: &Draft<'_>, replica: &SlotReplica<'_>) -> bool {
         && !draft.slot(replica.slot).iter().any(is_older)
         && !has_volumes()
         // A paused rollout would stop neither of the two.
- && !draft.awaits_decision()
+        && !draft.awaits_decision()
 }
