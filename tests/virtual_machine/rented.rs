@@ -68,7 +68,7 @@ fn no_row_is_lost_on_machines_at_three_providers() {
     rows_arrive("a move to the cloud");
     let (acknowledged, stored) = (router.ok("cat /root/rows"), ok("wharf exec db -- cat /data/rows"));
     assert!(acknowledged.lines().all(|row| stored.lines().any(|it| it == row)), "{acknowledged}\n{stored}");
-    ok("nft list ruleset >saved.nft; unshare --net nft -f saved.nft; ! ip link show wharf-vxlan");
+    ok("nft list ruleset >saved.nft; unshare --net nft -f saved.nft; ! ip route | grep wharf-vxlan");
 }
 
 fn form_cluster() -> Packaged {

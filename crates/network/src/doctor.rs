@@ -168,7 +168,8 @@ fn policies(sandbox: Ipv4Addr) -> Policies {
 /// expression of this crate.
 fn tables(names: &Names) -> Vec<Check> {
     let overlay = Overlay { address: EXAMPLE.gateway(), network: 1 };
-    let tunnel_config = Some(TunnelConfig { overlay, peers: Some(VxlanPeers::default()) });
+    let tunnel_config =
+        Some(TunnelConfig { overlay, peers: Some(VxlanPeers::default()), learning_hosts: None });
     let new_sandboxes = NewSandboxes::Closed;
     let base_config = BaseConfig {
         subnet: EXAMPLE,

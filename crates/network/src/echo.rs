@@ -42,6 +42,14 @@ impl Echo {
         Ok(Echo { socket, identifier: std::process::id() as u16 })
     }
 
+    /// Opens a socket whose requests have a mark and a TTL. It does not get the answers for [`Echo::open`].
+    pub(crate) fn marked(mark: u8, ttl: u8) -> io::Result<Echo> {
+        let Echo { socket, identifier } = Echo::open()?;
+        set_option(&socket, libc::SOL_SOCKET, libc::SO_MARK, mark.into());
+        set_option(&socket, libc::IPPROTO_IP, libc::IP_TTL, ttl.into());
+        Ok(Echo { socket, identifier: !identifier })
+    }
+
     /// Sends a request to a host. An error means that there is no route to it now.
     pub fn ask(&self, host: Ipv4Addr) -> io::Result<()> {
         self.send(host, LENGTH)

@@ -59,7 +59,9 @@ pub use echo::Echo;
 pub use encryption::{Encryption, PrivateKey, PublicKey};
 pub use enter::{call_in_namespace, run_in_namespace};
 pub use error::Error;
-pub use firewall::{BlockingChain, LOOPBACK_RESOLVER, OpenError, RESOLVER_PORT, link_local::LinkLocal};
+pub use firewall::{
+    BlockingChain, LOOPBACK_RESOLVER, OpenError, RESOLVER_PORT, clients::OUTSIDER_TTL, link_local::LinkLocal,
+};
 pub use host::is_routed;
 pub use namespace::NamespaceError;
 pub use netlink::Error as NetlinkError;

@@ -28,7 +28,7 @@ use crate::{
     forwarding, host,
     namespace::unpin,
     netlink::{self, Socket},
-    overlay::{self, EncryptedTunnel},
+    overlay::{self, EncryptedTunnel, Probes},
     pin::{self, Pin},
     pool::{NamespaceFactory, Pool},
 };
@@ -52,6 +52,8 @@ pub struct Network {
     former: Vec<Subnet>,
     /// `None` without an overlay, or if the kernel cannot encrypt.
     encrypted_tunnel: Option<EncryptedTunnel>,
+    /// `None` without an overlay, or without the permission for raw sockets.
+    probes: Option<Mutex<Probes>>,
     /// The last [`Network::connect`]; `None` before the first one.
     connected: Mutex<Option<Connected>>,
     /// The reasons why peers are excluded, for people.
@@ -121,7 +123,8 @@ impl Network {
             adopted::apply_mtu(&mut socket, mtu, pins.values().map(|held| &held.pin), &config.state_dir)?;
         }
         let allowed_ports = pins.values().map(|held| (held.pin.port.clone(), held.pin.address)).collect();
-        let tunnel_config = config.overlay.map(|overlay| TunnelConfig { overlay, peers: None });
+        let tunnel_config =
+            config.overlay.map(|overlay| TunnelConfig { overlay, peers: None, learning_hosts: None });
         let base_config = BaseConfig {
             subnet: config.subnet,
             former: former.clone(),
@@ -154,6 +157,7 @@ impl Network {
         Ok(Network {
             lifecycle: RwLock::new(Lifecycle::Open),
             pool: Pool::start(factory.clone(), config.pool_size)?,
+            probes: config.overlay.and_then(|_| Probes::open().ok()).map(Mutex::new),
             overlay: Mutex::new(config.overlay.zip(Some(Nat::None))),
             config,
             names,

@@ -22,12 +22,12 @@
 //!
 //! With an overlay, [`super::tunnel`] adds rules for the tunnels, the chain `ports`, and sets of the hosts at their
 //! other ends. [`super::ports`], [`super::virtual_addresses`], [`super::resolver`], [`super::hairpins`],
-//! [`super::sources`] and [`super::lost_connections`] explain their rules and sets.
+//! [`super::sources`], [`super::clients`] and [`super::lost_connections`] explain their rules and sets.
 
 use std::net::Ipv4Addr;
 
 use super::{
-    hairpins, lost_connections, ports, resolver,
+    clients, hairpins, lost_connections, ports, resolver,
     rule::{Rule, Want, state},
     sources,
     table::{FORWARD, Family, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING, Table},
@@ -46,12 +46,13 @@ const HAIRPINS_ID: u32 = 6;
 pub(super) const MOVED_PEERS_ID: u32 = 7;
 const LOST_CONNECTIONS_ID: u32 = 8;
 const CALLERS_ID: u32 = 11;
-pub(super) const FIRST_FREE_SET_ID: u32 = 12;
+const CLIENTS_IDS: [u32; 2] = [12, 13];
+pub(super) const FIRST_FREE_SET_ID: u32 = 14;
 
 pub(super) const RAW: i32 = -300;
 pub(super) const DESTINATION_NAT: i32 = -100;
 pub(super) const FILTER: i32 = 0;
-const SOURCE_NAT: i32 = 100;
+pub(super) const SOURCE_NAT: i32 = 100;
 
 /// The input of the static rules.
 #[derive(Clone, Debug)]
@@ -86,6 +87,8 @@ pub(super) fn static_rules<'a>(
     hairpins::add(&mut table, IpVersion::V4, sandboxes);
     if let Some(tunnel_config) = &base_config.tunnel_config {
         tunnel::set(&mut table, tunnel_config);
+        clients::maps(&mut table, IpVersion::V4, CLIENTS_IDS, tunnel_config);
+        clients::create_chains(&mut table, names, IpVersion::V4, tunnel_config);
     }
     lost_connections::create_chains(&mut table, IpVersion::V4, LOST_CONNECTIONS_ID);
     before_routing(&mut table, names, base_config);
@@ -150,8 +153,9 @@ fn host(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
     ports::refuse(table);
     resolver::protect(table, names, base_config);
     if let Some(tunnel_config) = &base_config.tunnel_config {
+        tunnel::admit_nested(table, names, tunnel_config);
         tunnel::refuse(table, names, IpVersion::V4);
-        tunnel::move_ports(table, tunnel_config);
+        tunnel::move_ports(table, names, tunnel_config);
         tunnel::fix_source_port(table, tunnel_config);
     }
 
@@ -189,6 +193,7 @@ pub(super) fn forwarding(table: &mut Table<'_>, names: &Names, version: IpVersio
 
 fn after_routing(table: &mut Table<'_>, names: &Names, base_config: &BaseConfig) {
     create_leave(table);
+    clients::translate_relayed(table, names);
     // A replica cannot reply to 127.0.0.1.
     let inwards = Rule::new().out_link(Want::Is, &names.bridge);
     table.rule("leave", inwards.source(Want::Is, Subnet::LOOPBACK).masquerade());
@@ -209,6 +214,7 @@ pub(super) fn translate_sources(
     hairpins::masquerade(table, names, version);
     sources::translate(table, names, version);
     if base_config.tunnel_config.is_some() {
+        clients::translate_forwarded(table, names, version);
         tunnel::leave(table, names, version, base_config.subnet);
     }
     let outwards = || {

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use super::{
     base::{self, BaseConfig, DESTINATION_NAT, FILTER, RAW},
-    hairpins, lost_connections, ports,
+    clients, hairpins, lost_connections, ports,
     rule::Rule,
     sources,
     table::{Family, Hook, INPUT, OUTPUT, PREROUTING, Table},
@@ -23,9 +23,14 @@ const LOST_CONNECTIONS_ID: u32 = 3;
 const VIRTUAL_SERVICES_ID: u32 = 4;
 const VIRTUAL_ADDRESSES_ID: u32 = 5;
 const CALLERS_ID: u32 = 7;
+const CLIENTS_IDS: [u32; 2] = [8, 9];
 
 /// Returns the table with its sets. `sandboxes` are the addresses of all sandboxes of this host.
-pub(super) fn sets(names: &Names, sandboxes: impl Iterator<Item = Ipv4Addr>) -> Table<'_> {
+pub(super) fn sets<'a>(
+    names: &'a Names,
+    base_config: &BaseConfig,
+    sandboxes: impl Iterator<Item = Ipv4Addr>,
+) -> Table<'a> {
     let mut table = Table::new(&names.table, Family::Ipv6);
     table.create();
     ports::maps(&mut table, V6, SERVICES_IDS);
@@ -33,6 +38,9 @@ pub(super) fn sets(names: &Names, sandboxes: impl Iterator<Item = Ipv4Addr>) -> 
     hairpins::set(&mut table, V6, HAIRPINS_ID);
     sources::map(&mut table, V6, CALLERS_ID);
     hairpins::add(&mut table, V6, sandboxes);
+    if let Some(tunnel_config) = &base_config.tunnel_config {
+        clients::maps(&mut table, V6, CLIENTS_IDS, tunnel_config);
+    }
     table
 }
 
@@ -64,7 +72,8 @@ pub(super) fn static_rules<'a>(names: &'a Names, base_config: &BaseConfig) -> Ta
         "local",
         Rule::of(V6).destination_is_not_ipv6_loopback().destination_is_local(),
     );
-    if base_config.tunnel_config.is_some() {
+    if let Some(tunnel_config) = &base_config.tunnel_config {
+        clients::create_chains(&mut table, names, V6, tunnel_config);
         tunnel::filter_unwrapped(&mut table, names, V6, base_config.subnet);
         table.base_chain("refuse", Hook { chain_type: "filter", number: INPUT, priority: FILTER });
         tunnel::refuse(&mut table, names, V6);

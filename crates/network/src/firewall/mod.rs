@@ -11,6 +11,7 @@ mod balancing;
 mod base;
 mod buckets;
 mod chains;
+pub(crate) mod clients;
 mod foreign;
 pub(crate) mod forwarder;
 mod hairpins;
@@ -198,7 +199,7 @@ impl Firewall {
     }
 
     fn ipv6_sets<'a>(&self, names: &'a Names) -> Table<'a> {
-        ipv6::sets(names, self.allowed_ports.values().copied())
+        ipv6::sets(names, &self.base_config, self.allowed_ports.values().copied())
     }
 
     /// Collects the messages for the tables of each version of IP.
@@ -251,6 +252,7 @@ impl Firewall {
         }
         let mut table = Table::new(&self.names.table, Family::Ipv4);
         tunnel::set_peers(&mut table, &peers);
+        self.versions.iter().for_each(|version| clients::set_gateways(&mut table, *version, &peers));
         tunnel_config.peers = Some(peers);
         // Another program flushed the table: the next publication writes it with these peers.
         ignore_not_found(self.commit(table.batch))

@@ -11,6 +11,7 @@
 
 mod actions;
 mod addresses;
+mod clients;
 mod packets;
 
 use super::uapi::{attr, reg};
@@ -94,12 +95,16 @@ impl Rule {
     }
 
     fn bitwise(self, mask: &[u8]) -> Rule {
+        self.mask_and_flip(mask, &vec![0; mask.len()])
+    }
+
+    fn mask_and_flip(self, mask: &[u8], flipped: &[u8]) -> Rule {
         self.expression("bitwise", |bitwise| {
             bitwise.be32(attr::BITWISE_SREG, reg::REG_1);
             bitwise.be32(attr::BITWISE_DREG, reg::REG_1);
             bitwise.be32(attr::BITWISE_LEN, mask.len() as u32);
             bitwise.nest(attr::BITWISE_MASK, |data| data.bytes(attr::DATA_VALUE, mask));
-            bitwise.nest(attr::BITWISE_XOR, |data| data.bytes(attr::DATA_VALUE, &vec![0; mask.len()]));
+            bitwise.nest(attr::BITWISE_XOR, |data| data.bytes(attr::DATA_VALUE, flipped));
         })
     }
 

@@ -89,6 +89,8 @@ pub(super) enum SetKind {
     Named,
     /// Each element is deleted after this time.
     Expiring(Duration),
+    /// Rules add the elements, at most 65,535, and each is deleted after this time.
+    Learned(Duration),
     /// The set belongs to the one rule that uses it, and is deleted with it.
     Anonymous {
         size: u32,
@@ -192,9 +194,11 @@ impl<'a> Table<'a> {
         const CONSTANT: u32 = 0x2;
         const MAP: u32 = 0x8;
         const TIMEOUT: u32 = 0x10;
+        const DYNAMIC: u32 = 0x20;
         let lifetime = match shape.kind {
             SetKind::Named => 0,
             SetKind::Expiring(_) => TIMEOUT,
+            SetKind::Learned(_) => TIMEOUT | DYNAMIC,
             SetKind::Anonymous { .. } => ANONYMOUS | CONSTANT,
         };
         let mapping = if shape.data.is_some() { MAP } else { 0 };
@@ -210,7 +214,7 @@ impl<'a> Table<'a> {
             m.be32(attr::SET_ID, shape.id);
             match shape.kind {
                 SetKind::Named => {}
-                SetKind::Expiring(after) => {
+                SetKind::Expiring(after) | SetKind::Learned(after) => {
                     m.bytes(attr::SET_TIMEOUT, &(after.as_millis() as u64).to_be_bytes());
                 }
                 SetKind::Anonymous { size } => {

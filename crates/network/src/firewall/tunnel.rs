@@ -5,10 +5,14 @@
 //! and a destination in our subnet. Sandboxes of this host cannot send VXLAN packets themselves: peers would trust them
 //! because of the host's address. WireGuard authenticates its packets; their contents pass the same rules.
 
-use std::net::Ipv4Addr;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+};
 
 use super::{
     base::{MOVED_PEERS_ID, PEERS_ID, RAW},
+    clients::OUTSIDER_TTL,
     rule::{Rule, Want, state},
     table::{Hook, INPUT, OUTPUT, SetShape, Table},
 };
@@ -27,14 +31,19 @@ pub(crate) struct TunnelConfig {
     pub(crate) overlay: Overlay,
     /// `None` until peers are set: the sets that an earlier process wrote are kept.
     pub(crate) peers: Option<VxlanPeers>,
+    /// The hosts that learn the addresses of clients. `None` until they are known: those of an earlier process are kept.
+    pub(crate) learning_hosts: Option<BTreeSet<Subnet>>,
 }
 
-/// The peers that do not encrypt.
+/// The hosts at the other ends of VXLAN.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VxlanPeers {
+    /// The addresses of those that do not encrypt.
     pub(crate) addresses: Vec<Ipv4Addr>,
     /// WireGuard has the port to which they send, so their packets have to be moved to another one.
     pub(crate) are_moved: bool,
+    /// The gateways of all, by their Ethernet addresses.
+    pub(crate) gateways: BTreeMap<[u8; 6], Ipv4Addr>,
 }
 
 /// Matches a VXLAN packet of our network.
@@ -64,7 +73,8 @@ pub(super) fn set_peers(table: &mut Table<'_>, peers: &VxlanPeers) {
 pub(super) fn filter_wrapped(table: &mut Table<'_>, names: &Names, tunnel_config: &TunnelConfig) {
     let overlay = &tunnel_config.overlay;
     table.rule("sanity", wrapped(overlay).in_link(Want::Is, &names.bridge).drop());
-    table.rule("sanity", wrapped(overlay).destination_is_local().source_not_in(PEERS).drop());
+    let unencrypted = wrapped(overlay).in_link(Want::IsNot, &names.wireguard);
+    table.rule("sanity", unencrypted.destination_is_local().source_not_in(PEERS).drop());
     let direct = Rule::new().vxlan(Overlay::VXLAN_PORT_BESIDE_WIREGUARD, overlay.network);
     table.rule("sanity", direct.drop());
 }
@@ -81,6 +91,11 @@ pub(super) fn reserve_port(table: &mut Table<'_>, tunnel_config: &TunnelConfig) 
     table.rule("incoming", wrapped(&tunnel_config.overlay).accept());
 }
 
+/// Adds a rule to `refuse` for VXLAN inside WireGuard ([`super::clients`]).
+pub(super) fn admit_nested(table: &mut Table<'_>, names: &Names, tunnel_config: &TunnelConfig) {
+    table.rule("refuse", wrapped(&tunnel_config.overlay).in_link(Want::Is, &names.wireguard).accept());
+}
+
 /// Adds rules to `refuse`: this host may connect to sandboxes of other hosts, but they may not connect to it. Other
 /// hosts may send echo requests (`echo.rs`), and reach the overlay's TCP port, which a router in front of this host
 /// may hide.
@@ -94,11 +109,16 @@ pub(super) fn refuse(table: &mut Table<'_>, names: &Names, version: IpVersion) {
 
 /// Adds the chain `ports`, which moves VXLAN packets to the port on which the kernel expects them while WireGuard has
 /// the one to which they were sent.
-pub(super) fn move_ports(table: &mut Table<'_>, tunnel_config: &TunnelConfig) {
+pub(super) fn move_ports(table: &mut Table<'_>, names: &Names, tunnel_config: &TunnelConfig) {
     table.base_chain("ports", Hook { chain_type: "filter", number: INPUT, priority: AFTER_FILTERS });
-    let moved = wrapped(&tunnel_config.overlay).source_in(MOVED_PEERS);
-    table.rule("ports", moved.clone().set_unchecked_destination_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD));
-    table.rule("ports", moved.set_destination_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD));
+    let any = wrapped(&tunnel_config.overlay);
+    for moved in [any.clone().source_in(MOVED_PEERS), any.in_link(Want::Is, &names.wireguard)] {
+        table.rule(
+            "ports",
+            moved.clone().set_unchecked_destination_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD),
+        );
+        table.rule("ports", moved.set_destination_port(Overlay::VXLAN_PORT_BESIDE_WIREGUARD));
+    }
 }
 
 /// Adds the chain `sources`, which makes all VXLAN packets leave from the port to which they go. Routers with NAT let
@@ -117,6 +137,7 @@ pub(super) fn pass(table: &mut Table<'_>, names: &Names, version: IpVersion) {
     let inwards = Rule::of(version).out_link(Want::Is, &names.bridge);
     table.rule("pass", inwards.in_link_group(Want::Is, names.tunnel_group).accept());
     let outwards = || Rule::of(version).out_link_group(Want::Is, names.tunnel_group);
+    table.rule("pass", outwards().in_link(Want::IsNot, &names.bridge).set_ttl(OUTSIDER_TTL));
     table.rule("pass", outwards().connection_state(state::ESTABLISHED | state::RELATED).accept());
     table.rule("pass", outwards().in_link(Want::Is, &names.bridge).accept());
     table.rule("pass", outwards().destination_translated(Want::IsNot).drop());

@@ -86,6 +86,11 @@ pub(super) mod attr {
     pub(crate) const PAYLOAD_CSUM_FLAGS: u16 = 8;
     pub(crate) const META_DREG: u16 = 1;
     pub(crate) const META_KEY: u16 = 2;
+    pub(crate) const META_SREG: u16 = 3;
+    pub(crate) const DYNSET_SET_NAME: u16 = 1;
+    pub(crate) const DYNSET_OP: u16 = 3;
+    pub(crate) const DYNSET_SREG_KEY: u16 = 4;
+    pub(crate) const DYNSET_SREG_DATA: u16 = 5;
     pub(crate) const CT_DREG: u16 = 1;
     pub(crate) const CT_KEY: u16 = 2;
     pub(crate) const CT_DIRECTION: u16 = 3;

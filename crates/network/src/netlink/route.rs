@@ -13,7 +13,7 @@ use crate::{
     ip::{self, IpVersion},
 };
 
-/// linux/rtnetlink.h and linux/if_addr.h.
+/// linux/rtnetlink.h, linux/fib_rules.h and linux/if_addr.h.
 mod uapi {
     pub(super) const NEWADDR: u16 = 20;
     pub(super) const DELADDR: u16 = 21;
@@ -21,6 +21,13 @@ mod uapi {
     pub(super) const NEWROUTE: u16 = 24;
     pub(super) const DELROUTE: u16 = 25;
     pub(super) const GETROUTE: u16 = 26;
+    pub(super) const NEWRULE: u16 = 32;
+    pub(super) const DELRULE: u16 = 33;
+    pub(super) const FRA_PRIORITY: u16 = 6;
+    pub(super) const FRA_FWMARK: u16 = 10;
+    pub(super) const FRA_TABLE: u16 = 15;
+    pub(super) const FRA_FWMASK: u16 = 16;
+    pub(super) const RTA_TABLE: u16 = 15;
     pub(super) const IFA_LOCAL: u16 = 2;
     pub(super) const IFA_BROADCAST: u16 = 4;
     pub(super) const IFA_ADDRESS: u16 = 1;
@@ -86,12 +93,53 @@ fn route_header(version: IpVersion, prefix: u8, flags: u32) -> [u8; 12] {
     bytes
 }
 
+/// The link and the table of a route.
+#[derive(Clone, Copy)]
+pub(crate) struct Way {
+    pub(crate) link: u32,
+    pub(crate) table: u32,
+}
+
+impl Way {
+    pub(crate) fn main(link: u32) -> Way {
+        Way { link, table: uapi::TABLE_MAIN.into() }
+    }
+}
+
+/// `struct fib_rule_hdr` of a rule that leads to a table.
+fn rule_header(version: IpVersion) -> [u8; 12] {
+    const TO_TABLE: u8 = 1;
+    [version.family(), 0, 0, 0, 0, 0, 0, TO_TABLE, 0, 0, 0, 0]
+}
+
+/// Lets packets whose mark has this lowest byte try a table before those of VPNs. Fails with EEXIST if they do.
+pub(crate) fn add_mark_rule(batch: &mut Batch, version: IpVersion, mark: u8, table: u32) {
+    batch.add(
+        "add a routing rule",
+        uapi::NEWRULE,
+        flag::CREATE | flag::EXCLUSIVE,
+        &rule_header(version),
+        |rule| {
+            rule.u32(uapi::FRA_PRIORITY, 77);
+            rule.u32(uapi::FRA_FWMARK, mark.into());
+            rule.u32(uapi::FRA_FWMASK, u8::MAX.into());
+            rule.u32(uapi::FRA_TABLE, table);
+        },
+    );
+}
+
+pub(crate) fn delete_mark_rule(batch: &mut Batch, version: IpVersion, table: u32) {
+    batch.add("delete a routing rule", uapi::DELRULE, 0, &rule_header(version), |rule| {
+        rule.u32(uapi::FRA_TABLE, table)
+    });
+}
+
 /// Adds a route to `subnet` through a tunnel, or replaces the existing one. `source`, an address of this namespace, is
 /// the default source address.
 pub(crate) fn put_tunnel_route(
     batch: &mut Batch,
     version: IpVersion,
-    tunnel: u32,
+    tunnel: Way,
     subnet: Subnet,
     source: Ipv4Addr,
 ) {
@@ -101,7 +149,7 @@ pub(crate) fn put_tunnel_route(
 fn put_route(
     batch: &mut Batch,
     version: IpVersion,
-    index: u32,
+    way: Way,
     (subnet, gateway): (Subnet, Vec<u8>),
     source: Ipv4Addr,
 ) {
@@ -111,15 +159,17 @@ fn put_route(
         route.bytes(uapi::RTA_DST, &version.octets(subnet.network()));
         route.bytes(uapi::RTA_GATEWAY, &gateway);
         route.bytes(uapi::RTA_PREFSRC, &version.octets(source));
-        route.u32(uapi::RTA_OIF, index);
+        route.u32(uapi::RTA_OIF, way.link);
+        route.u32(uapi::RTA_TABLE, way.table);
     });
 }
 
-pub(crate) fn delete_route(batch: &mut Batch, version: IpVersion, index: u32, subnet: Subnet) {
+pub(crate) fn delete_route(batch: &mut Batch, version: IpVersion, way: Way, subnet: Subnet) {
     let header = route_header(version, version.prefix(subnet), 0);
     batch.add("delete the route to another host's sandboxes", uapi::DELROUTE, 0, &header, |route| {
         route.bytes(uapi::RTA_DST, &version.octets(subnet.network()));
-        route.u32(uapi::RTA_OIF, index);
+        route.u32(uapi::RTA_OIF, way.link);
+        route.u32(uapi::RTA_TABLE, way.table);
     });
 }
 
@@ -134,7 +184,7 @@ pub(crate) fn route_through_gateway(
 ) {
     // Programs that add routes through the gateway, such as VPN clients, need a direct route to it.
     put_direct_route(batch, version, index, subnet.gateway(), source);
-    put_route(batch, version, index, (subnet, version.octets(subnet.gateway())), source);
+    put_route(batch, version, Way::main(index), (subnet, version.octets(subnet.gateway())), source);
 }
 
 /// Adds a route to one address on a link, or replaces the existing one.
@@ -244,6 +294,7 @@ fn parse_address(version: IpVersion, body: &[u8]) -> Option<HeldAddress> {
 pub(crate) struct Route {
     pub(crate) destination: Subnet,
     pub(crate) link: Option<u32>,
+    pub(crate) table: u32,
     /// The default source address of the route.
     pub(crate) source: Option<Ipv4Addr>,
 }
@@ -265,6 +316,7 @@ fn parse_route(version: IpVersion, body: &[u8]) -> Option<Route> {
     Some(Route {
         destination: version.subnet(find(attributes, &[uapi::RTA_DST])?, prefix)?,
         link: find(attributes, &[uapi::RTA_OIF]).and_then(read_u32).map(u32::from_ne_bytes),
+        table: find(attributes, &[uapi::RTA_TABLE]).and_then(read_u32).map_or(0, u32::from_ne_bytes),
         source: find(attributes, &[uapi::RTA_PREFSRC]).and_then(|source| version.address(source)),
     })
 }

@@ -67,7 +67,6 @@ impl Network {
             .into_iter()
             .collect();
         let are_moved = tunnels.vxlan_port() != Overlay::PORT;
-        self.firewall.lock().set_peers(VxlanPeers { addresses, are_moved })?;
         *self.excluded.lock() = excluded.iter().map(ToString::to_string).collect();
         let versions = self.factory.versions();
         let end = LocalEnd {
@@ -79,7 +78,14 @@ impl Network {
             all: &wanted.peers,
             mtu: self.config.mtu,
         };
+        let gateway =
+            |peer: &Peer| (overlay::ethernet_address(end, peer.address, peer.subnet), peer.subnet.gateway());
+        let gateways = usable.iter().map(gateway).collect();
+        self.firewall.lock().set_peers(VxlanPeers { addresses, are_moved, gateways })?;
         overlay::connect(&mut self.factory.host(), encryption, end, &tunnels)?;
+        if let Some(hosts) = self.probes.as_ref().and_then(|probes| probes.lock().repeat(&usable)) {
+            self.firewall.lock().reveal_clients(hosts)?;
+        }
         Ok(excluded)
     }
 

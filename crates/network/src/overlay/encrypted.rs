@@ -24,6 +24,7 @@ use crate::{
     namespace::in_new_namespace,
     netlink::{
         self, Protocol, Socket, link,
+        route::Way,
         wireguard::{self, Change, Control},
     },
 };
@@ -146,7 +147,7 @@ impl EncryptedTunnel {
         };
         bring_up(socket, &link, end.mtu)?;
         let subnets = peers.iter().map(|(peer, _)| peer.subnet).collect();
-        routes::add(socket, link.index, end, &subnets)?;
+        routes::add(socket, Way::main(link.index), end, &subnets)?;
         Ok(Prepared { tunnel: self, link: link.index, versions: end.versions, has_port, changed, subnets })
     }
 }
@@ -209,7 +210,7 @@ impl Prepared<'_> {
     }
 
     pub(super) fn delete_outdated_routes(&self, socket: &mut Socket) -> Result<(), Error> {
-        routes::delete_others(socket, self.link, self.versions, &self.subnets)
+        routes::delete_others(socket, Way::main(self.link), self.versions, &self.subnets)
     }
 }
 

@@ -7,16 +7,20 @@
 //! There are two tunnels. [`encrypted`] is WireGuard, for peers with a key. [`vxlan`] is for all others: hosts whose
 //! kernel has no WireGuard, and those with an earlier version of this crate. It is neither encrypted nor authenticated,
 //! and its packets are accepted from the addresses of such peers only (`firewall/tunnel.rs`).
+//! Inside WireGuard, VXLAN also carries the packets that have the address of a client (`firewall/clients.rs`).
 //!
 //! All packets between hosts use one UDP port, so that firewalls between them need no change when a host starts to
 //! encrypt. The kernel gives the port to one interface. While WireGuard has it, that of VXLAN listens on another port,
 //! and the firewall moves arriving packets there.
 
 mod encrypted;
+mod probes;
 mod routes;
 mod vxlan;
 
 pub(crate) use encrypted::EncryptedTunnel;
+pub(crate) use probes::Probes;
+pub(crate) use vxlan::ethernet_address;
 pub use vxlan::sender_port;
 
 use crate::{
@@ -142,7 +146,13 @@ pub(crate) fn connect(
     if let Some(prepared) = &encrypted {
         prepared.start()?;
     }
-    vxlan::connect(socket, end, tunnels.vxlan_port(), &tunnels.plain)?;
+    vxlan::connect(socket, end, tunnels).or_else(|error| match tunnels.plain.is_empty() {
+        true => {
+            tracing::debug!(%error, "without VXLAN, other hosts do not learn the addresses of clients");
+            Ok(())
+        }
+        false => Err(error),
+    })?;
     encrypted.map_or(Ok(()), |prepared| prepared.delete_outdated_routes(socket))
 }
 

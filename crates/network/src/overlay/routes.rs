@@ -10,9 +10,16 @@ use rustix::io::Errno;
 use super::LocalEnd;
 use crate::{
     Subnet,
+    config::Names,
     error::Error,
+    firewall::clients::MARK,
+    host::enable_sysctl,
     ip::IpVersion,
-    netlink::{Socket, message::Batch, route},
+    netlink::{
+        Socket,
+        message::Batch,
+        route::{self, Way},
+    },
 };
 
 /// The number of entries that are written in one batch, limited by the kernel's buffer.
@@ -21,7 +28,7 @@ pub(super) const ENTRIES_PER_BATCH: usize = 200;
 /// Routes these subnets into a tunnel. A route to one of them through another tunnel is replaced.
 pub(super) fn add(
     socket: &mut Socket,
-    tunnel: u32,
+    tunnel: Way,
     end: LocalEnd<'_>,
     wanted: &BTreeSet<Subnet>,
 ) -> Result<(), Error> {
@@ -44,7 +51,7 @@ pub(super) fn add(
 /// Deletes the routes of a tunnel to all other subnets.
 pub(super) fn delete_others(
     socket: &mut Socket,
-    tunnel: u32,
+    tunnel: Way,
     versions: &[IpVersion],
     wanted: &BTreeSet<Subnet>,
 ) -> Result<(), Error> {
@@ -56,13 +63,48 @@ pub(super) fn delete_others(
     Ok(())
 }
 
+/// Routes marked packets for exactly these subnets into VXLAN, by a table with the number of the tunnels' link group.
+pub(super) fn divert_marked(
+    socket: &mut Socket,
+    link: u32,
+    end: LocalEnd<'_>,
+    wanted: &BTreeSet<Subnet>,
+) -> Result<(), Error> {
+    let way = Way { link, table: end.names.tunnel_group };
+    delete_others(socket, way, end.versions, wanted)?;
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    // A kernel without rules refuses this, before it could take the routes into its only table.
+    for version in end.versions {
+        match socket.change(|batch| route::add_mark_rule(batch, *version, MARK, way.table)) {
+            Err(error) if error.refusal() == Some(Errno::EXIST) => {}
+            other => other?,
+        }
+    }
+    enable_sysctl(format!("/proc/sys/net/ipv4/conf/{}/src_valid_mark", end.names.vxlan).into())?;
+    add(socket, way, end, wanted)
+}
+
+/// Deletes the rules of [`divert_marked`], if there are any.
+pub(super) fn stop_diverting(socket: &mut Socket, names: &Names) {
+    for version in [IpVersion::V4, IpVersion::V6] {
+        if let Err(error) = socket.change(|batch| route::delete_mark_rule(batch, version, names.tunnel_group))
+        {
+            tracing::debug!(%error, "no routing rule was deleted");
+        }
+    }
+}
+
 /// Returns the routes of a tunnel with the default source address of each.
 fn list(
     socket: &mut Socket,
     version: IpVersion,
-    tunnel: u32,
+    tunnel: Way,
 ) -> Result<BTreeMap<Subnet, Option<Ipv4Addr>>, Error> {
-    let routes = route::routes(socket, version)?.into_iter().filter(|route| route.link == Some(tunnel));
+    let routes = route::routes(socket, version)?
+        .into_iter()
+        .filter(|route| route.link == Some(tunnel.link) && route.table == tunnel.table);
     Ok(routes.map(|route| (route.destination, route.source)).collect())
 }
 

@@ -14,11 +14,11 @@ use std::{
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 
 use super::{
-    LocalEnd, bring_up, delete, find,
+    LocalEnd, Tunnels, bring_up, delete, find,
     routes::{self, ENTRIES_PER_BATCH, delete_each},
 };
 use crate::{
-    Nat, Overlay, Peer, Subnet,
+    Nat, Overlay, Peer, PeerPath, Reach, Subnet,
     config::Names,
     error::Error,
     ip::IpVersion,
@@ -26,6 +26,7 @@ use crate::{
         self, Socket, link,
         message::Batch,
         neighbour::{self, Entry, Kind},
+        route::Way,
         vxlan::{self, Tunnel},
     },
 };
@@ -35,13 +36,14 @@ use crate::{
 pub(super) const OVERHEAD_BYTES: u32 = 50;
 
 /// Creates the tunnel with exactly the entries of these peers, or deletes it if there are none.
-pub(super) fn connect(
-    socket: &mut Socket,
-    end: LocalEnd<'_>,
-    port: u16,
-    peers: &[Peer],
-) -> Result<(), Error> {
-    if peers.is_empty() {
+pub(super) fn connect(socket: &mut Socket, end: LocalEnd<'_>, tunnels: &Tunnels) -> Result<(), Error> {
+    let (port, peers) = (tunnels.vxlan_port(), &tunnels.plain[..]);
+    // The gateway of a peer that encrypts is reached through WireGuard.
+    let nested = Vec::from_iter(tunnels.encrypted.iter().map(|(peer, _)| {
+        let path = PeerPath { reach: Reach::Direct(peer.subnet.gateway()), ..PeerPath::default() };
+        Peer { path, ..peer.clone() }
+    }));
+    if peers.is_empty() && nested.is_empty() {
         return remove(socket, end.names);
     }
     let (local, ethernet) =
@@ -49,7 +51,7 @@ pub(super) fn connect(
     let wanted = Tunnel { number: end.overlay.network, local, port, ethernet };
     let link = ensure_link(socket, end, wanted)?;
     let known = Entries::list(socket, end.versions, link)?;
-    let entries = Entries::of(end, port, peers);
+    let entries = Entries::of(end, port, &[peers, &nested].concat());
     // Entries with a changed value are replaced below.
     let gateways: BTreeSet<Ipv4Addr> = entries.neighbours.iter().map(|(_, entry)| entry.address).collect();
     let outdated = known.neighbours.iter().filter(|(_, entry)| !gateways.contains(&entry.address));
@@ -70,8 +72,14 @@ pub(super) fn connect(
         socket.execute(&mut batch)?;
     }
     let subnets = peers.iter().map(|peer| peer.subnet).collect();
-    routes::add(socket, link, end, &subnets)?;
-    routes::delete_others(socket, link, end.versions, &subnets)
+    routes::add(socket, Way::main(link), end, &subnets)?;
+    routes::delete_others(socket, Way::main(link), end.versions, &subnets)?;
+    if let Err(error) =
+        routes::divert_marked(socket, link, end, &nested.iter().map(|peer| peer.subnet).collect())
+    {
+        tracing::debug!(%error, "hosts that encrypt do not learn the addresses of clients");
+    }
+    Ok(())
 }
 
 /// Returns the overlay's address if all hosts share its network, because older versions accept no other source.
@@ -84,7 +92,7 @@ fn source(socket: &mut Socket, end: LocalEnd<'_>, peers: &[Peer]) -> Result<Ipv4
     let was_free = find(socket, &end.names.vxlan)?
         .and_then(|link| link.tunnel)
         .is_some_and(|it| it.local.is_unspecified());
-    Ok(if is_held && end.nat == Nat::None && !was_free && peers.iter().all(is_beside) {
+    Ok(if is_held && end.nat == Nat::None && !was_free && !peers.is_empty() && peers.iter().all(is_beside) {
         own
     } else {
         Ipv4Addr::UNSPECIFIED
@@ -92,7 +100,7 @@ fn source(socket: &mut Socket, end: LocalEnd<'_>, peers: &[Peer]) -> Result<Ipv4
 }
 
 /// Hosts behind different routers can have the same address. Their subnets tell them apart.
-fn ethernet_address(end: LocalEnd<'_>, host: Ipv4Addr, subnet: Subnet) -> [u8; 6] {
+pub(crate) fn ethernet_address(end: LocalEnd<'_>, host: Ipv4Addr, subnet: Subnet) -> [u8; 6] {
     let mut all =
         end.all.iter().map(|peer| (peer.address, peer.subnet)).chain([(end.overlay.address, end.own)]);
     let is_shared = all.any(|(address, other)| address == host && other != subnet);
@@ -131,7 +139,10 @@ pub fn sender_port(router: Ipv4Addr, sender: Subnet, patience: Duration) -> io::
 /// Deletes the tunnel and its routes; succeeds if there is none.
 pub(super) fn remove(socket: &mut Socket, names: &Names) -> Result<(), Error> {
     match find(socket, &names.vxlan)? {
-        Some(found) => delete(socket, found.index),
+        Some(found) => {
+            routes::stop_diverting(socket, names);
+            delete(socket, found.index)
+        }
         None => Ok(()),
     }
 }

@@ -10,13 +10,15 @@ use std::{
 };
 
 use network::{
-    Config, Encryption, Network, Overlay, Peer, PrivateKey, PublicKey, Sandbox, Subnet, ipv6_address,
+    Config, Encryption, Network, Overlay, Peer, PrivateKey, Protocol, PublicKey, Sandbox, Subnet,
+    ipv6_address,
 };
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv, socket_with};
 use x25519_dalek::StaticSecret;
 
 use crate::test_host::{
-    INNER, TestHost, UdpClient, ask, connect, enter, ip, read_line, serve, until, with_test_host,
+    GATEWAY, INNER, OUTER, TestHost, UdpClient, ask, connect, enter, ip, published, read_line, serve, until,
+    with_test_host,
 };
 
 /// The text that must not be readable between hosts.
@@ -143,8 +145,8 @@ fn packets_are_readable_only_between_hosts_that_do_not_both_encrypt() {
         connect_all(&hosts, &[Some(1), Some(1), Some(1)]);
         until("an encrypted way", || hosts[2].reaches(&hosts[0]), |reaches| *reaches);
         assert!(!is_readable(&hosts[2], &hosts[0]));
-        let links = enter(&hosts[0].place.netns, || ip("-brief link"));
-        assert!(links.contains("inner-wg") && !links.contains("inner-vxlan"), "{links}");
+        let routes = enter(&hosts[0].place.netns, || ip("route"));
+        assert!(routes.contains("inner-wg") && !routes.contains("inner-vxlan"), "{routes}");
     });
 }
 
@@ -221,6 +223,7 @@ fn full_packets_pass_and_a_restart_takes_the_tunnel_over() {
         first.network.teardown().unwrap();
         let links = enter(&first.place.netns, || ip("-brief link"));
         assert!(!links.contains("inner"), "{links}");
+        assert!(!enter(&first.place.netns, || ip("rule")).contains("fwmark"));
     });
 }
 
@@ -244,5 +247,45 @@ fn a_lost_host_does_not_delay_the_others() {
         assert!(asked.elapsed() < Duration::from_secs(5));
         let to = (lost.subnet.gateway(), INNER).into();
         assert!(enter(&hosts[0].replica.netns, || TcpStream::connect_timeout(&to, 10 * SHORT)).is_err());
+    });
+}
+
+#[test]
+#[ignore = "needs WireGuard; tests/virtual_machine runs it"]
+fn a_replica_sees_the_client_of_another_host_with_every_pair_of_tunnels() {
+    with_test_host(|test_host| {
+        let lan = test_host.open();
+        let hosts = hosts(test_host, &lan, 3);
+        for host in &hosts {
+            enter(&host.place.netns, || {
+                std::fs::write("/proc/sys/net/ipv4/conf/all/rp_filter", "1").unwrap()
+            });
+        }
+        for keys in [[Some(1), Some(1), None], [Some(1); 3]] {
+            connect_all(&hosts, &keys);
+            for (called, serving) in
+                [(0, 1), (0, 2), (2, 1)].map(|(called, serving)| (&hosts[called], &hosts[serving]))
+            {
+                let ports = [Protocol::Tcp, Protocol::Udp]
+                    .map(|protocol| published(protocol, std::slice::from_ref(&serving.replica)));
+                called.network.publish(&ports, &[]).unwrap();
+                let address = called.place.address;
+                let after_probe = || {
+                    enter(&called.place.netns, || called.network.repair().unwrap());
+                    UdpClient::to((address, OUTER)).ask_within(SHORT).ok().map(|answer| answer.seen)
+                };
+                // The client is the host of the outer network.
+                until("the client's address", after_probe, |seen| *seen == Some(GATEWAY.into()));
+                assert_eq!(ask((address, OUTER)).unwrap().seen, GATEWAY);
+                let ipv6 = (ipv6_address(address), OUTER);
+                assert_eq!(ask(ipv6).unwrap().seen, ipv6_address(GATEWAY));
+                assert_eq!(UdpClient::to(ipv6).ask().unwrap().seen, ipv6_address(GATEWAY));
+                // A first packet that is larger than both tunnels allow.
+                let socket = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
+                socket.set_read_timeout(Some(10 * SHORT)).unwrap();
+                socket.send_to(&[b'x'; 3_000], (address, OUTER)).unwrap();
+                socket.recv(&mut [0; 100]).unwrap();
+            }
+        }
     });
 }

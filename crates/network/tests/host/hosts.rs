@@ -14,8 +14,8 @@ use std::{
 use network::{Config, Network, Overlay, Peer, Protocol, Published, Sandbox, ipv6_address};
 
 use crate::test_host::{
-    GATEWAY, HOST, HOST_IPV6, INNER, OUTER, OUTSIDE, SHORT, TestHost, UdpClient, ask, connect, enter, ip,
-    links, published, run, serve, until, with_test_host,
+    GATEWAY, HOST, HOST_IPV6, INNER, OUTER, OUTSIDE, OUTSIDE_IPV6, SHORT, TestHost, UdpClient, ask, connect,
+    enter, ip, links, published, run, serve, until, with_test_host,
 };
 
 const NUMBER: u32 = 0x77_04_11;
@@ -131,20 +131,26 @@ fn a_published_port_leads_to_a_sandbox_of_another_host() {
         let both =
             [Protocol::Tcp, Protocol::Udp].map(|protocol| published(protocol, std::slice::from_ref(&z)));
         pair.here.publish(&both, &[]).unwrap();
-        // Connections from outside have the address of the host that accepted them.
+        // The host's own programs have its address.
         for address in [Ipv4Addr::LOCALHOST, HOST, GATEWAY] {
             let seen = ask((address, OUTER)).unwrap();
             assert_eq!((seen.name.as_str(), seen.seen), ("z", GATEWAY.into()), "{address}");
             UdpClient::to((address, OUTER)).ask().unwrap();
         }
-        let from_outside = || (ask((HOST, OUTER)).unwrap(), UdpClient::to((HOST, OUTER)).ask().unwrap());
-        let (tcp, udp) = test_host.outside.run(from_outside);
-        assert_eq!((tcp.name, tcp.seen, udp.seen), ("z".into(), GATEWAY.into(), GATEWAY.into()));
-        let from_outside =
-            || (ask((HOST_IPV6, OUTER)).unwrap(), UdpClient::to((HOST_IPV6, OUTER)).ask().unwrap());
-        let (tcp, udp) = test_host.outside.run(from_outside);
-        let gateway = ipv6_address(GATEWAY);
-        assert_eq!((tcp.name, tcp.seen, udp.seen), ("z".into(), gateway.into(), gateway.into()));
+        let seen_at = |host: IpAddr| {
+            test_host.outside.run(move || {
+                [ask((host, OUTER)), UdpClient::to((host, OUTER)).ask()].map(|answer| answer.unwrap().seen)
+            })
+        };
+        // The other host was not connected when it got the first probe.
+        assert_eq!(seen_at(HOST.into()), [IpAddr::from([192, 88, 99, 1]); 2]);
+        assert_eq!(seen_at(HOST_IPV6.into()), ["64:ff9b::192.88.99.1".parse::<IpAddr>().unwrap(); 2]);
+        let after_probe = || {
+            pair.here.repair().unwrap();
+            seen_at(HOST.into())
+        };
+        until("the client's address", after_probe, |seen| *seen == [OUTSIDE; 2]);
+        assert_eq!(seen_at(HOST_IPV6.into()), [OUTSIDE_IPV6; 2]);
         // A sandbox keeps its own address.
         let seen = enter(&a.netns, || ask((HOST, OUTER))).unwrap();
         assert_eq!((seen.name.as_str(), seen.seen), ("z", a.address.into()));

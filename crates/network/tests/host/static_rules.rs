@@ -76,6 +76,7 @@ fn with_fixed_names(listing: &str, name: &str) -> String {
     let listing: String = words.collect();
     listing
         .replace(&format!("{name}0"), "BRIDGE")
+        .replace(&format!("\"{name}-"), "\"NAME-")
         .replace(&format!("table ip {name}"), "table ip NAME")
         .replace(&format!("table ip6 {name}"), "table ip6 NAME")
 }

@@ -4,16 +4,16 @@ use std::{
     collections::HashMap,
     io,
     net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6},
-    os::fd::OwnedFd,
+    os::fd::{AsFd, OwnedFd},
     sync::Arc,
     time::Duration,
 };
 
 use model::Protocol;
-use network::loopback_stand_in;
+use network::{OUTSIDER_TTL, loopback_stand_in};
 use rustix::net::{
     AddressFamily, SocketFlags, SocketType, bind, listen, socket_with,
-    sockopt::{set_ipv6_v6only, set_socket_reuseaddr},
+    sockopt::{set_ip_ttl, set_ipv6_v6only, set_socket_reuseaddr},
 };
 use tokio::{
     io::copy_bidirectional,
@@ -77,17 +77,23 @@ async fn forward_tcp(listener: TcpListener, to: SocketAddr) {
         };
         spawn_contained(async move {
             // A client whose connection is refused here sees that it ends.
-            let Ok(mut replica) = connect(source(address), to).await else { return };
+            let Ok(mut replica) = connect(address, to).await else { return };
             let _ = (client.set_nodelay(true), replica.set_nodelay(true));
             let _ended = copy_bidirectional(&mut client, &mut replica).await;
         });
     }
 }
 
-async fn connect(from: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
+async fn connect(client: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpSocket::new_v4()?;
-    socket.bind(from)?;
+    socket.bind(source(client))?;
+    mark_outsider(&socket, client)?;
     socket.connect(to).await
+}
+
+/// Keeps replicas from seeing the private address of this host in place of a client from outside.
+fn mark_outsider(socket: impl AsFd, client: SocketAddr) -> io::Result<()> {
+    if client.ip().is_loopback() { Ok(()) } else { Ok(set_ip_ttl(socket, OUTSIDER_TTL.into())?) }
 }
 
 /// Returns the address from which the connections of a client are forwarded. It is in 127.0.0.0/8, and the same for all
@@ -127,7 +133,7 @@ async fn serve_udp_client(
     mut packets: mpsc::Receiver<Vec<u8>>,
 ) {
     let Ok(replica) = UdpSocket::bind(source(client)).await else { return };
-    if replica.connect(to).await.is_err() {
+    if mark_outsider(&replica, client).is_err() || replica.connect(to).await.is_err() {
         return;
     }
     let mut answer = vec![0; MAX_DATAGRAM];

@@ -1,6 +1,6 @@
 //! The ends of rules: the choice of a backend, the translation of addresses and ports, and verdicts.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use super::{End, NETWORK_HEADER, Rule, TRANSPORT_HEADER, Want, go_to};
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
 
 const INTERNET_CHECKSUM: u32 = 1;
 const UDP_CHECKSUM_OFFSET: u32 = 6;
+const FULLY_RANDOM: u32 = 1 << 4;
 
 impl Rule {
     /// `numgen inc mod count map @turns`: takes the next backend from an anonymous map of this batch, round-robin.
@@ -22,7 +23,7 @@ impl Rule {
         self.next_turn(count).lookup(set, Some(set_id), None)
     }
 
-    fn next_turn(self, count: u32) -> Rule {
+    pub(super) fn next_turn(self, count: u32) -> Rule {
         const INCREMENTAL: u32 = 0;
         self.expression("numgen", |turn| {
             turn.be32(attr::NG_DREG, reg::REG_1);
@@ -106,15 +107,21 @@ impl Rule {
 
     /// `masquerade fully-random`: without it, two connections that race for one source port lose a packet.
     pub(crate) fn masquerade(self) -> Rule {
-        const FULLY_RANDOM: u32 = 1 << 4;
         self.expression("masq", |masquerade| masquerade.be32(attr::MASQ_FLAGS, FULLY_RANDOM))
     }
 
     /// `snat ip to address fully-random`; see [`Rule::masquerade`].
     pub(crate) fn translate_source(self, address: Ipv4Addr) -> Rule {
-        const FULLY_RANDOM: u32 = 1 << 4;
         let octets = self.version.octets(address);
         self.load(&octets).snat(FULLY_RANDOM)
+    }
+
+    /// Like [`Rule::translate_source`], for an address that belongs to no sandbox or gateway.
+    pub(crate) fn translate_source_to(self, address: IpAddr) -> Rule {
+        match address {
+            IpAddr::V4(address) => self.load(&address.octets()).snat(FULLY_RANDOM),
+            IpAddr::V6(address) => self.load(&address.octets()).snat(FULLY_RANDOM),
+        }
     }
 
     /// `snat ip to ip saddr map @map`; the port is kept if it is free.
@@ -123,7 +130,7 @@ impl Rule {
         self.payload(NETWORK_HEADER, offset, length, reg::REG_1).lookup(map, None, Some(reg::REG_1)).snat(0)
     }
 
-    fn snat(self, flags: u32) -> Rule {
+    pub(super) fn snat(self, flags: u32) -> Rule {
         const TO_SOURCE: u32 = 0;
         let version = self.version;
         self.expression("nat", |nat| {
@@ -163,28 +170,44 @@ impl Rule {
     /// `ip daddr set ct original ip daddr tcp dport set ct original proto-dst`: undoes the translation of a TCP packet.
     pub(crate) fn restore_tcp_destination(self) -> Rule {
         const TCP_CHECKSUM_OFFSET: u32 = 16;
-        const IPV4_CHECKSUM_OFFSET: u32 = 10;
-        const IN_PSEUDO_HEADER: u32 = 1;
-        // `NFT_CT_PROTO_DST`, `NFT_CT_DST_IP` and `NFT_CT_DST_IP6`.
+        // `NFT_CT_PROTO_DST`
         const PORT: u32 = 12;
-        let version = self.version;
-        let address = match version {
-            IpVersion::V4 => 20,
-            IpVersion::V6 => 22,
+        self.restore_address(End::Destination).load_original(PORT).store_destination_port(TCP_CHECKSUM_OFFSET)
+    }
+
+    pub(super) fn restore_address(self, end: End) -> Rule {
+        // `NFT_CT_SRC_IP` to `NFT_CT_DST_IP6`.
+        let key = match (self.version, end) {
+            (IpVersion::V4, End::Source) => 19,
+            (IpVersion::V4, End::Destination) => 20,
+            (IpVersion::V6, End::Source) => 21,
+            (IpVersion::V6, End::Destination) => 22,
         };
-        let (offset, length) = End::Destination.position(version);
-        let rule = self.load_original(address).expression("payload", |payload| {
+        self.load_original(key).store_address(end)
+    }
+
+    /// Writes register 1 to an address, and corrects the checksums of both headers.
+    pub(super) fn store_address(self, end: End) -> Rule {
+        const IN_PSEUDO_HEADER: u32 = 1;
+        let position = end.position(self.version);
+        self.store_in_header(position, IN_PSEUDO_HEADER)
+    }
+
+    /// Writes register 1 to the IP header, and corrects its checksum.
+    pub(super) fn store_in_header(self, (offset, length): (u32, u32), checksum_flags: u32) -> Rule {
+        const IPV4_CHECKSUM_OFFSET: u32 = 10;
+        let version = self.version;
+        self.expression("payload", |payload| {
             payload.be32(attr::PAYLOAD_SREG, reg::REG_1);
             payload.be32(attr::PAYLOAD_BASE, NETWORK_HEADER);
             payload.be32(attr::PAYLOAD_OFFSET, offset);
             payload.be32(attr::PAYLOAD_LEN, length);
-            payload.be32(attr::PAYLOAD_CSUM_FLAGS, IN_PSEUDO_HEADER);
+            payload.be32(attr::PAYLOAD_CSUM_FLAGS, checksum_flags);
             if version == IpVersion::V4 {
                 payload.be32(attr::PAYLOAD_CSUM_TYPE, INTERNET_CHECKSUM);
                 payload.be32(attr::PAYLOAD_CSUM_OFFSET, IPV4_CHECKSUM_OFFSET);
             }
-        });
-        rule.load_original(PORT).store_destination_port(TCP_CHECKSUM_OFFSET)
+        })
     }
 
     /// Loads a property that the first packet of the connection had before any translation into register 1.
@@ -210,7 +233,7 @@ impl Rule {
     }
 
     /// Loads a constant into register 1.
-    fn load(self, value: &[u8]) -> Rule {
+    pub(super) fn load(self, value: &[u8]) -> Rule {
         self.load_into(reg::REG_1, value)
     }
 

@@ -47,13 +47,13 @@ impl Rule {
         })
     }
 
-    /// `fib saddr . iif oif missing`: a reply to this source would leave through another link.
+    /// `fib saddr . mark . iif oif missing`: a reply to this source would leave through another link.
     pub(crate) fn source_is_not_routed_back(self) -> Rule {
-        const SOURCE_AND_LINK: u32 = 1 << 0 | 1 << 3;
+        const SOURCE_MARK_AND_LINK: u32 = 1 << 0 | 1 << 2 | 1 << 3;
         self.expression("fib", |fib| {
             fib.be32(attr::FIB_DREG, reg::REG_1);
             fib.be32(attr::FIB_RESULT, 1); // the index of the link
-            fib.be32(attr::FIB_FLAGS, SOURCE_AND_LINK);
+            fib.be32(attr::FIB_FLAGS, SOURCE_MARK_AND_LINK);
         })
         .compare(Want::Is, &[0; 4])
     }
@@ -133,7 +133,7 @@ impl Rule {
         }
     }
 
-    fn load_address(self, end: End, register: u32) -> Rule {
+    pub(super) fn load_address(self, end: End, register: u32) -> Rule {
         let (offset, length) = end.position(self.version);
         self.payload(NETWORK_HEADER, offset, length, register)
     }
