@@ -72,6 +72,8 @@ pub struct Round {
     /// The result of the latest check: the kind that would arrive, if any. `None` before the first one.
     checked: Option<Option<ChallengeKind>>,
     follow_ups: u8,
+    /// Whether a move has restarted this round.
+    is_restarted: bool,
     /// Since when the name servers have given different addresses.
     disagree_since: Option<Timestamp>,
 }
@@ -80,12 +82,20 @@ impl Round {
     /// Chooses among the usable kinds, and records the choice. Use a copy until the CA is asked to validate.
     pub fn choose(&mut self, usable: &[ChallengeKind]) -> Option<ChallengeKind> {
         if usable.iter().all(|kind| self.tried[*kind as usize]) {
-            self.tried = Default::default();
+            (self.tried, self.is_restarted) = Default::default();
         }
         let untried: Vec<_> = usable.iter().copied().filter(|kind| !self.tried[*kind as usize]).collect();
         let kind = self.checked.flatten().filter(|it| untried.contains(it)).or(untried.first().copied())?;
         (self.tried[kind as usize], self.goes_on) = (true, untried.len() > 1);
         Some(kind)
+    }
+
+    /// Forgets the kinds that have failed at earlier addresses. That happens once in a round, so that a name with rotating
+    /// addresses still gets to the last kind.
+    pub fn restart_after_move(&mut self) {
+        if !std::mem::replace(&mut self.is_restarted, true) {
+            self.tried = Default::default();
+        }
     }
 
     /// Records whether the name servers agree, and returns whether their addresses can be a reason for an early order.
@@ -152,6 +162,17 @@ mod tests {
             not_after,
             renew_at: past,
         }
+    }
+
+    #[test]
+    fn a_move_restarts_each_round_once() {
+        let mut round = Round::default();
+        let kinds = [(); 3].map(|()| {
+            let kind = round.choose(&[Http, TlsAlpn]).unwrap();
+            round.restart_after_move();
+            kind
+        });
+        assert_eq!(kinds, [Http, Http, TlsAlpn]);
     }
 
     #[test]

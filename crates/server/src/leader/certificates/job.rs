@@ -233,6 +233,9 @@ impl Job {
         let round = &mut self.memory.round;
         let has_spread = round.has_spread(is_consistent, now);
         let has_moved = has_new_zone || (has_spread && failure::have_changed(&failure.cause, &addresses));
+        if has_moved {
+            round.restart_after_move();
+        }
         let after_arrival =
             if has_spread || arriving.is_none() { round.observe(arriving, failure) } else { None };
         let times = [after_arrival, has_moved.then(|| after_change(failure))];
