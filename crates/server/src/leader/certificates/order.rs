@@ -32,6 +32,8 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(120);
 const FIRST_POLL_PAUSE: Duration = Duration::from_millis(250);
 const MAX_POLL_PAUSE: Duration = Duration::from_secs(5);
+/// `Retry-After` on an unfinished order is an estimate, and no limit. Some CAs state a day, and finish within a minute.
+const MAX_ESTIMATE: Duration = Duration::from_secs(15);
 /// Limit of the URL of an order and of a token, which are stored.
 const MAX_TEXT_BYTES: usize = 1_024;
 
@@ -134,13 +136,9 @@ impl Job {
                 OrderStatus::Invalid => return Err(self.explain(&mut order).await),
             }
             let demanded = session.connection.retry_after().unwrap_or(Millis::ZERO);
-            let wait = pause.max(Duration::from_millis(demanded.0));
+            let wait = pause.max(Duration::from_millis(demanded.0).min(MAX_ESTIMATE));
             if Instant::now() + wait > deadline {
-                let reason = "the CA has not finished the order yet".to_owned();
-                return Err(match demanded {
-                    Millis::ZERO => Setback::Interrupted(reason).into(),
-                    pause => Setback::Throttled { reason, pause }.into(),
-                });
+                return Err(Setback::Interrupted("the CA has not finished the order yet".to_owned()).into());
             }
             sleep(wait).await;
             pause = (pause * 3 / 2).min(MAX_POLL_PAUSE);

@@ -215,3 +215,12 @@ async fn keys_are_encrypted_on_disk_and_neither_a_restore_nor_a_new_route_orders
     copy.until_valid().await;
     assert_eq!((orders(&site.ca).len(), site.ca.state().accounts.len()), (2, 1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_order_is_polled_soon_although_the_ca_estimates_a_day() {
+    let site = Site::start().await;
+    site.ca.state().estimate = Some("86400");
+    site.apply(SHOP).await;
+    assert_eq!(site.until_valid().await.reason, None);
+    assert_eq!(site.ca.state().estimate, None);
+}

@@ -44,6 +44,8 @@ pub(super) struct State {
     pub(super) bad_nonces: u32,
     /// The `Retry-After` with which orders are refused, unless they replace a certificate.
     pub(super) rate_limit: Option<&'static str>,
+    /// The `Retry-After` of the answer to the next request for a validation.
+    pub(super) estimate: Option<&'static str>,
     pub(super) refused_orders: u32,
     pub(super) has_ari: bool,
     /// The orders whose certificates have a window in the past. Others have one in 10 to 11 days.
@@ -133,11 +135,14 @@ async fn serve(
         Method::POST => state.post(head.uri.path(), &body),
         _ => state.get(head.uri.path()),
     };
-    let (status, headers, body) = answer.unwrap_or_else(|(status, kind)| {
+    let (status, mut headers, body) = answer.unwrap_or_else(|(status, kind)| {
         let retry_after =
             state.rate_limit.filter(|_| status == 429).map(|pause| ("retry-after", pause.to_owned()));
         (status, retry_after.into_iter().collect(), problem(kind).to_string())
     });
+    if !state.validations.is_empty() {
+        headers.extend(state.estimate.take().map(|pause| ("retry-after", pause.to_owned())));
+    }
     state.next_nonce += 1;
     let nonce = format!("nonce{}", state.next_nonce);
     state.nonces.insert(nonce.clone());
