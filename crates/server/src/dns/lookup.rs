@@ -76,11 +76,11 @@ pub(super) async fn agree_on_alias(name: &str) -> bool {
     answers.windows(2).all(|pair| pair[0] == pair[1])
 }
 
-/// Returns the name servers of a zone that answer, each with whether it has a TXT record.
-pub(super) async fn have_text(zone: &str, name: &str, value: &str) -> Vec<(IpAddr, bool)> {
+/// Returns the name servers that answer, each with whether it has a TXT record.
+pub(super) async fn have_text(servers: Vec<IpAddr>, name: &str, value: &str) -> Vec<(IpAddr, bool)> {
     let is_wanted =
         |record| matches!(record, RData::TXT(text) if text.iter_raw().eq([(value.as_bytes(), None)]));
-    let answers = name_servers(zone).await.into_iter().map(|server| async move {
+    let answers = servers.into_iter().map(|server| async move {
         let records = ask_one(server, name, TYPE::TXT).await?;
         Some((server, records.into_iter().any(is_wanted)))
     });
@@ -88,13 +88,10 @@ pub(super) async fn have_text(zone: &str, name: &str, value: &str) -> Vec<(IpAdd
 }
 
 /// Returns the addresses of the servers of the zone that contains a name.
-async fn name_servers(name: &str) -> Vec<IpAddr> {
+pub(super) async fn name_servers(name: &str) -> Vec<IpAddr> {
     let mut zone = name;
     while let Some(records) = ask_any(&resolvers(zone), zone, TYPE::NS).await {
-        let names = records
-            .iter()
-            .filter_map(|it| if let RData::NS(it) = it { Some(it.0.to_string()) } else { None });
-        let names: Vec<String> = names.take(MAX_SERVERS).collect();
+        let names = server_names(&records);
         match zone.split_once('.') {
             Some((_, parent)) if names.is_empty() => zone = parent,
             _ => {
@@ -107,6 +104,25 @@ async fn name_servers(name: &str) -> Vec<IpAddr> {
         }
     }
     Vec::new()
+}
+
+/// Returns the addresses of a zone's servers according to one of them. The resolver can have an internal view of the zone.
+pub(super) async fn name_servers_at(server: IpAddr, zone: &str) -> Vec<IpAddr> {
+    let names = server_names(&ask_one(server, zone, TYPE::NS).await.unwrap_or_default());
+    let addresses = names.into_iter().map(|name| async move {
+        match addresses_at(server, &name).await.filter(|found| !found.is_empty()) {
+            Some(found) => found,
+            None => cached_addresses(&name).await,
+        }
+    });
+    join_all(addresses).await.into_iter().flatten().collect()
+}
+
+fn server_names(records: &Records) -> Vec<String> {
+    let names = records
+        .iter()
+        .filter_map(|record| if let RData::NS(name) = record { Some(name.0.to_string()) } else { None });
+    names.take(MAX_SERVERS).collect()
 }
 
 /// RFC 6761, section 6.4: such names do not exist, and resolvers need not be asked.

@@ -8,11 +8,14 @@ mod cloudflare;
 pub(crate) mod lookup;
 mod rfc2136;
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::{DnsProvider, DnsZone, HostName, ProxySettings, SecretText};
-use tokio::time::{Instant, sleep};
+use tokio::{
+    net::lookup_host,
+    time::{Instant, sleep},
+};
 
 /// The lowest TTL that Cloudflare accepts.
 const TTL_SECONDS: u32 = 60;
@@ -56,15 +59,37 @@ impl Record<'_> {
         result.map_err(|reason| format!("the TXT record {} cannot be changed: {reason}", self.name))
     }
 
+    /// Returns the servers that a CA would ask: preferably those that the updated server names.
+    async fn name_servers(&self) -> Vec<IpAddr> {
+        if let DnsProvider::Rfc2136(server) = &self.zone.provider {
+            // The port for updates can differ from that for queries.
+            let with_port =
+                server.address.rsplit_once(':').filter(|_| server.address.parse::<IpAddr>().is_err());
+            let host = with_port.map_or(server.address.as_str(), |(host, _)| host.trim_matches(['[', ']']));
+            let updated = lookup_host((host, lookup::PORT)).await.into_iter().flatten().next();
+            if let Some(updated) = updated
+                && let named @ [_, ..] = &lookup::name_servers_at(updated.ip(), &self.zone.name).await[..]
+            {
+                return named.to_vec();
+            }
+        }
+        lookup::name_servers(&self.zone.name).await
+    }
+
     /// Waits until all name servers that answer have the value. The error names one that lacks it.
     ///
     /// If a firewall hides all of them, this waits for [`PATIENCE`].
     pub(crate) async fn wait_for(&self, value: &str) -> Result<(), String> {
         let deadline = Instant::now() + PATIENCE;
+        let is_cloudflare = matches!(self.zone.provider, DnsProvider::Cloudflare(_));
         loop {
-            let answers = lookup::have_text(&self.zone.name, &self.name, value).await;
+            let answers = lookup::have_text(self.name_servers().await, &self.name, value).await;
             match (answers.iter().find(|(_, has_it)| !has_it), Instant::now() > deadline) {
                 (None, _) if !answers.is_empty() => break,
+                // Cloudflare needs seconds, so these servers have an internal view.
+                (Some(_), true) if is_cloudflare && answers.iter().all(|(_, has_it)| !has_it) => {
+                    return Ok(());
+                }
                 (Some((server, _)), true) => {
                     return Err(format!(
                         "the name server {server} does not have the TXT record {} yet",
@@ -75,7 +100,7 @@ impl Record<'_> {
                 (_, false) => sleep(Duration::from_secs(1)).await,
             }
         }
-        if matches!(self.zone.provider, DnsProvider::Cloudflare(_)) {
+        if is_cloudflare {
             sleep(ANYCAST_DELAY).await;
         }
         Ok(())
