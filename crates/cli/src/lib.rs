@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use crate::args::{Global, Verb, completion, foreign};
 pub use crate::{
     connect::{answers, at_socket, connect, connect_for},
-    credentials::key_files::{BackupSecret, read_passphrase},
+    credentials::key_files::{BackupSecret, read_passphrase, read_small},
     exit::{Code, Failure, OrFail},
     host_name::host_name,
     manifests::{Input, read as read_manifests},

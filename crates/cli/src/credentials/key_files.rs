@@ -1,5 +1,6 @@
 //! Key files and passphrases that are named on the command line.
 
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use trust::{
@@ -48,16 +49,27 @@ impl BackupKey {
     }
 }
 
+/// Reads a file with keys or certificates. A bundle of all public CAs has a quarter of the limit.
+pub fn read_small(path: &Path) -> io::Result<Vec<u8>> {
+    const MAX_BYTES: u64 = 1 << 20;
+    let mut bytes = Vec::new();
+    match std::fs::File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 {
+        ..=MAX_BYTES => Ok(bytes),
+        _ => Err(io::Error::other("it has more than 1 MiB, which no key or certificate has; check the path")),
+    }
+}
+
 /// Reads a key or a certificate, however an editor has saved it.
 pub fn read_text(path: &Path) -> Result<String, Failure> {
-    let text = manifest::decode(std::fs::read(path).or_cannot("read", path)?).or_cannot("read", path)?;
+    let text = manifest::decode(read_small(path).or_cannot("read", path)?).or_cannot("read", path)?;
     Ok(text.replace('\u{feff}', ""))
 }
 
 /// Returns the first line of a file. The file is read once, so that it may be a pipe.
 pub fn read_passphrase(path: &Path) -> Result<Passphrase, Failure> {
     let text = Zeroizing::new(
-        std::fs::read_to_string(path)
+        read_small(path)
+            .and_then(|bytes| String::from_utf8(bytes).map_err(io::Error::other))
             .or_fail(format!("the passphrase cannot be read from {}", path.display()))?,
     );
     let line = text.lines().next().unwrap_or_default();

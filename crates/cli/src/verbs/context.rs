@@ -103,9 +103,10 @@ fn read_pin(text: &str) -> Result<Pin, Failure> {
     }
     let path = Path::new(text);
     let failed = || Failure::new(format!("--ca {text} is not a valid CA"));
-    let pem = std::fs::read_to_string(path)
+    let pem = crate::credentials::key_files::read_small(path)
         .map_err(|error| failed().because("it is neither a pin nor a readable file").caused_by(error))?;
-    let trust = TrustBundle::from_pem(&pem).map_err(|error| failed().caused_by(error))?;
+    let trust =
+        TrustBundle::from_pem(&String::from_utf8_lossy(&pem)).map_err(|error| failed().caused_by(error))?;
     Ok(trust.signer().pin())
 }
 

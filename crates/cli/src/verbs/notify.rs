@@ -2,8 +2,6 @@
 
 mod input;
 
-use std::fs;
-
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use client::{Client, text::one_line, views};
 use model::{Millis, Name, Reach, Receiver, ReceiverFormat, ReceiverKey, SecretText, Timestamp};
@@ -12,6 +10,7 @@ use proto::v1;
 use crate::{
     args::{Global, ListOptions, NewReceiver, Notify, NotifyFormat as Format},
     connect::connect,
+    credentials::key_files::read_text,
     exit::{Code, Failure, OrFail as _},
     output::{
         clock::{self, Clock},
@@ -52,7 +51,7 @@ pub async fn run(global: &Global, verb: Notify) -> Result<Code, Failure> {
 async fn add(global: &Global, key: ReceiverKey, new: NewReceiver) -> Result<(), Failure> {
     let address = input::address(new.address_file.as_deref())?;
     let mut format = format_of(&new, &address)?;
-    let ca = new.ca.map(|path| fs::read_to_string(&path).or_cannot("read", &path)).transpose()?;
+    let ca = new.ca.map(|path| read_text(&path)).transpose()?;
     let client = connect(global).await?;
     let mut generated = None;
     // With an empty secret, a webhook keeps the stored one, so that its program can still verify the messages.

@@ -1,6 +1,6 @@
 //! `wharf oidc` manages the rules by which CI jobs log in, and `wharf login` prints the access token of such a job.
 
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
 
 use client::{text::one_line, views};
 use model::{Millis, OidcRule, RoleBinding, Scope, Timestamp};
@@ -9,7 +9,8 @@ use proto::v1;
 use crate::{
     args::{Global, ListOptions, NewRule, Oidc},
     connect::connect,
-    exit::{Code, Failure, OrFail as _},
+    credentials::key_files::read_text,
+    exit::{Code, Failure},
     login,
     output::{
         clock::{self, Clock},
@@ -67,7 +68,7 @@ async fn add(global: &Global, new: NewRule) -> Result<(), Failure> {
         lifetime: Millis::from(new.expires),
         created_at: Timestamp(0),
     };
-    let ca = new.ca.map(|path| fs::read_to_string(&path).or_cannot("read", &path)).transpose()?;
+    let ca = new.ca.map(|path| read_text(&path)).transpose()?;
     let request = v1::AddOidcRuleRequest { rule: Some((&rule).into()), ca, replace: new.replace };
     let client = &mut connect(global).await?;
     let note = super::token::restriction_note(client, &rule.binding).await?;

@@ -149,7 +149,7 @@ fn registries(args: args::Registries) -> Result<agent::Registries, Failure> {
         client.mirrors.entry(domain.to_owned()).or_default().push(url.to_owned());
     }
     if let Some(path) = args.authorities {
-        client.extra_authorities = std::fs::read(&path).or_cannot("read", &path)?;
+        client.extra_authorities = cli::read_small(&path).or_cannot("read", &path)?;
     }
     let proxies = registry::Proxies::from_variables(|name| std::env::var(name).ok());
     client.proxies = proxies.or_fail("a proxy environment variable is invalid")?;
